@@ -110,7 +110,7 @@ class AuthorizedDeletions:
         """Whether a confirmed plan names this loss on its source. Every other node must retire its data."""
         for at_ms, order in self._orders:
             if order.source == node and run.at_ms <= at_ms and _is_within(document, order):
-                kept = (order.from_line, order.commit_index) if order.keeps_unconfirmed else order.kept
+                kept = (order.from_timeline, order.commit_index) if order.keeps_unconfirmed else order.kept
                 if (run.epoch // EPOCHS_SKIPPED, command.log_index) > kept:
                     return True
         return False

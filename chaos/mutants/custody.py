@@ -161,8 +161,8 @@ def covered_without_files(patch: Patch) -> None:
 @mutant("a replica covers a copy whose last entries it does not have", _with("stall_log write move wait wait"))
 def covered_at_any_position(patch: Patch) -> None:
     def changed(replica: ShardReplica, label: Label) -> Label:
-        is_same_line = label.line == replica.raft.configuration.lineage.line
-        return replace(label, index=LogIndex(0), term=Term(0)) if is_same_line else label
+        is_same_timeline = label.line == replica.raft.configuration.lineage.timeline
+        return replace(label, index=LogIndex(0), term=Term(0)) if is_same_timeline else label
 
     _compare(patch, changed)
 
@@ -171,7 +171,7 @@ def covered_at_any_position(patch: Patch) -> None:
     "a replica covers a copy from an abandoned timeline once its own log is as long", _with(f"{_ROLLBACK} write write write")
 )
 def covered_in_any_timeline(patch: Patch) -> None:
-    _compare(patch, lambda replica, label: replace(label, line=replica.raft.configuration.lineage.line))
+    _compare(patch, lambda replica, label: replace(label, line=replica.raft.configuration.lineage.timeline))
 
 
 @mutant("a retired copy serves no command history", _with("write stall_history write move move destroy recover"))

@@ -139,4 +139,4 @@ def row_copied(patch: Patch) -> None:
 
 @mutant("a feed's cursor stays valid when a deployment changes which documents are withheld", only("score"), checker="feeds")
 def cursor_ignores_masking(patch: Patch) -> None:
-    patch.set(ChangeIndex, "basis", lambda changes, line, code_hash, unloaded: line)
+    patch.set(ChangeIndex, "basis", lambda changes, timeline, code_hash, unloaded: timeline)

@@ -112,7 +112,7 @@ def _restored(world: World, at_ms: float) -> dict[Name, DocumentCheckpoint]:
     found = _replayed(world, node)
     world.erased.restored(found, engine)
     if not plan.unverified and not world.archive.recovered:
-        world.sends.restored({each.shard: plan.pasts[each.shard].last for each in plan.others}, found)
+        world.sends.restored({each.shard: plan.sources[each.shard].last for each in plan.others}, found)
     if world.scenario.uploads:
         _fetch_files(world, node, all_there=at_ms == math.inf)
     _release_alarms(world, node)

@@ -162,18 +162,18 @@ def _placed(now: Configuration, members: set[ReplicaId], places: ReplicaNodes) -
     return tuple(sorted((replica, node) for replica, node in known.items() if replica in members))
 
 
-def single_survivor(now: Configuration, survivor: ReplicaId, node: NodeId, index: LogIndex, line: int = 0) -> Configuration:
+def single_survivor(now: Configuration, survivor: ReplicaId, node: NodeId, index: LogIndex, timeline: int = 0) -> Configuration:
     """Return the configuration with which a group continues from one surviving replica after a quorum loss.
 
     index: the index of the entry that holds the configuration.
-    line: passed to `Lineage.forked`, which raises InvalidRequest if it is out of range.
+    timeline: passed to `Lineage.forked`, which raises InvalidRequest if it is out of range.
 
     This is the only step that violates the module's invariant. The caller must ensure that no majority of `now` can ever form
     again (`cluster.shard.recovery.planner`).
     """
     assert survivor > highest_of(now), "the survivor must continue under an unused replica ID"
-    lineage = now.lineage.forked(index, line)
-    return Configuration((survivor,), (), (), survivor, ((survivor, node),), lineage.forks, lineage.lines)
+    lineage = now.lineage.forked(index, timeline)
+    return Configuration((survivor,), (), (), survivor, ((survivor, node),), lineage.forks, lineage.timelines)
 
 
 def leave_joint(joint: Configuration) -> Configuration:

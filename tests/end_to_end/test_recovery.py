@@ -93,8 +93,8 @@ async def test_one_of_three_nodes_recovers_all_shards_and_gets_new_replicas(tmp_
             held = await live.converged("counter", key, 3)
             assert len(held) == 3
             (epoch,) = {each.position.epoch for each in held.values()}
-            line, within = divmod(epoch, EPOCHS_SKIPPED)
-            assert (line >= began_s, within) == (True, 1), "the clock numbers the new line"
+            timeline, within = divmod(epoch, EPOCHS_SKIPPED)
+            assert (timeline >= began_s, within) == (True, 1), "the clock numbers the new timeline"
 
 
 async def restart_lost_nodes(live: LiveCluster, *lost: LocalNode) -> None:

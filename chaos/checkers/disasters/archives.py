@@ -94,7 +94,7 @@ def restored_in_memory(archive: Archive, plan: Plan, now_ms: int) -> MemoryEngin
 
 def _check_no_fallback(catalog: Catalog) -> None:
     """Raise ArchiveDamaged if a restore replaces a base, pack or bundle with older objects, which retention will delete."""
-    has_excluded = any(line.excluded for line in catalog.lines.values())
+    has_excluded = any(timeline.excluded for timeline in catalog.timelines.values())
     for name, what in catalog.problems.items():
         if has_excluded or name.startswith((CODE, PACKS)):
             raise ArchiveDamaged(what, object=name)

@@ -62,9 +62,9 @@ def _accepted(contents: Contents, trial: RestoreTrial) -> Plan | None:
 
 def _last_objects(plan: Plan) -> list[tuple[str, ShardId]]:
     """Return the object with which each restored shard ends. No gap in the entries would reveal its loss."""
-    pasts = [plan.pasts[each.shard] for each in plan.others]
-    logs = [(each.name, each.shard) for past in pasts for each in past.entries[-1:]]
-    return logs + [(past.base.name.end, past.base.name.shard) for past in pasts if past.base and not past.entries]
+    sources = [plan.sources[each.shard] for each in plan.others]
+    logs = [(each.name, each.shard) for source in sources for each in source.entries[-1:]]
+    return logs + [(source.base.name.end, source.base.name.shard) for source in sources if source.base and not source.entries]
 
 
 def _corrupted(trial: RestoreTrial, stored: list[str], name: str, shard: ShardId, source: random.Random) -> RestoreTrial:

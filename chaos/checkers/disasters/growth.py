@@ -57,27 +57,29 @@ class ArchiveGrowthChecker:
             return
         self._world.marks["archive_steps_checked"] += 1
         for key, commands in self._world.journals.commands.items():
-            had, has = _past_of(before, key), _past_of(after, key)
+            had, has = _source_of(before, key), _source_of(after, key)
             for command in commands:
                 if _has(had, command) and not _has(has, command) and not self._world.journals.is_given_up(key, command):
                     raise Violation("archives", f"since the upload of {name}, a restore of {key} omits '{command.line}'")
-        had, has = before.pasts[SYSTEM_SHARD], after.pasts[SYSTEM_SHARD]
-        if _end(has) < _end(had) and not had.lineage.line < has.lineage.until(_end(has)).line:
+        had, has = before.sources[SYSTEM_SHARD], after.sources[SYSTEM_SHARD]
+        if _end(has) < _end(had) and not had.lineage.timeline < has.lineage.until(_end(has)).timeline:
             raise Violation(
                 "archives", f"since the upload of {name}, shard 0 is restored to {_end(has)} instead of {_end(had)}"
             )
 
     def _is_sampled(self, cluster: str, name: str, body: bytes) -> bool:
         base = parse_base_name(name)
-        if base is not None and name == base.end and (base.shard, base.line) not in self._based:
-            self._based.add((base.shard, base.line))
+        if base is not None and name == base.end and (base.shard, base.timeline) not in self._based:
+            self._based.add((base.shard, base.timeline))
             return True
         sampled = False
         for part, runs in decode_log(name, body, cluster) if name.startswith(LOGS) else ():
             sampled |= any(payload and payload[0] == SPLIT_MARK for run in runs for payload in run.payloads)
-            if part.line:
-                self.forked[part.shard, part.line] += 1
-                sampled |= self.forked[part.shard, part.line] <= FIRST_OBJECTS or part.first <= part.lineage.fork <= part.last
+            if part.timeline:
+                self.forked[part.shard, part.timeline] += 1
+                sampled |= (
+                    self.forked[part.shard, part.timeline] <= FIRST_OBJECTS or part.first <= part.lineage.fork <= part.last
+                )
         return sampled
 
 
@@ -89,15 +91,15 @@ def _latest(bucket: Bucket, cluster: str, without: str = "") -> Plan | None:
         return None
 
 
-def _past_of(plan: Plan, key: str) -> RestoreSource:
-    return next(plan.pasts[each.shard] for each in plan.others if each.start <= key_hash(SPACE, key) < each.end)
+def _source_of(plan: Plan, key: str) -> RestoreSource:
+    return next(plan.sources[each.shard] for each in plan.others if each.start <= key_hash(SPACE, key) < each.end)
 
 
-def _end(past: RestoreSource) -> int:
-    """Return the last index that the archive objects supply. The checker does not trust the end that `past` itself reports."""
-    return max([0 if past.base is None else past.base.end.through, *[each.last for each in past.entries]])
+def _end(source: RestoreSource) -> int:
+    """Return the last index that the archive objects supply. The checker does not trust the end that `source` reports."""
+    return max([0 if source.base is None else source.base.end.through, *[each.last for each in source.entries]])
 
 
-def _has(past: RestoreSource, command: Acknowledged) -> bool:
-    line, index = command.logged
-    return index <= _end(past) and past.lineage.until(index).line == line
+def _has(source: RestoreSource, command: Acknowledged) -> bool:
+    timeline, index = command.logged
+    return index <= _end(source) and source.lineage.until(index).timeline == timeline

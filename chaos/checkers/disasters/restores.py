@@ -101,7 +101,7 @@ def _check_arrivals(world: DisasterWorld, contents: Contents, first: RestoreTria
         if before is not None and (lost := _first_lost(world, contents, before, after, trial.lost_ms)):
             raise Violation("archives", f"uploads have made a restore lose {lost}: {trial}")
         # A leader ends a base only after uploading its entries, so a torn one is an artifact of the order in `_delayed`.
-        if not any(past.is_torn for past in after.pasts.values()):
+        if not any(each.is_torn for each in after.sources.values()):
             before = after
 
 
@@ -142,8 +142,8 @@ def known_history(world: DisasterWorld, leader: NodeCore) -> KnownHistory:
     """Return what a node knows before it runs retention, once it has asked its connected peers."""
     archivers = [world.nodes[name].core.archiver for name in (leader.node, *leader.connected) if world.nodes[name].up]
     restorable = [replica for each in archivers if each is not None for replica in each.restorable]
-    lines = [(each.id, each.raft.configuration.lineage.line) for each in restorable]
-    return KnownHistory.of(leader.router.map.state, leader.metadata.current, lines)
+    timelines = [(each.id, each.raft.configuration.lineage.timeline) for each in restorable]
+    return KnownHistory.of(leader.router.map.state, leader.metadata.current, timelines)
 
 
 def _first_lost(world: DisasterWorld, contents: Contents, before: Plan, after: Plan, by_ms: float) -> str:

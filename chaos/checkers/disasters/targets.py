@@ -63,7 +63,7 @@ class _Copy(NamedTuple):
 
     name: str
     shard: ShardId
-    line: int
+    timeline: int
 
 
 class PointInTimeChecker:
@@ -116,7 +116,7 @@ class Contents:
 
     def _in_log(self, folder: ArchiveCopy, name: str) -> Iterator[tuple[Acknowledged, _Copy]]:
         for part, runs in decode_log(name, folder.read(name), self._cluster):
-            if part.line and part.first <= part.lineage.fork <= part.last:
+            if part.timeline and part.first <= part.lineage.fork <= part.last:
                 self._forks_ms.append(self._uploaded_ms.get(name, 0))
             for run in runs if part.shard != SYSTEM_SHARD else ():
                 for index, payload in enumerate(run.payloads, run.first_index):
@@ -125,7 +125,7 @@ class Contents:
                     elif payload:
                         for each in decode_entry(payload).commands:
                             if command := self._by_entry.get((number_of(each), index, run.term)):
-                                yield command, _Copy(name, part.shard, part.line)
+                                yield command, _Copy(name, part.shard, part.timeline)
 
     def _in_base(self, folder: ArchiveCopy, name: str) -> Iterator[tuple[Acknowledged, _Copy]]:
         base = parse_base_name(name)
@@ -137,7 +137,7 @@ class Contents:
             body = bodies.get(record_name(DocumentId(SPACE, key)), b"")
             if body and decode_head(body).format == STUB_FORMAT:
                 self._stubs.add((name, key))
-            yield from [(each, _Copy(name, base.shard, base.line)) for each in commands if each.line.encode() in body]
+            yield from [(each, _Copy(name, base.shard, base.timeline)) for each in commands if each.line.encode() in body]
 
     def moments(self) -> list[list[tuple[int, int]]]:
         """Return the moments worth targeting, grouped by kind. Each comes with a critical time at which to lose the cluster."""
@@ -148,7 +148,7 @@ class Contents:
                 abandoned.append((command.wall_ms, end_ms))
             elif not first.name.startswith(LOGS):
                 unlogged.append((command.wall_ms, self._uploaded_ms.get(first.name, end_ms)))
-            elif first.line != command.logged[0]:
+            elif first.timeline != command.logged[0]:
                 reshipped.append((command.wall_ms, end_ms))
             else:
                 ordinary.append((command.wall_ms, end_ms))
@@ -188,8 +188,8 @@ class Contents:
     def restored(self, plan: Plan) -> Iterator[tuple[str, Acknowledged]]:
         """Yield the commands that a plan restores, each with the key of its document."""
         for key, commands in self._world.journals.commands.items():
-            past = plan.pasts[_shard_of(plan, key)]
-            yield from [(key, each) for each in commands if self._restores(past, each, self._copies.get(each, []))]
+            source = plan.sources[_shard_of(plan, key)]
+            yield from [(key, each) for each in commands if self._restores(source, each, self._copies.get(each, []))]
 
     def check_plan(self, trial: RestoreTrial, plan: Plan) -> None:
         """Like `check`, for a trial that is already planned."""
@@ -216,7 +216,7 @@ class Contents:
         return not (
             command.wall_ms > trial.at_ms
             or plan.omits(DocumentId(SPACE, key))
-            or self._restores(plan.pasts[shard], command, copies)
+            or self._restores(plan.sources[shard], command, copies)
             or _reported_from_ms(plan, {shard, *[each.shard for each in copies]}) <= command.wall_ms
         )
 
@@ -225,12 +225,12 @@ class Contents:
         newest = {self._keys[each]: each for each in commands if each in self._copies}
         return [self._copies[each][0] for each in newest.values()]
 
-    def _restores(self, past: RestoreSource, command: Acknowledged, copies: list[_Copy]) -> bool:
+    def _restores(self, source: RestoreSource, command: Acknowledged, copies: list[_Copy]) -> bool:
         """Whether a restore source loads or replays a copy of a command. A stub is trusted to cover its base's entries."""
         index = command.logged[1]
-        read = {(each.name, each.shard) for each in past.entries if each.first <= index <= each.last}
-        if past.base is not None:
-            name, end = past.base
+        read = {(each.name, each.shard) for each in source.entries if each.first <= index <= each.last}
+        if source.base is not None:
+            name, end = source.base
             if (name.end, self._keys[command]) in self._stubs and index <= end.through:
                 return True
             read.add((name.end, name.shard))

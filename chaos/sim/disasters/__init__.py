@@ -3,8 +3,7 @@
 Other simulator runs never lose a majority, and their checkers rely on that. Disaster runs use the same nodes, network and
 faults, but have their own workload and checkers (`chaos.checkers.disasters`).
 
-An episode is a scripted disaster. The source of a recovery is the replica from which a shard is recovered. In identifiers,
-`line` usually means timeline.
+An episode is a scripted disaster. The source of a recovery is the replica from which a shard is recovered.
 
 draw.py                generates the scenario for a seed
 run.py                 the phases of a run

@@ -172,7 +172,7 @@ async def baseless_log_ahead_of_unapplied_cession(stage: EpisodeContext) -> None
     world = stage.world
     child, number, written = await _lose_child_before_cession(stage, commands=10)
     delete_bases(stage)
-    segments = read_catalog(world.stores.archive_of(world.machines.cluster), whole=True).lines[PARENT, 0].segments
+    segments = read_catalog(world.stores.archive_of(world.machines.cluster), whole=True).timelines[PARENT, 0].segments
     first, objects = {each.name for each in segments if each.first == 1}, world.stores.bucket.objects
     for path in [path for path in objects if path.partition("/")[2] in first]:
         del objects[path]

@@ -150,8 +150,8 @@ async def base_ahead_of_log(stage: EpisodeContext) -> None:
     for _ in range(3):
         await stage.write(times=4)
         await stage.housekeep()
-    past = plan_restore(world.stores.archive_of(world.machines.cluster), latest=True).pasts[FIRST]
-    if past.last > max([past.point, *[each.last for each in past.entries]]):
+    source = plan_restore(world.stores.archive_of(world.machines.cluster), latest=True).sources[FIRST]
+    if source.last > max([source.point, *[each.last for each in source.entries]]):
         raise Violation(
             "archives", "a base has checkpoints from different times, and the archive is missing the entries between them"
         )
@@ -171,7 +171,7 @@ async def time_after_unlogged_base(stage: EpisodeContext) -> None:
     newest = plan_restore(archive, latest=True)
     for latest in (True, False):
         plan = plan_restore(archive, newest.newest_ms + 1, latest=latest)
-        if plan.pasts[FIRST].last < newest.pasts[FIRST].last and (latest or not plan.left_out):
+        if plan.sources[FIRST].last < newest.sources[FIRST].last and (latest or not plan.left_out):
             raise Violation("losses", f"a restore omits a base from before its target time, and reports {plan.left_out}")
     stage.resume_uploads(N1, N2, N3)
 
@@ -185,7 +185,7 @@ async def packs_deleted(stage: EpisodeContext) -> None:
     copy = dict(objects)
     _delete(stage, PACKS)
     with suppress(ArchiveDamaged):
-        if (chosen := plan_restore(archive).pasts[FIRST].base) is not None and chosen.end.packs:
+        if (chosen := plan_restore(archive).sources[FIRST].base) is not None and chosen.end.packs:
             raise Violation("archives", "the dry run of a restore accepts a base whose packs are missing from the archive")
     objects |= copy
 
@@ -272,7 +272,7 @@ async def _archive_packs(stage: EpisodeContext) -> None:
     await stage.write()
     await stage.complete_archive()
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
-    while (base := draft_restore(archive).pasts[FIRST].base) is None or not base.end.packs:
+    while (base := draft_restore(archive).sources[FIRST].base) is None or not base.end.packs:
         await stage.write([KEY])
         await stage.housekeep()
 
@@ -286,7 +286,7 @@ async def idle_base_damaged(stage: EpisodeContext) -> None:
     world.archives.exchanged(emptied=True)
     await stage.complete_archive()
     archive = world.stores.archive_of(world.machines.cluster)
-    base = draft_restore(archive).pasts[FIRST].base
+    base = draft_restore(archive).sources[FIRST].base
     assert base is not None, "the archive is complete"
     _tear(stage, base.name.records(0))
     until_ms = world.now_ms + SCRUB_MS
@@ -505,7 +505,7 @@ async def abandoned_base_retained(stage: EpisodeContext) -> None:
     stage.postpone_rebuilds(N2, N3)
     await stage.halt(FIRST, [N2, N3])
     archive, halted_at = world.stores.archive_of(world.machines.cluster), world.nodes[N2].core.replicas[FIRST].next_index
-    while draft_restore(archive).pasts[FIRST].point < halted_at:
+    while draft_restore(archive).sources[FIRST].point < halted_at:
         await stage.write([KEY], times=4)
         await stage.ship()
     stage.stall_uploads(N2, N3, prefix=BASES)
@@ -532,7 +532,7 @@ async def line_without_base_retained(stage: EpisodeContext) -> None:
         await stage.ship()
     stage.partition(N1)
     archive, behind = world.stores.archive_of(world.machines.cluster), world.nodes[N1].core.replicas[FIRST].raft.last_index
-    while sum(base.name.point > behind for base in read_catalog(archive).lines[FIRST, 0].bases) < 2:
+    while sum(base.name.point > behind for base in read_catalog(archive).timelines[FIRST, 0].bases) < 2:
         await stage.write([KEY], times=4)
         await stage.ship()
     stage.stall_uploads(N1, prefix=BASES)
@@ -556,7 +556,7 @@ async def repeated_fork_retained(stage: EpisodeContext) -> None:
     stage.destroy(N3)
     await stage.try_recovery(N3)
     archive = world.stores.archive_of(world.machines.cluster)
-    while sum(len(line.bases) for number, line in read_catalog(archive).lines.of(FIRST).items() if number) < 2:
+    while sum(len(timeline.bases) for number, timeline in read_catalog(archive).timelines.of(FIRST).items() if number) < 2:
         await stage.write([KEY], times=4)
         await stage.ship()
     stage.stall_uploads(N1, prefix=f"{BASES}{FIRST:05}")
@@ -621,7 +621,7 @@ async def archive_on_n2(stage: EpisodeContext) -> None:
 
 def bases_of(stage: EpisodeContext, shard: ShardId) -> list[Base]:
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
-    return [base for line in read_catalog(archive).lines.of(shard).values() for base in line.bases]
+    return [base for timeline in read_catalog(archive).timelines.of(shard).values() for base in timeline.bases]
 
 
 def voters_on_n1(stage: EpisodeContext, shard: ShardId) -> int:
@@ -634,19 +634,19 @@ async def _retain_after_base_of_parent(stage: EpisodeContext, child: ShardId) ->
     archive = world.stores.archive_of(world.machines.cluster)
     other = next(node for _, node in world.nodes[N1].core.replicas[FIRST].raft.configuration.places if node != N1)
     await stage.elect(FIRST, other)
-    while all(base.end.end == HASH_SPACE for base in bases_of(stage, FIRST) if base.name.line):
+    while all(base.end.end == HASH_SPACE for base in bases_of(stage, FIRST) if base.name.timeline):
         await stage.write()
         await stage.ship()
     await stage.write()
     await stage.ship()
-    assert not any(base.name.line for base in bases_of(stage, child)), "its leader cannot upload bases"
-    before = plan_restore(archive).pasts[child].last
+    assert not any(base.name.timeline for base in bases_of(stage, child)), "its leader cannot upload bases"
+    before = plan_restore(archive).sources[child].last
     run_retention_days_later(stage)
     try:
-        past = plan_restore(archive).pasts.get(child)
+        source = plan_restore(archive).sources.get(child)
     except ArchiveDamaged as error:
         raise Violation("archives", f"retention has deleted what shard {child} needs: {error.message}") from error
-    if past is None or past.last < before:
+    if source is None or source.last < before:
         raise Violation("archives", f"retention has deleted what shard {child} needs, and a restore omits its commands")
     stage.resume_uploads(N1)
 
@@ -668,8 +668,8 @@ async def damaged_base_retained(stage: EpisodeContext) -> None:
     await stage.write()
     await stage.complete_archive()
     archive = world.stores.archive_of(world.machines.cluster)
-    first = draft_restore(archive).pasts[FIRST].point
-    while (base := draft_restore(archive).pasts[FIRST].base) is None or base.name.point <= first:
+    first = draft_restore(archive).sources[FIRST].point
+    while (base := draft_restore(archive).sources[FIRST].base) is None or base.name.point <= first:
         await stage.write([KEY], times=4)
         await stage.ship()
     copy = dict(world.stores.bucket.objects)
@@ -819,7 +819,7 @@ def run_retention_days_later(stage: EpisodeContext, confirmed: Mapping[ShardId, 
     world, store = stage.world, _store(stage)
     cores = [node.core for node in world.machines.existing if node.up]
     known = known_history(world, max(cores, key=lambda core: (core.metadata.current.version, len(core.connected))))
-    known = known._replace(lines=confirmed or known.lines)
+    known = known._replace(timelines=confirmed or known.timelines)
     for name, is_outdated in judged(store, world.machines.cluster.hex(), -3, world.true_wall_ms, known):
         if is_outdated and name.startswith(LOGS):
             cluster = world.machines.cluster.hex()

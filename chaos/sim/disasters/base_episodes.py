@@ -95,10 +95,10 @@ async def parked_during_base(stage: EpisodeContext) -> None:
     await stage.write(stage.keys_in(FIRST)[1:])
     world.nodes[N1].ask(lambda core, _: core.replicas[FIRST].save_some(core.replicas[FIRST].applied, core._turn))
     delattr(writer, "_save")
-    before = draft_restore(archive).pasts[SECOND].point
+    before = draft_restore(archive).sources[SECOND].point
     await stage.write([stage.key_in(SECOND)], times=10)
     await asyncio.sleep(BLOCKED_S)
-    if draft_restore(archive).pasts[SECOND].point == before:
+    if draft_restore(archive).sources[SECOND].point == before:
         raise Violation("archives", "a parked document blocks the base of another shard")
     delattr(core.replica_set.aborts, "_decide")
     await stage.write()
@@ -133,10 +133,10 @@ async def purge_during_base(stage: EpisodeContext) -> None:
     await until(lambda: writer._base is not slow)
     delattr(writer, "_save")
     await stage.ship()
-    past = plan_restore(archive, at_ms).pasts[FIRST]
-    if past.last >= core.replicas[FIRST].cache.purged.through:
+    source = plan_restore(archive, at_ms).sources[FIRST]
+    if source.last >= core.replicas[FIRST].cache.purged.through:
         raise Violation("losses", "a restore includes a purge from after its target time")
-    if (base := past.base) is not None and base.name.point >= created:
+    if (base := source.base) is not None and base.name.point >= created:
         documents = [document_of(name) for _, records in sound(archive.records(base)) for name, _ in records]
         if DocumentId(SPACE, key) not in documents:
             raise Violation("losses", "a restore silently omits a document that was purged after its target time")

@@ -301,15 +301,15 @@ async def _corrupt_confirmed_source(stage: EpisodeContext) -> RecoveryPlan:
 
 async def corrupt_reserve_after_fork(stage: EpisodeContext) -> None:
     """A shard that was recovered before leaves two reserves. N1 has the newer one, in which one checkpoint is unreadable."""
-    await _damage_newer_reserve(stage, hides_line=False)
+    await _damage_newer_reserve(stage, hides_timeline=False)
 
 
 async def reserve_of_unknown_line(stage: EpisodeContext) -> None:
     """Like `corrupt_reserve_after_fork`, but the log's metadata is unreadable too, so nothing shows the reserve's timeline."""
-    await _damage_newer_reserve(stage, hides_line=True)
+    await _damage_newer_reserve(stage, hides_timeline=True)
 
 
-async def _damage_newer_reserve(stage: EpisodeContext, *, hides_line: bool) -> None:
+async def _damage_newer_reserve(stage: EpisodeContext, *, hides_timeline: bool) -> None:
     world, node = stage.world, stage.world.nodes[N1]
     await stage.elect(FIRST, N3)
     await stage.demote_followers(FIRST)
@@ -331,7 +331,7 @@ async def _damage_newer_reserve(stage: EpisodeContext, *, hides_line: bool) -> N
     await until(lambda: all(FIRST in world.nodes[name].core.replica_set.recovery.reserved for name in (N1, N4)))
     await stage.housekeep()  # the reserves are durable
     stage.destroy(N5)
-    _corrupt_copy(stage, prefix, hides_line=hides_line)
+    _corrupt_copy(stage, prefix, hides_timeline=hides_timeline)
     stage.restart(N1, N4)
     await until(lambda: node.up and world.nodes[N4].up)
     await _expect_forfeit(stage, FIRST, (N2, N3, N5), "the newest commands")
@@ -353,7 +353,7 @@ async def later_line_hidden(stage: EpisodeContext) -> None:
     await stage.housekeep()
     prefix = keys.records_prefix(FIRST, node.core.replicas[FIRST].cache.generation)
     node.kill(1.0)
-    _corrupt_copy(stage, prefix, hides_line=True)
+    _corrupt_copy(stage, prefix, hides_timeline=True)
     node.restart()
     await stage.leader(SYSTEM_SHARD)
     await _expect_forfeit(stage, FIRST, (N2, N3), "the newest commands", archive=True)
@@ -362,12 +362,12 @@ async def later_line_hidden(stage: EpisodeContext) -> None:
     stage.resume_uploads(N1)
 
 
-def _corrupt_copy(stage: EpisodeContext, prefix: bytes, *, hides_line: bool) -> None:
+def _corrupt_copy(stage: EpisodeContext, prefix: bytes, *, hides_timeline: bool) -> None:
     """Corrupt a checkpoint with this key prefix on N1, and optionally the metadata of the first shard's log."""
     world, node = stage.world, stage.world.nodes[N1]
     record = keys.record(prefix, DocumentId(SPACE, KEYS[0]))
     node.disk.flip_bit(Family.RECORDS, world.streams.named("disasters/damage"), [record])
-    if hides_line:
+    if hides_timeline:
         first, last, snapshot = keys.term_start(FIRST, 0), keys.term_start(FIRST, keys.INDEX_MAX), keys.SHARD_SNAPSHOT
         needed = [key for key in node.disk.keys(Family.META) if first <= key <= last or key == keys.shard_meta(FIRST, snapshot)]
         node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), needed)

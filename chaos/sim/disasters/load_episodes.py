@@ -30,15 +30,15 @@ async def base_over_failed_replica(stage: EpisodeContext) -> None:
 
 async def base_from_two_commands(stage: EpisodeContext) -> None:
     """A second command starts to load a shard after the first one has sent checkpoints."""
-    await _begin_again(stage, later_lines=1)
+    await _begin_again(stage, later_timelines=1)
 
 
 async def base_from_equal_commands(stage: EpisodeContext) -> None:
     """Like `base_from_two_commands`, but both have made their plans in the same second, so their requests are equal."""
-    await _begin_again(stage, later_lines=0)
+    await _begin_again(stage, later_timelines=0)
 
 
-async def _begin_again(stage: EpisodeContext, *, later_lines: int) -> None:
+async def _begin_again(stage: EpisodeContext, *, later_timelines: int) -> None:
     """Recover a corrupt survivor from a base, and send the first request of another load after its first checkpoints."""
     has_interfered = False
 
@@ -48,7 +48,7 @@ async def _begin_again(stage: EpisodeContext, *, later_lines: int) -> None:
         if "records" in fields and fields["recovery"]["shard_id"] == FIRST and not has_interfered:
             has_interfered = True
             other = {name: value for name, value in fields.items() if name != "records"}
-            other["recovery"] = {**fields["recovery"], "line": fields["recovery"]["line"] + later_lines}
+            other["recovery"] = {**fields["recovery"], "line": fields["recovery"]["line"] + later_timelines}
             with suppress(StaleConfiguration):
                 await ask_one(place, method, first=True, **other)
         return response

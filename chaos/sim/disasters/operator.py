@@ -235,7 +235,7 @@ class DisasterOperator:
             world.journals.agreed((each.start, each.end), each.kept)
             world.deletions.excuses.confirmed(each)
             if each.keeps_unconfirmed:
-                world.journals.agreed((each.start, each.end), (each.from_line, each.commit_index), each.last_term)
+                world.journals.agreed((each.start, each.end), (each.from_timeline, each.commit_index), each.last_term)
         world.journals.excuse_payments()
         world.safety_copies.began(plan)
         try:
@@ -300,8 +300,8 @@ class DisasterOperator:
         except ArchiveDamaged as error:
             raise Violation("archives", f"the archive was complete, but cannot be restored: {error.message}") from error
         for shard in plan.others:
-            past = plan.pasts[shard.shard]
-            world.journals.agreed((shard.start, shard.end), (past.lineage.line, past.last))
+            source = plan.sources[shard.shard]
+            world.journals.agreed((shard.start, shard.end), (source.lineage.timeline, source.last))
             if (until_ms := plan.catalog.before_gaps.get(shard.shard)) is not None:
                 # The source may continue in a later timeline that no longer owned the whole range.
                 world.journals.agreed((shard.start, shard.end), (0, LogIndex(0)), after_ms=until_ms)
@@ -313,10 +313,10 @@ class DisasterOperator:
     def _accept_omitted_children(self, plan: Plan, shard: Shard) -> None:
         """Accept the reported loss of a child's base. The end of `shard` does not imply it if that is in a later timeline."""
         for row in [each for each in plan.left_out if each.more_in_base and each.shard not in plan.catalog.mapped]:
-            bases = [base for line in plan.catalog.lines.of(row.shard).values() for base in line.bases]
+            bases = [base for timeline in plan.catalog.timelines.of(row.shard).values() for base in timeline.bases]
             for name, end in sorted([each for each in bases if each.end.now_ms <= plan.catalog.at_ms])[-1:]:
-                if shard.start < end.start < shard.end and name.line < plan.pasts[shard.shard].lineage.line:
-                    kept = name.line, LogIndex(end.through - row.entries)
+                if shard.start < end.start < shard.end and name.timeline < plan.sources[shard.shard].lineage.timeline:
+                    kept = name.timeline, LogIndex(end.through - row.entries)
                     self._world.journals.agreed((end.start, min(end.end, shard.end)), kept)
 
     def _plan_restore(self, archive: Archive, at_ms: float, *, latest: bool) -> Plan:
@@ -354,7 +354,7 @@ class DisasterOperator:
             for node in self._machines.existing:
                 if node.up and (replica := node.core.replicas.get(ShardId(shard))) is not None:
                     world.journals.agreed(
-                        replica.cache.interval, (replica.raft.configuration.lineage.until(index).line, index - 1)
+                        replica.cache.interval, (replica.raft.configuration.lineage.until(index).timeline, index - 1)
                     )
             world.journals.excuse_payments()
             await isolate(places, shard, index, offset, REASON, unsafe=True)

@@ -100,7 +100,7 @@ async def child_archived_after_recovery(stage: EpisodeContext) -> None:
     await stage.recover()
     stage.stall_uploads(*world.names, prefix=BASES)
     archive = world.stores.archive_of(world.machines.cluster)
-    await until(lambda: bool(read_catalog(archive).lines.of(child)))
+    await until(lambda: bool(read_catalog(archive).timelines.of(child)))
     for latest in (True, False):
         plan = plan_restore(archive, latest=latest)
         if child not in plan.catalog.mapped and not any(row.shard == child and row.commands for row in plan.left_out):
@@ -115,7 +115,7 @@ async def stale_range_beside_gap(stage: EpisodeContext) -> None:
     await stage.cut_log(child)
     stage.stall_uploads(N5, prefix=BASES)
     archive = world.stores.archive_of(world.machines.cluster)
-    await until(lambda: child not in read_catalog(archive).pasts()[0])
+    await until(lambda: child not in read_catalog(archive).sources()[0])
     for latest in (True, False):
         with suppress(ArchiveDamaged):
             if child not in plan_restore(archive, latest=latest).catalog.mapped:
@@ -133,7 +133,7 @@ async def stale_range_beside_late_log(stage: EpisodeContext) -> None:
     objects, earlier = world.stores.bucket.objects, set(stage.archived_logs(N2))
     await stage.write([LAST_KEY])
     await stage.ship()
-    line, index = world.journals.commands[LAST_KEY][-1].logged
+    timeline, index = world.journals.commands[LAST_KEY][-1].logged
     stage.stall_uploads(N2, N3, N4)
     child = await stage.split(PARENT, MIDDLE)
     await stage.housekeep()
@@ -142,11 +142,11 @@ async def stale_range_beside_late_log(stage: EpisodeContext) -> None:
     stage.stall_uploads(N1, prefix=BASES)
     await stage.try_recovery(N2, N3, N4, only=[SYSTEM_SHARD, PARENT])
     archive = world.stores.archive_of(world.machines.cluster)
-    await until(lambda: read_catalog(archive).pasts()[0][PARENT].lineage.line > line)
+    await until(lambda: read_catalog(archive).sources()[0][PARENT].lineage.timeline > timeline)
     objects.update(late)
     plan = plan_restore(archive, latest=True, before_gaps=True)
-    past = next(plan.pasts[each.shard] for each in plan.others if each.start <= LAST_HASH < each.end)
-    if past.lineage.line != line or past.last < index:
+    source = next(plan.sources[each.shard] for each in plan.others if each.start <= LAST_HASH < each.end)
+    if source.lineage.timeline != timeline or source.last < index:
         raise Violation("losses", f"--latest prefers a stale range to the log with the last command of {LAST_KEY}")
     stage.expect_no_loss([LAST_KEY])
     await stage.try_recovery(N2, N3, N4)
@@ -234,7 +234,7 @@ async def ceded_range_after_two_forks(stage: EpisodeContext) -> None:
     archive = world.stores.archive_of(world.machines.cluster)
     await until(lambda: child in read_catalog(archive).divisions)
     plan = plan_restore(archive, latest=True, before_gaps=True)
-    if plan.pasts[plan.others[-1].shard].place < written:
+    if plan.sources[plan.others[-1].shard].place < written:
         raise Violation("losses", f"--latest omits an archived command of {LAST_KEY} from between two recoveries")
     starts = {PARENT: 0, child: MIDDLE}
     if plan_without_survivors(starts, ArchiveSource(archive, starts).histories)[-1].kept < written:
@@ -344,13 +344,13 @@ async def time_before_unlogged_base(stage: EpisodeContext) -> None:
     stage.stall_uploads(N2, prefix=LOGS)
     await stage.write()
     await _unlogged_base(stage)
-    line = read_catalog(archive).lines[PARENT, 0]
-    at_ms = min([each.end.now_ms for each in line.bases if each.name.point > line.logged]) - 1
+    timeline = read_catalog(archive).timelines[PARENT, 0]
+    at_ms = min([each.end.now_ms for each in timeline.bases if each.name.point > timeline.logged]) - 1
     for latest in (True, False):
         if PARENT not in plan_restore(archive, at_ms, latest=latest).catalog.before_gaps:
             raise Violation("losses", "a restore silently ends a shard before its target time")
     stage.resume_uploads(N2)
-    await until(lambda: read_catalog(archive).lines[PARENT, 0].later_than(at_ms) is not None)
+    await until(lambda: read_catalog(archive).timelines[PARENT, 0].later_than(at_ms) is not None)
     if plan_restore(archive, at_ms).catalog.before_gaps:
         raise Violation("archives", "a restore reports a gap that the log has filled")
 
@@ -360,7 +360,7 @@ async def _unlogged_base(stage: EpisodeContext) -> Base:
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
     stage.stall_uploads(N2, prefix=LOGS)
     last = (await stage.leader(PARENT)).core.replicas[PARENT].settled
-    while (base := max(read_catalog(archive).lines[PARENT, 0].bases)).name.point <= last:
+    while (base := max(read_catalog(archive).timelines[PARENT, 0].bases)).name.point <= last:
         await stage.write()
         await stage.housekeep()
     return base
@@ -370,11 +370,11 @@ def _check_reported(stage: EpisodeContext, base: Base, at_ms: float = math.inf) 
     """Raise a Violation if a restore omits a base of the parent without saying so."""
     for latest in (True, False):
         plan = plan_restore(stage.world.stores.archive_of(stage.world.machines.cluster), at_ms, latest=latest)
-        past = plan.pasts[PARENT]
-        if past.last < base.end.through or not past.lineage.includes(base.name.line, base.end.through):
+        source = plan.sources[PARENT]
+        if source.last < base.end.through or not source.lineage.includes(base.name.timeline, base.end.through):
             if not any(row.shard == PARENT and row.more_in_base for row in plan.left_out):
                 raise Violation("losses", f"a restore silently omits {base.name.folder}")
-            if plan.newest_ms > max([each.time_ms for each in plan.pasts.values()]):
+            if plan.newest_ms > max([each.time_ms for each in plan.sources.values()]):
                 raise Violation("losses", "a restore claims to reach the time of a base that it omits")
 
 
@@ -508,15 +508,15 @@ async def time_in_abandoned_line(stage: EpisodeContext) -> None:
     await stage.write()
     await stage.housekeep()
     archive, at_ms = world.stores.archive_of(world.machines.cluster), world.true_wall_ms
-    before = plan_restore(archive, at_ms).pasts[PARENT]
+    before = plan_restore(archive, at_ms).sources[PARENT]
     await stage.housekeep()
     stage.stall_uploads(N4)
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3)
     await stage.write()
     await stage.ship()
-    after = plan_restore(archive, at_ms).pasts[PARENT]
-    if not after.lineage.includes(before.lineage.line, before.last):
+    after = plan_restore(archive, at_ms).sources[PARENT]
+    if not after.lineage.includes(before.lineage.timeline, before.last):
         raise Violation("losses", "a restore to a time before a recovery omits the commands that the recovery abandoned")
     stage.resume_uploads(N4)
 
@@ -546,8 +546,8 @@ async def younger_child_at_same_hash(stage: EpisodeContext) -> None:
     await stage.ship()
     stage.stall_uploads(N1, prefix=LOGS)
     await until(lambda: any(each.end.end == MIDDLE for each in _bases(stage, PARENT)))
-    early = [each for each in _bases(stage, PARENT) if each.name.line and each.end.end > MIDDLE]
-    ends = tuple([each.name.end for each in (*early, *_bases(stage, unarchived)) if each.name.line])
+    early = [each for each in _bases(stage, PARENT) if each.name.timeline and each.end.end > MIDDLE]
+    ends = tuple([each.name.end for each in (*early, *_bases(stage, unarchived)) if each.name.timeline])
     objects = world.stores.bucket.objects
     delayed = {path: objects.pop(path) for path in list(objects) if path.endswith(ends)}
     if plan_restore(archive, latest=True).omits(DocumentId(SPACE, LAST_KEY)):
@@ -575,12 +575,12 @@ async def orphan_at_abandoned_hash(stage: EpisodeContext) -> None:
     await stage.elect(child, N5)
     stage.stall_uploads(N5, prefix=LOGS)
     await base_of(stage, child)
-    ends = tuple([each.name.end for shard in (SYSTEM_SHARD, PARENT) for each in _bases(stage, shard) if each.name.line])
+    ends = tuple([each.name.end for shard in (SYSTEM_SHARD, PARENT) for each in _bases(stage, shard) if each.name.timeline])
     objects = world.stores.bucket.objects
     delayed = {path: objects.pop(path) for path in list(objects) if path.endswith(ends)}
     plan = plan_restore(archive, latest=True)
     objects.update(delayed)
-    if not all(plan.pasts[each.shard].lineage.line for each in plan.others if each.end > MIDDLE):
+    if not all(plan.sources[each.shard].lineage.timeline for each in plan.others if each.end > MIDDLE):
         raise Violation("losses", f"a restore prefers an abandoned shard to the base of shard {child}")
     stage.resume_uploads(*world.names)
 
@@ -606,11 +606,11 @@ async def abandoned_child_after_erasure(stage: EpisodeContext) -> None:
     for shard, name in ((SYSTEM_SHARD, N4), (younger, N4), (PARENT, N1)):
         await stage.elect(shard, name)
     stage.resume_uploads(N1)
-    await until(lambda: any(each.name.line and each.end.end == MIDDLE for each in _bases(stage, PARENT)))
+    await until(lambda: any(each.name.timeline and each.end.end == MIDDLE for each in _bases(stage, PARENT)))
     await stage.ship()
     for latest in (True, False):
         plan = plan_restore(archive, latest=latest, before_gaps=True)
-        if not plan.pasts[plan.others[-1].shard].lineage.line and not plan.omits(DocumentId(SPACE, LAST_KEY)):
+        if not plan.sources[plan.others[-1].shard].lineage.timeline and not plan.omits(DocumentId(SPACE, LAST_KEY)):
             raise Violation("archives", f"a restore brings back the erased history of {LAST_KEY} from shard {child}")
     stage.resume_uploads(N4)
 
@@ -641,7 +641,7 @@ async def abandoned_child_as_last_resort(stage: EpisodeContext) -> None:
     for shard, name in ((SYSTEM_SHARD, N4), (unarchived, N4), (PARENT, N1)):
         await stage.elect(shard, name)
     stage.resume_uploads(N1)
-    while not any(each.name.line for each in _bases(stage, PARENT)):
+    while not any(each.name.timeline for each in _bases(stage, PARENT)):
         await stage.ship()
         await stage.elect(PARENT, N1)  # it may lose the leadership again, and no other node uploads
     stage.stall_uploads(N1, prefix=BASES)
@@ -660,7 +660,7 @@ async def stale_range_after_erasure(stage: EpisodeContext) -> None:
     for latest in (True, False):
         plan = plan_restore(world.stores.archive_of(world.machines.cluster), latest=latest)
         # If another leader of the parent has archived the split, the child is restored from its own log.
-        is_replayed = last_history_erasure(plan.pasts[plan.others[-1].shard].entries) is not None
+        is_replayed = last_history_erasure(plan.sources[plan.others[-1].shard].entries) is not None
         if not (is_replayed or plan.omits(DocumentId(SPACE, LAST_KEY))):
             raise Violation("archives", f"a restore brings back the erased history of {LAST_KEY} from a stale range")
     stage.resume_uploads(*world.names)
@@ -684,7 +684,7 @@ async def state_before_erasure(stage: EpisodeContext) -> None:
     plan = await stage.dry_run(N3, N4, N5, only=frozenset(), archive=True)
     archive = world.stores.archive_of(world.machines.cluster)
     kept = next(each.kept for each in plan.shards if each.shard == child)
-    lost = [note for note in map(parse_erased_name, archive.names(ERASED)) if note and (note.line, note.entry) > kept]
+    lost = [note for note in map(parse_erased_name, archive.names(ERASED)) if note and (note.timeline, note.entry) > kept]
     if lost and not ArchiveSource(archive, {PARENT: 0, child: MIDDLE}).lost_erasures(plan):
         raise Violation("archives", f"a recovery brings back the erased history of {LAST_KEY} without a warning")
     stage.resume_uploads(*world.names)
@@ -722,7 +722,7 @@ async def erasure_in_sibling(stage: EpisodeContext) -> None:
     missing = {path: objects.pop(path) for path in list(objects) if path in logs or path.endswith(ends)}
     plan = plan_restore(archive, latest=True, before_gaps=True)
     owner = next(each.shard for each in plan.others if each.start <= at < each.end)
-    if plan.pasts[owner].last < entry and not plan.omits(DocumentId(SPACE, key)):
+    if plan.sources[owner].last < entry and not plan.omits(DocumentId(SPACE, key)):
         raise Violation("archives", f"a restore brings back the erased history of {key}, because shard {child} has the erasure")
     objects.update(missing)
 
@@ -809,4 +809,4 @@ async def archive_after_interruption(stage: EpisodeContext) -> None:
 
 def _bases(stage: EpisodeContext, shard: ShardId) -> list[Base]:
     catalog = read_catalog(stage.world.stores.archive_of(stage.world.machines.cluster))
-    return [base for line in catalog.lines.of(shard).values() for base in line.bases]
+    return [base for timeline in catalog.timelines.of(shard).values() for base in timeline.bases]

@@ -205,7 +205,7 @@ async def damaged_pack_of_base(stage: EpisodeContext) -> None:
     for _ in range(OFFLOAD_ROUNDS):
         await stage.write(KEYS[:1])
         await stage.housekeep()
-        newest = max(read_catalog(world.stores.archive_of(world.machines.cluster)).lines[FIRST, 0].bases)
+        newest = max(read_catalog(world.stores.archive_of(world.machines.cluster)).timelines[FIRST, 0].bases)
         if newest.end.packs:
             break
     await _lose_everything(stage, ())
@@ -239,7 +239,7 @@ async def reloaded_only_in_parent(stage: EpisodeContext) -> None:
     archive = world.stores.archive_of(world.machines.cluster)
     damaged = {path: body[:-5] for path, body in objects.items() if f"/{PACKS}" in path}
     with patch.dict(objects, damaged), suppress(ArchiveDamaged):
-        if (base := plan_restore(archive).pasts[child].base) is not None and base.end.packs:
+        if (base := plan_restore(archive).sources[child].base) is not None and base.end.packs:
             raise Violation("losses", f"a restore loses the cold documents of shard {child} without --skip-unreadable")
     stage.resume_uploads(N2)
 
@@ -265,7 +265,7 @@ async def disputed_end_of_log(stage: EpisodeContext) -> None:
     ]
     with patch.dict(objects), suppress(ArchiveDamaged):
         world.stores.store.of(archive.cluster).create(name.replace(N2, N6), encode_log(archive.cluster, 1, differing))
-        if plan_restore(archive).pasts[FIRST].last < world.nodes[N2].core.replicas[FIRST].applied:
+        if plan_restore(archive).sources[FIRST].last < world.nodes[N2].core.replicas[FIRST].applied:
             raise Violation("losses", "a restore omits the commands on which log objects disagree without --skip-unreadable")
 
 
@@ -414,7 +414,7 @@ async def _recover_days_behind(stage: EpisodeContext) -> tuple[NodeId, dict[str,
 def _check_restores(archive: Archive, last: int) -> None:
     """Check that a restore without options is rejected, or includes this entry of the first shard."""
     with suppress(ArchiveDamaged):
-        if (restored := plan_restore(archive).pasts[FIRST].last) < last:
+        if (restored := plan_restore(archive).sources[FIRST].last) < last:
             raise Violation("losses", f"a restore without options ends at entry {restored}, although {last} was archived")
 
 

@@ -31,14 +31,14 @@ async def restored_log_partly_shipped(stage: EpisodeContext) -> None:
     stage.destroy_all()
     for path in [path for path in bucket.objects if path.partition("/")[2].startswith(FIRST_BASES)]:
         del bucket.objects[path]
-    kept = plan_restore(world.stores.archive_of(world.machines.cluster)).pasts[FIRST].last
+    kept = plan_restore(world.stores.archive_of(world.machines.cluster)).sources[FIRST].last
     await stage.let_operator_work(lambda: world.marks["restores"] > 0)
     cluster = world.machines.cluster.hex()
 
     def has_fork_and_metadata() -> bool:
         bases = ArchiveCopy(bucket, cluster).names(FIRST_BASES)  # a base can reach the fork before the log does
-        pasts, _ = read_catalog(Archive(ArchiveCopy(bucket, cluster, bases), cluster)).pasts()
-        return len(pasts) > 1 and pasts[FIRST].last > kept
+        sources, _ = read_catalog(Archive(ArchiveCopy(bucket, cluster, bases), cluster)).sources()
+        return len(sources) > 1 and sources[FIRST].last > kept
 
     await until(has_fork_and_metadata)
     folder = ArchiveCopy(bucket, cluster)
@@ -47,7 +47,7 @@ async def restored_log_partly_shipped(stage: EpisodeContext) -> None:
         archive = Archive(ArchiveCopy(bucket, cluster, [*folder.names(FIRST_BASES), *logs[count:]]), cluster)
         with suppress(ArchiveDamaged):
             plan = plan_restore(archive)
-            if (last := plan.pasts[FIRST].last) < kept and FIRST not in plan.catalog.before_gaps:
+            if (last := plan.sources[FIRST].last) < kept and FIRST not in plan.catalog.before_gaps:
                 raise Violation(
                     "losses", f"a restore kept shard {FIRST} up to entry {kept}, but the next silently ends at {last}"
                 )

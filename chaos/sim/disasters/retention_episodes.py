@@ -46,15 +46,15 @@ async def silent_child_retained(stage: EpisodeContext) -> None:
     await stage.elect(FIRST, other)
     await stage.elect(SYSTEM_SHARD, other)
     stage.resume_uploads(other)
-    while all(base.end.end == HASH_SPACE for base in bases_of(stage, FIRST) if base.name.line):
+    while all(base.end.end == HASH_SPACE for base in bases_of(stage, FIRST) if base.name.timeline):
         await stage.write(stage.keys_in(FIRST))
         await stage.ship()
-    await until(lambda: any(base.name.line for base in bases_of(stage, SYSTEM_SHARD)))
+    await until(lambda: any(base.name.timeline for base in bases_of(stage, SYSTEM_SHARD)))
     await stage.ship()
     archive = world.stores.archive_of(world.machines.cluster)
-    before = plan_restore(archive).pasts[child].last
+    before = plan_restore(archive).sources[child].last
     run_retention_days_later(stage)
-    if plan_restore(archive).pasts[child].last < before:
+    if plan_restore(archive).sources[child].last < before:
         raise Violation("archives", f"retention has deleted what shard {child} needs, and a restore omits its commands")
     stage.destroy_all()
 
@@ -91,12 +91,12 @@ async def unrecorded_fork_retained(stage: EpisodeContext) -> None:
     assert await stage.try_recovery(N2, N3) is None
     await stage.write()
     await stage.ship()
-    await until(lambda: any(base.name.line for base in bases_of(stage, SYSTEM_SHARD)))
+    await until(lambda: any(base.name.timeline for base in bases_of(stage, SYSTEM_SHARD)))
     archive = world.stores.archive_of(world.machines.cluster)
-    before = plan_restore(archive).pasts[FIRST].last
+    before = plan_restore(archive).sources[FIRST].last
     run_retention_days_later(stage)
     try:
-        after = plan_restore(archive).pasts[FIRST].last
+        after = plan_restore(archive).sources[FIRST].last
     except ArchiveDamaged as error:
         raise Violation("archives", f"retention has deleted what the new timeline needs: {error.message}") from error
     if after != before:

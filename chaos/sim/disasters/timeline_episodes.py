@@ -52,7 +52,9 @@ async def base_before_fork(stage: EpisodeContext) -> None:
     source = await _recover_until_shipped(stage, FIRST, N2, N3)
     stage.stall_uploads(source, prefix=LOGS)
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
-    await until(lambda: any(number and line.bases for number, line in read_catalog(archive).lines.of(FIRST).items()))
+    await until(
+        lambda: any(number and timeline.bases for number, timeline in read_catalog(archive).timelines.of(FIRST).items())
+    )
     stage.destroy_all()
 
 
@@ -144,7 +146,9 @@ async def _until_base(stage: EpisodeContext, shard: ShardId, end: int) -> None:
     """Wait until the archive has a base of `shard` whose hash range ends at `end`."""
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
     await until(
-        lambda: any(base.end.end == end for line in read_catalog(archive).lines.of(shard).values() for base in line.bases)
+        lambda: any(
+            base.end.end == end for timeline in read_catalog(archive).timelines.of(shard).values() for base in timeline.bases
+        )
     )
 
 
@@ -186,14 +190,14 @@ async def reshipped_entries_damaged(stage: EpisodeContext) -> None:
     await stage.write()
     await stage.ship()
     archive = world.stores.archive_of(world.machines.cluster)
-    _, line = max(read_catalog(archive).lines.of(FIRST).items())
-    index = line.lineage.fork - 1
-    names = tuple([each.name for each in line.segments if each.first <= index <= each.last])
+    _, timeline = max(read_catalog(archive).timelines.of(FIRST).items())
+    index = timeline.lineage.fork - 1
+    names = tuple([each.name for each in timeline.segments if each.first <= index <= each.last])
     intact = {path: body for path, body in objects.items() if path.endswith(names)}
     objects |= {path: body[:-5] for path, body in intact.items()}
-    past = read_catalog(archive).pasts()[0].get(FIRST)
+    source = read_catalog(archive).sources()[0].get(FIRST)
     objects |= intact
-    if past is not None and any(each.line == 0 and each.first <= index <= each.last for each in past.entries):
+    if source is not None and any(each.timeline == 0 and each.first <= index <= each.last for each in source.entries):
         raise Violation("states", "a restore replaces a survivor's uncommitted entries with those of the parent timeline")
     stage.resume_uploads(N1)
 
@@ -209,14 +213,14 @@ async def time_before_overwrite(stage: EpisodeContext) -> None:
     await stage.write(KEYS[:1])
     await stage.housekeep()
     archive, at_ms = world.stores.archive_of(world.machines.cluster), world.true_wall_ms
-    before = plan_restore(archive, at_ms).pasts[FIRST]
+    before = plan_restore(archive, at_ms).sources[FIRST]
     await stage.housekeep()
     stage.destroy(N2, N3)
     await stage.recover()
     await stage.write()
     await stage.ship()
     plan = plan_restore(archive, at_ms)
-    if plan.pasts[FIRST].lineage != before.lineage:
+    if plan.sources[FIRST].lineage != before.lineage:
         raise Violation("losses", f"a restore omits commands that a later recovery replaced, and reports {plan.left_out}")
 
 
@@ -274,7 +278,7 @@ async def time_in_reshipped_log(stage: EpisodeContext) -> None:
     await stage.ship()
     for latest in (True, False):
         plan = plan_restore(world.stores.archive_of(world.machines.cluster), at_ms, latest=latest)
-        if (end := plan.pasts[FIRST].last) < last:
+        if (end := plan.sources[FIRST].last) < last:
             raise Violation("losses", f"a restore ends at entry {end} instead of {last}, and reports {plan.left_out}")
 
 
@@ -298,8 +302,10 @@ async def time_before_two_recoveries(stage: EpisodeContext) -> None:
     await stage.write()
     await stage.housekeep()
     plan = plan_restore(world.stores.archive_of(world.machines.cluster), at_ms)
-    pasts = plan.pasts
-    if short := [shard for shard, end in ends.items() if pasts[shard].last < end or not pasts[shard].lineage.includes(0, end)]:
+    sources = plan.sources
+    if short := [
+        shard for shard, end in ends.items() if sources[shard].last < end or not sources[shard].lineage.includes(0, end)
+    ]:
         raise Violation("losses", f"a restore omits commands of the shards {short}, and reports {plan.left_out}")
 
 
@@ -323,18 +329,18 @@ async def _write_without(stage: EpisodeContext, name: NodeId) -> None:
 async def lines_out_of_order(stage: EpisodeContext) -> None:
     """A recovery runs with a fast clock, and its source is destroyed. The next has a correct clock and an older replica."""
     world = stage.world
-    await _abandon_fast_line(stage)
+    await _abandon_fast_timeline(stage)
     stage.restart(N2)
     await stage.try_recovery(N1, N3)
     await stage.write()
     await stage.housekeep()
     plan = plan_restore(world.stores.archive_of(world.machines.cluster))
     for shard in (SYSTEM_SHARD, FIRST):
-        if plan.pasts[shard].lineage.line != world.nodes[N2].core.replicas[shard].raft.configuration.lineage.line:
+        if plan.sources[shard].lineage.timeline != world.nodes[N2].core.replicas[shard].raft.configuration.lineage.timeline:
             raise Violation("losses", f"a restore returns shard {shard} to an abandoned timeline")
 
 
-async def _abandon_fast_line(stage: EpisodeContext) -> None:
+async def _abandon_fast_timeline(stage: EpisodeContext) -> None:
     """Recover on n1 with a fast clock, and destroy n1 when only the archive has a copy of the new timeline."""
     world, shards = stage.world, (SYSTEM_SHARD, FIRST)
     await _leave_one_voter(stage, shards)
@@ -344,7 +350,7 @@ async def _abandon_fast_line(stage: EpisodeContext) -> None:
         command = world.loop.begin(stage.try_recovery(N3))
         await until(lambda: {shard for shard, _ in world.growth.forked}.issuperset(shards))
         archive = world.stores.archive_of(world.machines.cluster)
-        await until(lambda: all(max(read_catalog(archive).lines.of(shard).items())[1].bases for shard in shards))
+        await until(lambda: all(max(read_catalog(archive).timelines.of(shard).items())[1].bases for shard in shards))
         await stage.ship()
         command.cancel()
     stage.destroy(N1)
@@ -353,15 +359,17 @@ async def _abandon_fast_line(stage: EpisodeContext) -> None:
 async def line_numbered_by_counter(stage: EpisodeContext) -> None:
     """Like `lines_out_of_order`, but the second recovery sends no timeline number, like the CLI of release 0.3."""
     world, shards = stage.world, (SYSTEM_SHARD, FIRST)
-    await _abandon_fast_line(stage)
-    with patch.object(sources, "next_line", lambda known, wall_ms: 0):
+    await _abandon_fast_timeline(stage)
+    with patch.object(sources, "next_timeline", lambda known, wall_ms: 0):
         await stage.try_recovery(N1, N3)
     await stage.write()
     await stage.housekeep()
-    lines = {shard: world.nodes[N2].core.replicas[shard].raft.configuration.lineage.line for shard in shards}
+    timelines = {shard: world.nodes[N2].core.replicas[shard].raft.configuration.lineage.timeline for shard in shards}
     plan = plan_restore(world.stores.archive_of(world.machines.cluster))
-    for shard, line in lines.items():
-        if plan.pasts[shard].lineage.line != line and not any(row.shard == shard and row.commands for row in plan.left_out):
+    for shard, timeline in timelines.items():
+        if plan.sources[shard].lineage.timeline != timeline and not any(
+            row.shard == shard and row.commands for row in plan.left_out
+        ):
             raise Violation("losses", f"a restore silently omits all commands of shard {shard} since its last recovery")
     await stage.let_operator_work(lambda: len(world.machines.existing) > 1)
     joined = world.machines.existing[-1].name
@@ -369,7 +377,7 @@ async def line_numbered_by_counter(stage: EpisodeContext) -> None:
     await stage.ship()
     stage.destroy(joined)
     for order in (await stage.dry_run(N1, N3, joined, only=frozenset(), archive=True)).shards:
-        if order.kept[0] != lines[order.shard] and not order.needs_give_up:
+        if order.kept[0] != timelines[order.shard] and not order.needs_give_up:
             raise Violation("losses", f"a recovery silently returns shard {order.shard} to an abandoned timeline")
     world.stores.replace()
     world.archives.exchanged(emptied=False)
@@ -401,15 +409,15 @@ async def time_in_damaged_reshipped_log(stage: EpisodeContext) -> None:
             await stage.write(KEYS[:1])
             await stage.ship()
     archive = world.stores.archive_of(world.machines.cluster)
-    if plan_restore(archive, at_ms).pasts[FIRST].last < last:
+    if plan_restore(archive, at_ms).sources[FIRST].last < last:
         raise Violation("losses", "a restore from an intact archive omits commands that only the first recovery shipped")
-    _, line = sorted(read_catalog(archive).lines.of(FIRST).items())[1]
-    names = tuple([each.name for each in line.segments if each.first <= line.lineage.fork and last <= each.last])
+    _, timeline = sorted(read_catalog(archive).timelines.of(FIRST).items())[1]
+    names = tuple([each.name for each in timeline.segments if each.first <= timeline.lineage.fork and last <= each.last])
     damaged = {path: body[:-5] for path, body in objects.items() if path.endswith(names)}
     others = {path: body for path, body in objects.items() if path not in damaged}
     for stored in (others | damaged, others):
         with patch.dict(objects, stored, clear=True), suppress(ArchiveDamaged):
-            if (end := plan_restore(archive, at_ms).pasts[FIRST].last) < last:
+            if (end := plan_restore(archive, at_ms).sources[FIRST].last) < last:
                 raise Violation("losses", f"a restore ends at entry {end} instead of {last} without --skip-unreadable")
 
 

@@ -56,7 +56,7 @@ async def upgrade_isolation_abandoned(stage: EpisodeContext) -> None:
         await stage.write()
     await stage.ship()
     plan = plan_restore(archive, latest=True)
-    if plan.pasts[FIRST].lineage.line and plan.metadata.isolated:
+    if plan.sources[FIRST].lineage.timeline and plan.metadata.isolated:
         raise Violation("losses", f"a restore applies the isolation in entry {isolated.index} to another timeline")
     stage.resume_uploads(*world.names)
     await stage.housekeep()
@@ -81,7 +81,9 @@ async def upgrade_isolation_after_padding(stage: EpisodeContext) -> None:
     await recover_with_padding(stage)
     stage.resume_uploads(N1)
     await stage.add_voter(FIRST, N4)
-    await until(lambda: any(number and line.bases for number, line in read_catalog(archive).lines.of(FIRST).items()))
+    await until(
+        lambda: any(number and timeline.bases for number, timeline in read_catalog(archive).timelines.of(FIRST).items())
+    )
     stage.stall_uploads(*world.names, prefix=BASES)
     await _restore_and_check(stage, *await _isolate_beside_old_node(stage, old=N4))
 
@@ -111,7 +113,7 @@ async def isolation_at_repeated_fork(stage: EpisodeContext) -> None:
         await stage.write()
     await stage.ship()
     plan = plan_restore(world.stores.archive_of(world.machines.cluster), latest=True)
-    if plan.pasts[FIRST].lineage.line > 1 and plan.metadata.isolated:
+    if plan.sources[FIRST].lineage.timeline > 1 and plan.metadata.isolated:
         raise Violation("losses", f"a restore applies the isolation in entry {isolated.index} to another timeline")
     stage.resume_uploads(*world.names)
     await freeze(frozen=False)

@@ -271,10 +271,10 @@ def _row(cluster: str, catalog: Catalog, plan: Plan | None) -> dict[str, Any]:
     gaps: missing entries that only restores to earlier times need.
     problems: error messages by object name.
     """
-    found, missing = catalog.pasts()
+    found, missing = catalog.sources()
     shards = len(found) + len(missing)
     if plan is not None:  # the last resort of --before-gaps assigns new IDs, under which nothing is archived
-        known = {*plan.system.ranges, *catalog.divisions, *[shard for shard, _ in catalog.lines]}
+        known = {*plan.system.ranges, *catalog.divisions, *[shard for shard, _ in catalog.timelines]}
         missing = {shard: why for shard, why in missing.items() if shard in known}
     return {
         "cluster": cluster,

@@ -39,12 +39,12 @@ def shard_rows(archive: Archive, plan: Plan) -> list[dict[str, Any]]:
             "shard": each.shard,
             "start": each.start,
             "end": each.end,
-            "base": "" if past.base is None else past.base.name.folder,
-            "last_entry": past.last,
-            "last_ms": newest_restored_ms(archive, past),
+            "base": "" if source.base is None else source.base.name.folder,
+            "last_entry": source.last,
+            "last_ms": newest_restored_ms(archive, source),
         }
         for each in plan.shard_map.shards
-        for past in [plan.pasts[each.shard]]
+        for source in [plan.sources[each.shard]]
     ]
 
 

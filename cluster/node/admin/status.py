@@ -296,7 +296,7 @@ def _archive_progress(core: NodeCore, settings: Mapping[str, str] = NO_ENTRIES) 
                 "shard_id": each.id,
                 "hash_begin": each.cache.interval[0],
                 "hash_end": each.cache.interval[1],
-                "line": each.raft.configuration.lineage.line,
+                "line": each.raft.configuration.lineage.timeline,
             }
             for each in archiver.restorable
         ],

@@ -9,7 +9,7 @@ therefore never finds a partial base that appears complete.
 Invariants:
 - A run deletes an object only after it has read the bases that replace it, including their packs and bundles.
 - Nothing is deleted unless every shard's leader has just confirmed that the archive can restore the shard's current timeline.
-- Nothing is deleted from an archive that contains a shard or a timeline (`line`) unknown to the cluster.
+- Nothing is deleted from an archive that contains a shard or a timeline unknown to the cluster.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ async def delete_outdated(
             pause_s = LOOK_EVERY_S
             if leads() and (thread is None or not thread.is_alive()):
                 try:
-                    if not (history := await known()).lines:
+                    if not (history := await known()).timelines:
                         raise Unavailable("not every shard's leader has confirmed its part of the archive (see moot status)")
                     arguments = (store, cluster, days, history, stopped)
                     thread = threading.Thread(target=_delete, args=arguments, name="retention", daemon=True)
@@ -137,11 +137,11 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
 
     Raises Unavailable, or ArchiveDamaged if a bundle is missing or the archive contains a foreign history.
     """
-    folders = [folder for line in store.folders(BASES) for folder in store.folders(line)]
+    folders = [folder for timeline in store.folders(BASES) for folder in store.folders(timeline)]
     bases = [base for base in map(parse_base_name, folders) if base is not None]
     complete, named, unreadable = _read_ends(store, cluster, bases)
     for base, end in complete.items():
-        _check_known(known, base.end, base.shard, base.line, day_of(end.now_ms))
+        _check_known(known, base.end, base.shard, base.timeline, day_of(end.now_ms))
     hints = list(map(parse_hint, store.names(HINTS)))
     abandoned = [each for each in hints if isinstance(each, IsolationHint)]
     checks = BaseVerifier(Archive(store, cluster))
@@ -152,7 +152,7 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
     for name, day in _logs_before(store, needed.day):
         parts = _parts(store, cluster, name)
         for part in parts or ():
-            _check_known(known, name, part.shard, part.line, day)
+            _check_known(known, name, part.shard, part.timeline, day)
         if parts is None or needed.has_log(parts):
             needed = needed.with_log_of(day)
             kept.append(parts)
@@ -202,11 +202,11 @@ def _read_ends(store: ObjectStore, cluster: str, bases: list[BaseName]) -> tuple
     return complete, named, unreadable
 
 
-def _check_known(known: KnownHistory, name: str, shard: ShardId, line: int, day: str) -> None:
+def _check_known(known: KnownHistory, name: str, shard: ShardId, timeline: int, day: str) -> None:
     """Raise ArchiveDamaged if an object belongs to a foreign history, which could depend on any older object."""
-    if not (known.has_shard(shard, day) and known.has_line(line)):
+    if not (known.has_shard(shard, day) and known.has_timeline(timeline)):
         raise ArchiveDamaged(
-            f"{name} belongs to shard {shard} in timeline {line}, which is unknown to this cluster", object=name
+            f"{name} belongs to shard {shard} in timeline {timeline}, which is unknown to this cluster", object=name
         )
 
 
@@ -224,7 +224,7 @@ def _needed(
     """
     usable = dict(complete)
     sound: set[BaseName] = set()
-    while (needed := needed_for(days, usable, now_ms, known.lines, known.recovered_ms)) is not None:
+    while (needed := needed_for(days, usable, now_ms, known.timelines, known.recovered_ms)) is not None:
         unread = [base for base in needed.oldest.values() if base not in sound]
         if not unread:
             break
@@ -233,7 +233,7 @@ def _needed(
                 sound.add(base)
                 continue
             del usable[base]
-            if not any((other.shard, other.line) == (base.shard, base.line) for other in usable):
+            if not any((other.shard, other.timeline) == (base.shard, base.timeline) for other in usable):
                 return None  # without a usable base, this timeline depends on an older one
     return needed
 

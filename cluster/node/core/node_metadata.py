@@ -36,8 +36,8 @@ _BEGUN = b"\x00begun"
 _BLANK = b"\x00blank"
 _BARRED = b"\x00barred/"
 _AGREED = b"\x00agreed"
-_ENDED_LINES = b"\x00ended-lines"
-_LINE_CEILING = b"\x00line-ceiling"
+_ENDED_TIMELINES = b"\x00ended-lines"
+_TIMELINE_CEILING = b"\x00line-ceiling"
 _CLUSTER_AHEAD = b"\x00cluster-ahead"
 _DIVERGENCES = b"\x00divergences"
 
@@ -209,26 +209,26 @@ def remember_agreed(batch: Batch, continuations: list[Continuation]) -> None:
     _put(batch, _AGREED, msgspec.msgpack.encode(rows))
 
 
-def ended_lines(engine: Engine) -> dict[ShardId, int]:
+def ended_timelines(engine: Engine) -> dict[ShardId, int]:
     """Return, by shard, the highest timeline that an accepted recovery plan ends. Raises StorageDamaged."""
-    stored = _get(engine, _ENDED_LINES)
+    stored = _get(engine, _ENDED_TIMELINES)
     try:
         return {} if stored is None else msgspec.msgpack.decode(stored, type=dict[ShardId, int])
     except msgspec.DecodeError as error:
         raise StorageDamaged(f"the timelines that recoveries have ended cannot be read: {error}") from error
 
 
-def remember_ended_lines(batch: Batch, lines: dict[ShardId, int]) -> None:
-    _put(batch, _ENDED_LINES, msgspec.msgpack.encode(lines))
+def remember_ended_timelines(batch: Batch, timelines: dict[ShardId, int]) -> None:
+    _put(batch, _ENDED_TIMELINES, msgspec.msgpack.encode(timelines))
 
 
-def line_ceiling(engine: Engine) -> int:
+def timeline_ceiling(engine: Engine) -> int:
     """Return the highest timeline number of any recovery plan that this node has accepted, or 0."""
-    return int.from_bytes(_get(engine, _LINE_CEILING) or b"", "big")
+    return int.from_bytes(_get(engine, _TIMELINE_CEILING) or b"", "big")
 
 
-def remember_line_ceiling(batch: Batch, line: int) -> None:
-    _put(batch, _LINE_CEILING, line.to_bytes(8, "big"))
+def remember_timeline_ceiling(batch: Batch, timeline: int) -> None:
+    _put(batch, _TIMELINE_CEILING, timeline.to_bytes(8, "big"))
 
 
 def cluster_ahead(engine: Engine) -> int:
@@ -294,8 +294,8 @@ class StoredState:
     relocated: dict[ShardId, RelocatedCopyRecord]
     blank: bool
     agreed: list[Continuation]
-    ended_lines: dict[ShardId, int]
-    line_ceiling: int
+    ended_timelines: dict[ShardId, int]
+    timeline_ceiling: int
     peer_stores: dict[NodeId, bytes]
     divergence_reports: list[Divergence]
 
@@ -307,8 +307,8 @@ def load(engine: Engine, records: ReplicaRecords) -> StoredState:
         relocated=aside(engine),
         blank=is_blank(engine),
         agreed=agreed(engine),
-        ended_lines=ended_lines(engine),
-        line_ceiling=line_ceiling(engine),
+        ended_timelines=ended_timelines(engine),
+        timeline_ceiling=timeline_ceiling(engine),
         peer_stores=peer_stores(engine),
         divergence_reports=divergence_reports(engine),
     )

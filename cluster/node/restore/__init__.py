@@ -2,8 +2,8 @@
 
 A quorum recovery reads the archive through this package too. The caller supplies the object store and the storage engine.
 
-A *timeline* is a numbered branch of a shard's log that a recovery or restore begins (`cluster.raft.lineage`). Identifiers call
-it `line`. A *restore source* is a base plus the log entries after it. Identifiers call it `past`.
+A *timeline* is a numbered branch of a shard's log that a recovery or restore begins (`cluster.raft.lineage`).
+A *restore source* is a base plus the log entries after it.
 
 catalog/            reads the archive: its bases, logs and timelines
 planning/           chooses the sources and the consistent cut, and audits the plan

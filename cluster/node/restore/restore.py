@@ -30,7 +30,14 @@ from cluster.node.restore.catalog.abandoned import carrying
 from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog, reset_cuts, sound
 from cluster.node.restore.catalog.dependencies import Load, MissingObjects, documents_of, find_lacks, listed_files
 from cluster.node.restore.catalog.fallback import exclude_damaged, fall_back
-from cluster.node.restore.catalog.source import LogSegment, RestoreSource, SourceMissing, entries_after, older_pasts, past_of
+from cluster.node.restore.catalog.source import (
+    LogSegment,
+    RestoreSource,
+    SourceMissing,
+    entries_after,
+    older_sources,
+    source_of,
+)
 from cluster.node.restore.catalog.stubs import Stub
 from cluster.node.restore.catalog.unreadable import UnreadableObject, hidden_from_restore
 from cluster.node.restore.planning.consistency import (
@@ -60,7 +67,7 @@ from cluster.node.restore.planning.salvage import salvage
 from cluster.node.restore.planning.sources import ArchivedRanges
 from cluster.node.restore.planning.stale import StaleCopies
 from cluster.raft.configuration import encode
-from cluster.raft.lineage import restored_line
+from cluster.raft.lineage import restored_timeline
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.shard.apply.cold_storage import whole_record
 from cluster.shard.archive.bases import LastRow
@@ -93,7 +100,7 @@ class Plan:
 
     metadata: the metadata of the cluster that wrote the archive, including that cluster's shard map. Its isolated commands
     refer to the restored shards.
-    pasts: the base and log entries from which each shard is restored, including shards that `shard_map` omits.
+    sources: the base and log entries from which each shard is restored, including shards that `shard_map` omits.
     erased: the documents that are omitted because they were erased after the target time.
     files: whether the archive has large files, or is missing some that the operator may copy into it later.
     newest_ms: the time of the newest restored command.
@@ -111,7 +118,7 @@ class Plan:
     system: SystemDocument
     metadata: ClusterMetadata
     shard_map: MapState
-    pasts: dict[ShardId, RestoreSource]
+    sources: dict[ShardId, RestoreSource]
     erased: ErasedDocuments
     files: bool
     newest_ms: int
@@ -125,20 +132,20 @@ class Plan:
     @property
     def objects(self) -> list[str]:
         """The objects that the restore reads, in order. A base appears more than once if several shards start from it."""
-        pasts = [self.pasts[shard.shard] for shard in self.others]
-        bases = [past.base for past in pasts if past.base is not None]
+        sources = [self.sources[shard.shard] for shard in self.others]
+        bases = [source.base for source in sources if source.base is not None]
         return [base.name.records(number) for base in bases for number in range(base.end.objects)] + self.logs
 
     @property
     def logs(self) -> list[str]:
         """The log objects that the restore reads."""
-        return sorted({segment.name for shard in self.others for segment in self.pasts[shard.shard].entries})
+        return sorted({segment.name for shard in self.others for segment in self.sources[shard.shard].entries})
 
     @property
     def healed(self) -> list[DocumentId]:
         """The documents whose replay includes a heal, and may therefore reproduce the outvoted state."""
-        segments = [segment for shard in self.others for segment in self.pasts[shard.shard].entries]
-        heals = [(each, heal) for each in segments for heal in self.catalog.heals.get((each.shard, each.line), ())]
+        segments = [segment for shard in self.others for segment in self.sources[shard.shard].entries]
+        heals = [(each, heal) for each in segments for heal in self.catalog.heals.get((each.shard, each.timeline), ())]
         return sorted({heal.document for each, heal in heals if each.first <= heal.entry <= each.last})
 
     @property
@@ -201,7 +208,7 @@ def _planned_or_advice(archive: Archive, catalog: Catalog, *, latest: bool, befo
             what for each, what in catalog.problems.items() if (base := parse_base_name(each)) and name == f"shard {base.shard}"
         ]
         what = ", and ".join([error.message, *damaged[-1:]])
-        if not before_gaps and _has_past_before_gaps(archive, unplanned, latest=latest):
+        if not before_gaps and _has_source_before_gaps(archive, unplanned, latest=latest):
             raise ArchiveDamaged(f"{what}; add --before-gaps to restore the state before the gap", object=name) from error
         if catalog.at_ms >= catalog.begins_ms:
             raise ArchiveDamaged(what, object=name) from error
@@ -209,7 +216,7 @@ def _planned_or_advice(archive: Archive, catalog: Catalog, *, latest: bool, befo
         raise InvalidRequest(f"the archive only reaches back to {begins:%Y-%m-%d %H:%M} UTC: {error.message}") from error
 
 
-def _has_past_before_gaps(archive: Archive, catalog: Catalog, *, latest: bool) -> bool:
+def _has_source_before_gaps(archive: Archive, catalog: Catalog, *, latest: bool) -> bool:
     try:
         planned(archive, catalog, latest=latest, before_gaps=True)
     except ArchiveDamaged:
@@ -220,7 +227,9 @@ def _has_past_before_gaps(archive: Archive, catalog: Catalog, *, latest: bool) -
 def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_gaps: bool = False) -> Plan:
     """Derive a plan from a catalog, and record the shards and their cuts in that catalog. Raises ArchiveDamaged."""
     catalog.before_splits = []
-    exclude_damaged(archive, catalog, [base for line in catalog.lines.of(SYSTEM_SHARD).values() for base in line.sources])
+    exclude_damaged(
+        archive, catalog, [base for timeline in catalog.timelines.of(SYSTEM_SHARD).values() for base in timeline.usable_bases]
+    )
     newest = _newest_metadata(archive, catalog)
     for recovery in () if newest is None else newest.recoveries:
         for row in recovery.shards if recovery.at_ms > catalog.at_ms else ():
@@ -228,10 +237,10 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     _note_unrecorded_recoveries(archive, catalog, newest)
     if before_gaps:
         end_system_before_gap(catalog)
-    pasts, missing = catalog.pasts()
-    if SYSTEM_SHARD not in pasts:
+    sources, missing = catalog.sources()
+    if SYSTEM_SHARD not in sources:
         raise SourceMissing.of(SYSTEM_SHARD, missing.get(SYSTEM_SHARD, "the archive is empty"))
-    system = replay_metadata(archive, pasts[SYSTEM_SHARD])
+    system = replay_metadata(archive, sources[SYSTEM_SHARD])
     cuts, gaps = dict(catalog.cuts), dict(catalog.before_gaps)
     try:
         ending, fullest = _regular_ending(archive, catalog, system, latest=latest, before_gaps=before_gaps)
@@ -242,29 +251,29 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
         if not (before_gaps and lacks_source) or (layout := salvage(archive, catalog, system)) is None:
             raise
         ending, fullest = end_salvaged(layout, error.message), layout
-    shard_map, pasts = ending.layout.shard_map, ending.layout.pasts
-    _find_code(archive, catalog, system, pasts[SYSTEM_SHARD], _deployed(system) - archive.codes)
+    shard_map, sources = ending.layout.shard_map, ending.layout.sources
+    _find_code(archive, catalog, system, sources[SYSTEM_SHARD], _deployed(system) - archive.codes)
     for code_hash in _deployed(system) - archive.codes:
         raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
     catalog.mapped = sorted([each.shard for each in shard_map.shards])
-    isolated = restored_isolations(catalog, {shard: pasts[shard] for shard in catalog.mapped}, system.metadata, newest)
+    isolated = restored_isolations(catalog, {shard: sources[shard] for shard in catalog.mapped}, system.metadata, newest)
     metadata = replace(system.metadata, isolated=isolated)
     assert metadata.shard_map is not None, "replay_metadata has found one"
     mapped = metadata.shard_map.shards
-    erased = erased_later(archive, catalog.lines, ending.layout, metadata.recoveries, mapped, catalog.divisions)
+    erased = erased_later(archive, catalog.timelines, ending.layout, metadata.recoveries, mapped, catalog.divisions)
     files = any(True for _ in archive.names(FILES))
     newest_ms = catalog.newest_ms
-    hidden = hidden_from_restore(catalog, pasts)
+    hidden = hidden_from_restore(catalog, sources)
     ends = early_ends(archive, catalog, ending, system.metadata)
     # The audit counts no commands that follow a gap at which the planner has cut a shard. It does count them at other ends.
     catalog.before_gaps = {shard: ends[shard] for shard in catalog.before_gaps}
     left_out = audited(archive, catalog, ending._replace(latest=fullest), system.metadata)
     catalog.before_gaps = ends
     if left_out or catalog.before_gaps:
-        newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
+        newest_ms = max([newest_restored_ms(archive, sources[shard]) for shard in catalog.mapped])
     earlier = sorted(set(short_of_records(catalog, ending.latest, system.metadata).values()) - {""})
     return Plan(
-        catalog, system, metadata, shard_map, pasts, erased, files, newest_ms, left_out, ending.unverified, hidden, earlier
+        catalog, system, metadata, shard_map, sources, erased, files, newest_ms, left_out, ending.unverified, hidden, earlier
     )
 
 
@@ -293,10 +302,10 @@ def _regular_ending(
 def _note_unrecorded_recoveries(archive: Archive, catalog: Catalog, newest: ClusterMetadata | None) -> None:
     """Date the recoveries whose records are not archived by their timeline numbers, unless an earlier command refutes that."""
     recorded = recorded_forks(() if newest is None else newest.recoveries)
-    for (shard, number), line in sorted(catalog.lines.items()):
-        fork = line.lineage.fork
+    for (shard, number), timeline in sorted(catalog.timelines.items()):
+        fork = timeline.lineage.fork
         if number * 1000 > catalog.at_ms and (shard, fork) not in recorded:
-            own = entries_after(sorted(line.segments), fork)
+            own = entries_after(sorted(timeline.segments), fork)
             times = (entry_time_ms(payload) for segment in own for _, payload in commands_of(archive, segment))
             if next(times, math.inf) > catalog.at_ms:
                 catalog.note_later_recovery(shard, LogIndex(fork - 1))
@@ -319,7 +328,7 @@ def checked(
     """
     while True:
         catalog = plan.catalog
-        loads = [Load(shard.shard, plan.pasts[shard.shard], partial(plan.restores, shard)) for shard in plan.others]
+        loads = [Load(shard.shard, plan.sources[shard.shard], partial(plan.restores, shard)) for shard in plan.others]
         lacks = find_lacks(archive, loads, offloads=False, files=files)
         code = lacks.code.keys() | (_deployed(plan.system) - lacks.bundles)
         if not catalog.whole and (lacks.bases or lacks.stubs or code - plan.system.bundles.keys()):
@@ -333,7 +342,7 @@ def checked(
     for name in map(code_name, lacks.bundles):  # an earlier listing may have missed it
         catalog.problems.pop(name, None)
     catalog.files_unarchived = lacks.files_unarchived
-    _find_code(archive, catalog, plan.system, plan.pasts[SYSTEM_SHARD], code)
+    _find_code(archive, catalog, plan.system, plan.sources[SYSTEM_SHARD], code)
     _check_code(plan, lacks)
     if not skip_unreadable:
         refuse_losses(plan, lacks.stubs)
@@ -361,14 +370,14 @@ def refuse_losses(plan: Plan, stubs: Sequence[Stub] = ()) -> None:
         )
 
 
-def _find_code(archive: Archive, catalog: Catalog, system: SystemDocument, past: RestoreSource, wanted: Set[bytes]) -> None:
+def _find_code(archive: Archive, catalog: Catalog, system: SystemDocument, source: RestoreSource, wanted: Set[bytes]) -> None:
     """Search the deployments before the system shard's base for unreadable bundles, and add them to `system.bundles`.
 
     wanted: the hashes of the unreadable bundles. Those that the plan did not already have are recorded as problems.
     """
     for name in map(code_name, wanted - system.bundles.keys()):
         catalog.problems.setdefault(name, f"{name} is missing")
-    for older in older_pasts(catalog.lines, catalog.divisions, past):
+    for older in older_sources(catalog.timelines, catalog.divisions, source):
         if wanted <= system.bundles.keys():
             return
         with suppress(ArchiveDamaged):
@@ -407,7 +416,7 @@ def _newest_metadata(archive: Archive, catalog: Catalog) -> ClusterMetadata | No
     """
     if catalog.at_ms < math.inf:
         with suppress(ArchiveDamaged):
-            return replay_metadata(archive, past_of(catalog.lines, catalog.divisions, SYSTEM_SHARD)).metadata
+            return replay_metadata(archive, source_of(catalog.timelines, catalog.divisions, SYSTEM_SHARD)).metadata
     return None
 
 
@@ -443,8 +452,8 @@ class Restore:
 
         Raises ArchiveDamaged, Unavailable and any error of the engine. After an error, the engine must be discarded.
         """
-        line = restored_line(self._plan.catalog.highest_line, now_ms, self._number)
-        logs = [self._log(shard.shard, line) for shard in self._plan.others]
+        timeline = restored_timeline(self._plan.catalog.highest_timeline, now_ms, self._number)
+        logs = [self._log(shard.shard, timeline) for shard in self._plan.others]
         self._write_code()
         for shard in self._plan.others:
             yield from self._write_records(shard)
@@ -452,12 +461,12 @@ class Restore:
         batch = Batch()
         for log in logs:
             log.end(batch)
-        self._write_metadata(self._log(SYSTEM_SHARD, line), now_ms, batch)
+        self._write_metadata(self._log(SYSTEM_SHARD, timeline), now_ms, batch)
         self._write(batch)
         self._engine.sync()
 
-    def _log(self, shard: ShardId, line: int) -> _Log:
-        return _Log(shard, self._plan.pasts[shard], line, self._node.node, self._engine)
+    def _log(self, shard: ShardId, timeline: int) -> _Log:
+        return _Log(shard, self._plan.sources[shard], timeline, self._node.node, self._engine)
 
     def _write(self, batch: Batch) -> None:
         while True:
@@ -482,11 +491,11 @@ class Restore:
 
     def _write_records(self, shard: Shard) -> Iterator[str]:
         """Write the checkpoints of a shard's base, which may be a base of one of its ancestors."""
-        past = self._plan.pasts[shard.shard]
+        source = self._plan.sources[shard.shard]
         records = CheckpointStore(self._engine, shard.shard)
-        if past.base is None:
+        if source.base is None:
             return
-        for name, (pieces, rows) in sound(self._archive.with_rows(past.base)):
+        for name, (pieces, rows) in sound(self._archive.with_rows(source.base)):
             batch = Batch()
             self._write_rows(shard, rows, batch)
             for stored, body in pieces:
@@ -532,10 +541,10 @@ class Restore:
 
     def _write_entries(self, logs: list[_Log]) -> Iterator[str]:
         """Read each log object once and write its entries to the shards that need them, in no particular order."""
-        inherited = {log.shard: self._plan.catalog.inherited_isolations(log.shard, log.past) for log in logs}
+        inherited = {log.shard: self._plan.catalog.inherited_isolations(log.shard, log.source) for log in logs}
         wanted: dict[str, list[tuple[_Log, LogSegment]]] = {}
         for log in logs:
-            for segment in log.past.entries:
+            for segment in log.source.entries:
                 wanted.setdefault(segment.name, []).append((log, segment))
         for name, pieces in sound(self._archive.logs(self._plan.logs)):
             batch = Batch()
@@ -552,7 +561,7 @@ class Restore:
         metadata = restored_metadata(
             self._plan.metadata,
             self._plan.shard_map,
-            self._plan.pasts,
+            self._plan.sources,
             self._node,
             self._archive.cluster,
             now_ms,
@@ -566,13 +575,13 @@ class Restore:
 class _Log:
     """A builder for the Raft log of one restored shard.
 
-    line: the timeline that the restore begins.
-    lineage: the shard's lineage, whose last timeline is `line`.
+    timeline: the timeline that the restore begins.
+    lineage: the shard's lineage, whose last timeline is `timeline`.
     """
 
-    def __init__(self, shard: ShardId, past: RestoreSource, line: int, node: NodeId, engine: Engine) -> None:
-        self.past = past
-        self.lineage = past.restored(line)
+    def __init__(self, shard: ShardId, source: RestoreSource, timeline: int, node: NodeId, engine: Engine) -> None:
+        self.source = source
+        self.lineage = source.restored(timeline)
         self.shard = shard
         self._node = node
         self._engine = engine
@@ -591,18 +600,18 @@ class _Log:
 
         Configuration entries are not archived, so those at which documents begin a new epoch are recreated.
         """
-        past, end = self.past, self.lineage.fork
-        begun = (past.base.end.term, past.base.end.now_ms) if past.base is not None else (Term(1), 0)
-        archived = past.entries[-1].last if past.entries else past.point
+        source, end = self.source, self.lineage.fork
+        begun = (source.base.end.term, source.base.end.now_ms) if source.base is not None else (Term(1), 0)
+        archived = source.entries[-1].last if source.entries else source.point
         newest = max(self._terms.values(), default=begun[0])
         self.add(Run(LogIndex(archived + 1), newest, [b""] * (end - archived)), batch)
         starts = [(first, self._terms[first]) for first in sorted(self._terms)]
         for index in self.lineage.forks:
-            if index > past.point:
+            if index > source.point:
                 term = next(term for first, term in reversed(starts) if first <= index)
                 put_entries(self.shard, Run(index, term, [encode(self._configuration(index))]), batch)
         store_note(CheckpointStore(self._engine, self.shard), IsolationRecord(tuple(self._isolations)), batch)
-        self.found(past.point, begun[0], starts, begun[1], batch)
+        self.found(source.point, begun[0], starts, begun[1], batch)
 
     def found(self, point: LogIndex, term: Term, starts: list[tuple[LogIndex, Term]], now_ms: int, batch: Batch) -> None:
         """Write the log's metadata, with a snapshot at `point`.
@@ -624,4 +633,6 @@ class _Log:
         """Return the configuration at `index`: the new node as the only voter, and the lineage up to that index."""
         lineage = self.lineage.until(index)
         places = ((REPLICA, self._node),)
-        return Configuration((REPLICA,), places=places, recovered=lineage.forks, lines=lineage.lines, inherited=self.past.point)
+        return Configuration(
+            (REPLICA,), places=places, recovered=lineage.forks, lines=lineage.timelines, inherited=self.source.point
+        )

@@ -48,7 +48,7 @@ class ArchiveSource:
     replicas: all copies on the survivors. They reveal a stale range even if the archive has nothing of their shards.
     histories: the candidates to recover from. They are the newest entries of every timeline, and every usable base together
     with the entries after it.
-    problems, highest_line: see `Catalog`.
+    problems, highest_timeline: see `Catalog`.
     """
 
     def __init__(self, archive: Archive, starts: Mapping[ShardId, int], replicas: Iterable[SurvivingReplica] = ()) -> None:
@@ -56,13 +56,21 @@ class ArchiveSource:
         # A survivor that was offline, or a shard that was idle, needs objects from older days.
         self._catalog = catalog = read_catalog(archive, whole=True)
         self.problems = catalog.problems
-        self.highest_line = catalog.highest_line
+        self.highest_timeline = catalog.highest_timeline
         self.provenance = Provenance(archive, catalog)
         self._known = frozenset(starts)
         self._starts = frozenset(starts.values())
         self._surviving = [
             ArchivedHistory(
-                each.shard, starts[each.shard], each.end, each.line, NEVER, each.last_term, each.last_index, 0, complete=False
+                each.shard,
+                starts[each.shard],
+                each.end,
+                each.timeline,
+                NEVER,
+                each.last_term,
+                each.last_index,
+                0,
+                complete=False,
             )
             for each in replicas
             if each.shard in starts
@@ -81,30 +89,30 @@ class ArchiveSource:
 
     def _find_histories(self) -> None:
         archive, catalog, ranges = self.archive, self._catalog, self._ranges
-        newest, _ = catalog.pasts()
+        newest, _ = catalog.sources()
         self.histories: list[ArchivedHistory] = []
-        for (shard, number), line in catalog.lines.items():
-            there = line.chain(None)
-            if shard in ranges.newest and there and not line.ends_before_fork:
-                term, time_ms = _last_term(archive, line.bases, there[-1]), max(each.time_ms for each in there)
+        for (shard, number), timeline in catalog.timelines.items():
+            there = timeline.chain(None)
+            if shard in ranges.newest and there and not timeline.ends_before_fork:
+                term, time_ms = _last_term(archive, timeline.bases, there[-1]), max(each.time_ms for each in there)
                 owned, first, last = ranges.newest[shard], there[0].first, there[-1].last
                 history = ArchivedHistory(shard, *owned, number, first, term, last, time_ms, complete=False)
                 history = replace(history, splits=tuple(ranges.splits_in(there)), heals=ranges.heals_in(there))
-                terms = tuple([(each, *span) for each, span in sorted(line.terms.items())])
+                terms = tuple([(each, *span) for each, span in sorted(timeline.terms.items())])
                 self.histories.append(replace(history, isolations=ranges.isolations_of(shard, number), terms=terms))
-        pasts = {
-            replace(history, last_term=_term_of(archive, past)): past
+        sources = {
+            replace(history, last_term=_term_of(archive, source)): source
             for shard in ranges.newest
-            for history, past in ranges.histories(shard, newest.get(shard), earlier=True)
+            for history, source in ranges.histories(shard, newest.get(shard), earlier=True)
         }
-        overlaps = Overlaps(each for each in (*self.histories, *pasts, *self._surviving) if each.shard in self._known)
+        overlaps = Overlaps(each for each in (*self.histories, *sources, *self._surviving) if each.shard in self._known)
         stale = StaleCopies(archive, catalog, ranges)
-        self._pasts = {
-            stale.narrowed(overlaps.without_stale_range(archive, history, past), past, self._starts): past
-            for history, past in pasts.items()
+        self._sources = {
+            stale.narrowed(overlaps.without_stale_range(archive, history, source), source, self._starts): source
+            for history, source in sources.items()
         }
-        self._successors = successors_of(archive, self._pasts, self._surviving)
-        self.histories += [each for each in self._pasts if not self._is_replaced(each)]
+        self._successors = successors_of(archive, self._sources, self._surviving)
+        self.histories += [each for each in self._sources if not self._is_replaced(each)]
 
     def _is_replaced(self, history: ArchivedHistory) -> bool:
         """Whether a recovery abandoned a history, and later timelines cover its range. An outdated map may still list it."""
@@ -112,18 +120,18 @@ class ArchiveSource:
             return False
         successor = self._successors[history]
         reached = successor.end
-        for start, end in sorted((each.start, each.end) for each in self._pasts if each.line >= successor.line):
+        for start, end in sorted((each.start, each.end) for each in self._sources if each.timeline >= successor.timeline):
             reached = max(reached, end) if start <= reached else reached
         return reached >= history.end
 
     def hidden_entries(self, plan: RecoveryPlan) -> Iterator[UnreadableObject]:
         """Yield, for each shard of a plan, an unreadable object that may prevent it from keeping later entries."""
         known = self._known.union(each.shard for each in self.histories)
-        ends = {each.shard: (each.line, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
+        ends = {each.shard: (each.timeline, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
         for order in plan.shards if self.problems else ():
-            past = self._pasts[order.archived] if order.origin is Origin.ARCHIVE and order.archived else None
-            hiding = [*hiding_objects(self._catalog, order.shard, order.kept, known, past), *self._bases_of_ancestors(order)]
-            has = order.extent.line, order.extent.index
+            source = self._sources[order.archived] if order.origin is Origin.ARCHIVE and order.archived else None
+            hiding = [*hiding_objects(self._catalog, order.shard, order.kept, known, source), *self._bases_of_ancestors(order)]
+            has = order.extent.timeline, order.extent.index
             if order.origin is not Origin.PARENT and has < ends.get(order.shard, has):
                 later = f"has entries of shard {order.shard} up to {ends[order.shard][1]}"
             elif hiding:
@@ -149,15 +157,15 @@ class ArchiveSource:
         Each of these warnings requires `--give-up`. The plan also records where each stale copy ends.
         """
         placed = self._known.union(each.shard for each in self.histories)
-        shards = [self._name_newer_lines(self._name_unknown_children(each)) for each in plan.shards]
-        for (shard, number), line in sorted(self._catalog.lines.items()):
-            last = max([each.last for each in line.segments if each.first <= each.last], default=0)
+        shards = [self._name_newer_timelines(self._name_unknown_children(each)) for each in plan.shards]
+        for (shard, number), timeline in sorted(self._catalog.timelines.items()):
+            last = max([each.last for each in timeline.segments if each.first <= each.last], default=0)
             if last and shard not in placed:
                 caution = (
                     f"the archive has entries of shard {shard} up to {last}, which may belong to this range and will be lost"
                 )
                 shards = [
-                    each.abandoning(shard, caution) if each.end and self._proven_line(each) <= number else each
+                    each.abandoning(shard, caution) if each.end and self._proven_timeline(each) <= number else each
                     for each in shards
                 ]
         return replace(plan, shards=tuple(map(self._with_stale_end, self._name_heirs(self._name_takeovers(shards)))))
@@ -168,14 +176,14 @@ class ArchiveSource:
         If that shard has a quorum, the warning goes to the other shard, which is recovered without the range.
         """
         planned = {each.shard: each for each in orders}
-        lines = dict(sorted((each.shard, each.line) for each in self._surviving if each.last_index))
+        timelines = dict(sorted((each.shard, each.timeline) for each in self._surviving if each.last_index))
         by_age = sorted(self._successors.items(), key=lambda each: each[1].recency)
         for shard, later in {history.shard: successor for history, successor in by_age}.items():
             order, heir = planned.get(shard), planned.get(later.shard)
-            if order is not None and order.kept[0] < later.line:
+            if order is not None and order.kept[0] < later.timeline:
                 caution = f"an earlier recovery gave this range to shard {later.shard}: {_LOST_SINCE}"
                 planned[shard] = order.abandoning(later.shard, caution)
-            elif order is None and heir is not None and lines.get(shard, math.inf) < later.line == heir.kept[0]:
+            elif order is None and heir is not None and timelines.get(shard, math.inf) < later.timeline == heir.kept[0]:
                 caution = f"an earlier recovery gave it the range that shard {shard} keeps: in that range, {_LOST_SINCE}"
                 planned[heir.shard] = heir.abandoning(later.shard, caution)
         return planned.values()
@@ -187,90 +195,97 @@ class ArchiveSource:
         """
         planned = {each.shard: each for each in orders}
         ranged = sorted([each for each in planned.values() if each.end], key=lambda each: each.start, reverse=True)
-        by_age = sorted(self._surviving, key=lambda each: (each.line, -each.end))
+        by_age = sorted(self._surviving, key=lambda each: (each.timeline, -each.end))
         keepers = {each.shard: each for each in by_age if each.last_index and each.shard not in planned}
         unknown = [each for each in self.histories if each.shard not in self._known and each.shard not in planned]
         for heir in {each.shard: each for each in sorted(unknown, key=lambda each: each.recency)}.values():
             parent = next((each.shard for each in ranged if each.start <= heir.start), None)
             for keeper in keepers.values():
-                if parent is not None and keeper.line < heir.line and keeper.start < heir.end and heir.start < keeper.end:
+                if (
+                    parent is not None
+                    and keeper.timeline < heir.timeline
+                    and keeper.start < heir.end
+                    and heir.start < keeper.end
+                ):
                     has = f"the archive has later entries of shard {heir.shard} in the range that shard {keeper.shard} keeps"
                     planned[parent] = planned[parent].abandoning(heir.shard, f"{has}: they are lost")
         return planned.values()
 
     def _with_stale_end(self, order: ShardRecovery) -> ShardRecovery:
         """Record where an ancestor's copy of a range ends, if nothing shows that it has owned the range since a recovery."""
-        source = order.archived
-        if order.origin is not Origin.ARCHIVE or source is None or source.start == order.start:
+        history = order.archived
+        if order.origin is not Origin.ARCHIVE or history is None or history.start == order.start:
             return order
-        past = self._pasts[source]
-        last = last_owned(self.archive, source, past, order.start, self._ranges.splits_in(past.entries))
-        if last == past.last:
+        source = self._sources[history]
+        last = last_owned(self.archive, history, source, order.start, self._ranges.splits_in(source.entries))
+        if last == source.last:
             return order
-        return replace(order, stale_end=StaleEnd(past.lineage.until(last).line, last, restored_ms_at(self.archive, past, last)))
+        return replace(
+            order, stale_end=StaleEnd(source.lineage.until(last).timeline, last, restored_ms_at(self.archive, source, last))
+        )
 
     def _name_unknown_children(self, order: ShardRecovery) -> ShardRecovery:
         """Warn of the shards that no survivor knows, and of whose ranges the source may have only a stale copy."""
-        source = order.archived
-        if order.origin is not Origin.ARCHIVE or source is None:
+        history = order.archived
+        if order.origin is not Origin.ARCHIVE or history is None:
             return order
         unknown = [each for each in self.histories if each.shard not in self._known]
-        inside = [each for each in Overlaps(unknown).within(source) if each.start < order.end and order.start < each.end]
+        inside = [each for each in Overlaps(unknown).within(history) if each.start < order.end and order.start < each.end]
         for child in {each.shard: each for each in sorted(inside, key=lambda each: each.recency)}.values():
-            if not has_taken_over(self.archive, self._pasts[source], child):
+            if not has_taken_over(self.archive, self._sources[history], child):
                 has = f"the archive has entries of shard {child.shard} in this range, up to {child.last_index}"
                 order = order.abandoning(child.shard, f"{has}: they are lost")
         return order
 
-    def _name_newer_lines(self, order: ShardRecovery) -> ShardRecovery:
+    def _name_newer_timelines(self, order: ShardRecovery) -> ShardRecovery:
         """Warn of the timelines that are newer than the source, despite their lower numbers
         (`cluster.node.restore.catalog.timeline_order`).
         """
-        source = order.archived
-        if order.origin is not Origin.ARCHIVE or source is None:
+        history = order.archived
+        if order.origin is not Origin.ARCHIVE or history is None:
             return order
-        until_ms = partial(abandoned_until_ms, self._catalog.lines, source.shard, self._pasts[source].lineage)
+        until_ms = partial(abandoned_until_ms, self._catalog.timelines, history.shard, self._sources[history].lineage)
         inside = [each for each in self.histories if each.shard == order.shard or order.start < each.start < order.end]
-        for shard in sorted({each.shard for each in inside if each.time_ms > until_ms(each.line)}):
+        for shard in sorted({each.shard for each in inside if each.time_ms > until_ms(each.timeline)}):
             has = f"shard {shard} has newer commands in a timeline with a lower number, as after a recovery with a wrong clock"
             order = order.abandoning(shard, f"{has}: they are lost, unless a survivor has them and you omit --archive")
         return order
 
-    def _proven_line(self, order: ShardRecovery) -> int:
+    def _proven_timeline(self, order: ShardRecovery) -> int:
         """Return the newest timeline in which a source certainly owned its whole range
         (`cluster.node.restore.catalog.overlaps`).
         """
         if order.origin is not Origin.ARCHIVE or order.archived is None:
             return order.kept[0]
-        past = self._pasts[order.archived]
-        return past.lineage.until(past.point).line
+        source = self._sources[order.archived]
+        return source.lineage.until(source.point).timeline
 
     def lost_erasures(self, plan: RecoveryPlan) -> list[ErasureMarkerName]:
         """Return the archived erasures that a plan does not keep, whose data therefore reappears. Raises Unavailable."""
         orders = {each.shard: self._with_stale_end(each) for each in plan.shards if each.shard != SYSTEM_SHARD}
-        oldest = min(map(self._proven_line, orders.values()), default=math.inf)
-        hashes = erased_key_hashes(self._catalog.lines)
+        oldest = min(map(self._proven_timeline, orders.values()), default=math.inf)
+        hashes = erased_key_hashes(self._catalog.timelines)
         from_ancestors = [each for each in orders.values() if each.origin is not Origin.NOTHING and each.log_start < each.start]
 
         def is_kept(note: ErasureMarkerName) -> bool:
             at = hashes.get(note, HASH_SPACE)
-            if any(each.start <= at < each.end and each.kept < (note.line, note.entry) for each in from_ancestors):
+            if any(each.start <= at < each.end and each.kept < (note.timeline, note.entry) for each in from_ancestors):
                 return False  # the shard that logged the erasure may keep it, but no longer has the document
             order = orders.get(note.shard)
             if order is None:  # the shard has a quorum, or this or an earlier recovery lost its split
-                return note.shard in self._known or note.line < oldest
+                return note.shard in self._known or note.timeline < oldest
             if order.stale_end is not None:
-                return (note.line, note.entry) <= order.kept
-            return order.origin is Origin.NOTHING or (note.line, order.start, note.entry) <= order.recency
+                return (note.timeline, note.entry) <= order.kept
+            return order.origin is Origin.NOTHING or (note.timeline, order.start, note.entry) <= order.recency
 
         try:
-            return list(lost_erasures(self.archive, self._catalog.lines, is_kept))
+            return list(lost_erasures(self.archive, self._catalog.timelines, is_kept))
         except ArchiveDamaged:  # a corrupt marker must not block a recovery, and its name suffices for a warning
             return [note for note in map(parse_erased_name, self.archive.names(ERASED)) if note and not is_kept(note)]
 
-    def inherited_isolations(self, shard: ShardId, past: RestoreSource) -> list[Isolation]:
+    def inherited_isolations(self, shard: ShardId, source: RestoreSource) -> list[Isolation]:
         """See `Catalog.inherited_isolations`."""
-        return self._catalog.inherited_isolations(shard, past)
+        return self._catalog.inherited_isolations(shard, source)
 
     def missing(self, order: ShardRecovery) -> RestoreSource | list[LogSegment]:
         """Return the data to send to a shard's source node: segments that extend a survivor's log, or a whole restore source.
@@ -279,8 +294,8 @@ class ArchiveSource:
         """
         assert order.archived is not None, "the plan uses the archive"
         if order.origin is not Origin.SURVIVOR:
-            return self._pasts[order.archived]
-        there = self._catalog.lines[order.shard, order.archived.line].chain(None)
+            return self._sources[order.archived]
+        there = self._catalog.timelines[order.shard, order.archived.timeline].chain(None)
         first = _common(self.archive, there, order)
         if there[0].first <= first:
             return [each._replace(first=max(each.first, first)) for each in there if each.last >= first]
@@ -296,10 +311,10 @@ def _widened(archive: Archive, catalog: Catalog, known: Mapping[ShardId, Interva
     """
     widened, ends = dict(known), sorted({end for _, end in known.values()})
     for shard, (start, end) in known.items():
-        lines = catalog.lines.of(shard).values()
+        timelines = catalog.timelines.of(shard).values()
         if shard != SYSTEM_SHARD and end < HASH_SPACE:
-            based = min([base.name.point for line in lines for base in line.bases], default=NEVER)
-            entries = [each for line in lines for part in line.chains()[:1] if part[0].first == 1 for each in part]
+            based = min([base.name.point for timeline in timelines for base in timeline.bases], default=NEVER)
+            entries = [each for timeline in timelines for part in timeline.chains()[:1] if part[0].first == 1 for each in part]
             highest = max(_created_hashes(archive, [each for each in entries if each.first <= based]), default=start)
             widened[shard] = start, max(end, ends[bisect_right(ends, highest)])
     return widened
@@ -312,11 +327,11 @@ def _created_hashes(archive: Archive, entries: Iterable[LogSegment]) -> Iterator
             yield from [key_hash(each.space, each.key) for each in commands if each.kind in _CREATIONS]
 
 
-def _term_of(archive: Archive, past: RestoreSource) -> Term:
+def _term_of(archive: Archive, source: RestoreSource) -> Term:
     """Return the term of a restore source's last entry, or of its base."""
-    if past.entries:
-        return _last_term(archive, (), past.entries[-1])
-    return UNKNOWN_TERM if past.base is None else past.base.end.term
+    if source.entries:
+        return _last_term(archive, (), source.entries[-1])
+    return UNKNOWN_TERM if source.base is None else source.base.end.term
 
 
 def _last_term(archive: Archive, bases: Iterable[Base], end: LogSegment) -> Term:
@@ -346,11 +361,11 @@ def _common(archive: Archive, there: list[LogSegment], survivor: ShardRecovery) 
     return LogIndex(survivor.commit_index + 1)
 
 
-def record_portions(archive: Archive, past: RestoreSource, order: ShardRecovery) -> Iterator[Records]:
+def record_portions(archive: Archive, source: RestoreSource, order: ShardRecovery) -> Iterator[Records]:
     """Yield the shard's checkpoints from the base, in request-sized batches. Raises ArchiveDamaged and Unavailable."""
     portion: Records = []
     size = 0
-    for _, records in sound(archive.records(past.base)) if past.base is not None else ():
+    for _, records in sound(archive.records(source.base)) if source.base is not None else ():
         for stored, body in records:
             if order.shard == SYSTEM_SHARD or order.start <= key_hash(*document_of(stored)) < order.end:
                 if portion and size + len(body) > PORTION_BYTES:

@@ -36,7 +36,7 @@ def verify(archive: Archive) -> Catalog:
 def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     """Like `verify`, but also return the plan for the latest state, or None if a restore without options would be rejected."""
     catalog = read_catalog(archive, whole=True)
-    bases = [base for line in catalog.lines.values() for base in line.bases]
+    bases = [base for timeline in catalog.timelines.values() for base in timeline.bases]
     exclude_damaged(archive, catalog, bases)
     used = {pack for base in bases for pack in base.end.packs}
     packs = archive.names(PACKS)
@@ -65,7 +65,9 @@ def _verify_files(archive: Archive, catalog: Catalog) -> set[str]:
     """Read all large files, check that those referenced by the newest bases are complete, and return the complete ones."""
     sizes = complete_files(archive, archive.names(FILES), catalog.note_wrong)
     catalog.files, catalog.file_bytes = len(sizes), sum(sizes.values())
-    newest = {base.name.shard: base for _, line in sorted(catalog.lines.items()) for base in sorted(line.sources)}
+    newest = {
+        base.name.shard: base for _, timeline in sorted(catalog.timelines.items()) for base in sorted(timeline.usable_bases)
+    }
     named: set[str] = set()
     for base in newest.values():
         try:

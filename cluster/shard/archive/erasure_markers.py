@@ -21,16 +21,16 @@ _NAME = re.compile(r"erased/(\d{5,})-(\d{4,})-(\d{12,})-(\d{3,})")
 class ErasureMarkerName(NamedTuple):
     """The name of an erasure marker, the archived object that records that a document was erased.
 
-    It identifies the erasing command by shard, timeline (`line`), log entry and offset within that entry.
+    It identifies the erasing command by shard, timeline, log entry and offset within that entry.
     """
 
     shard: ShardId
-    line: int
+    timeline: int
     entry: LogIndex
     offset: int
 
     def __str__(self) -> str:
-        return f"{ERASED}{self.shard:05d}-{self.line:04d}-{self.entry:012d}-{self.offset:03d}"
+        return f"{ERASED}{self.shard:05d}-{self.timeline:04d}-{self.entry:012d}-{self.offset:03d}"
 
 
 def parse_erased_name(name: str) -> ErasureMarkerName | None:

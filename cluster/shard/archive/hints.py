@@ -24,20 +24,22 @@ class IsolationHint(NamedTuple):
     An isolation is unsafe if some replica may already have run the isolated command.
 
     first: the entry that contains the isolated command.
-    line, until: the timeline and index of the later entry that isolates the command.
+    timeline, until: the timeline and index of the later entry that isolates the command.
     """
 
     shard: ShardId
-    line: int
+    timeline: int
     first: LogIndex
     until: LogIndex
 
     def __str__(self) -> str:
-        return f"{HINTS}abandoned-{self.shard:05d}-{self.line:04d}-{self.first:012d}-{self.until:012d}"
+        return f"{HINTS}abandoned-{self.shard:05d}-{self.timeline:04d}-{self.first:012d}-{self.until:012d}"
 
     def taints(self, name: BaseName, end: BaseEnd) -> bool:
         """Whether a base may contain effects of the command."""
-        return name.shard == self.shard and end.through >= self.first and (name.line, name.point) < (self.line, self.until)
+        return (
+            name.shard == self.shard and end.through >= self.first and (name.timeline, name.point) < (self.timeline, self.until)
+        )
 
 
 class FileReuseHint(NamedTuple):

@@ -1,7 +1,7 @@
 """The format of log objects. One object holds everything that a node shipped at one time, with a part for each shard.
 
 After a quorum recovery or a restore, an index can hold a different entry than before. Each of them therefore begins a new
-**timeline** (`cluster.raft.lineage`; `line` in identifiers), which has its own entries and bases.
+**timeline** (`cluster.raft.lineage`), which has its own entries and bases.
 
 Parts may overlap, because a new leader does not know exactly how much its predecessor shipped. Overlapping entries are equal.
 
@@ -48,9 +48,9 @@ class LogPart(Struct, frozen=True, array_like=True):
         return Lineage(self.recovered, self.lines)
 
     @property
-    def line(self) -> int:
+    def timeline(self) -> int:
         """The timeline to which the entries belong."""
-        return self.lineage.line
+        return self.lineage.timeline
 
 
 Piece = tuple[LogPart, list[Run]]
@@ -58,7 +58,7 @@ Piece = tuple[LogPart, list[Run]]
 
 def part_of(shard: ShardId, lineage: Lineage, first: LogIndex, last: LogIndex, inherited: LogIndex | None = None) -> LogPart:
     """Build the header for a range of entries."""
-    return LogPart(shard, lineage.forks, first, last, lineage.lines, inherited if lineage.lines else None)
+    return LogPart(shard, lineage.forks, first, last, lineage.timelines, inherited if lineage.timelines else None)
 
 
 def encode_log(cluster: str, semantics: int, pieces: list[Piece]) -> bytes:

@@ -86,14 +86,14 @@ def parse_log_name(name: str) -> LogName | None:
 class BaseName(NamedTuple):
     """The parsed name of a base backup.
 
-    line: the timeline (`cluster.shard.archive.logs`).
+    timeline: the timeline (`cluster.shard.archive.logs`).
     point: the log index up to which every checkpoint is complete.
     node, boot: the writing node and its boot count.
     number: a sequence number that increases with each base that the node starts.
     """
 
     shard: ShardId
-    line: int
+    timeline: int
     point: LogIndex
     node: NodeId
     boot: int
@@ -103,7 +103,7 @@ class BaseName(NamedTuple):
     def folder(self) -> str:
         """The name prefix of all objects of the base."""
         writer = f"{self.node}-{self.boot:08d}-{self.number:06d}"
-        return f"{BASES}{self.shard:05d}-{self.line:04d}/{self.point:012d}-{writer}/"
+        return f"{BASES}{self.shard:05d}-{self.timeline:04d}/{self.point:012d}-{writer}/"
 
     def records(self, number: int) -> str:
         """Return the name of a checkpoint object. Numbers start at 0."""
@@ -119,8 +119,8 @@ def parse_base_name(name: str) -> BaseName | None:
     found = _BASE.match(name)
     if found is None:
         return None
-    shard, line, point, node, boot, number = found.groups()
-    return BaseName(ShardId(int(shard)), int(line), LogIndex(int(point)), NodeId(node), int(boot), int(number))
+    shard, timeline, point, node, boot, number = found.groups()
+    return BaseName(ShardId(int(shard)), int(timeline), LogIndex(int(point)), NodeId(node), int(boot), int(number))
 
 
 def parse_timeline_folder(name: str) -> tuple[ShardId, int] | None:

@@ -61,11 +61,11 @@ class RetainedObjects(NamedTuple):
     def has_base(self, base: BaseName) -> bool:
         """Whether a base is needed. An unfinished base expires together with the complete bases of its age."""
         oldest = self.oldest.get(base.shard)
-        return oldest is None or (base.line, base.point) >= (oldest.line, oldest.point)
+        return oldest is None or (base.timeline, base.point) >= (oldest.timeline, oldest.point)
 
     def has_log(self, parts: Iterable[LogPart]) -> bool:
         """Whether a log object with these parts is needed."""
-        return any(part.first <= part.last and self._has_entry(part.shard, part.line, part.last) for part in parts)
+        return any(part.first <= part.last and self._has_entry(part.shard, part.timeline, part.last) for part in parts)
 
     def has_pack(self, name: str) -> bool:
         """Whether a pack is needed."""
@@ -88,25 +88,25 @@ class RetainedObjects(NamedTuple):
         before = date.fromisoformat(day) - timedelta(days=1)
         return self._replace(files_day=min(self.files_day, before.isoformat()))
 
-    def _has_entry(self, shard: ShardId, line: int, index: LogIndex) -> bool:
+    def _has_entry(self, shard: ShardId, timeline: int, index: LogIndex) -> bool:
         oldest = self.oldest.get(shard)
-        return oldest is None or (line, index) > (oldest.line, oldest.point)
+        return oldest is None or (timeline, index) > (oldest.timeline, oldest.point)
 
 
 def needed_for(
-    days: int, bases: Mapping[BaseName, BaseEnd], now_ms: int, lines: Mapping[ShardId, int], recovered_ms: int = 0
+    days: int, bases: Mapping[BaseName, BaseEnd], now_ms: int, timelines: Mapping[ShardId, int], recovered_ms: int = 0
 ) -> RetainedObjects | None:
     """Return the objects that are needed to restore the last `days` days, or None if all are.
 
     bases: all complete bases.
     now_ms: the current time in Unix milliseconds. The period ends at the newest base if that is earlier, so neither a wrong
     clock nor a long outage of the cluster expires anything.
-    lines: the current timeline of each shard, according to its leader. The bases alone do not always show that a recovery has
-    abandoned a shard or a timeline.
+    timelines: the current timeline of each shard, according to its leader. The bases alone do not always show that a recovery
+    has abandoned a shard or a timeline.
     recovered_ms: the time of the last recovery. Its fork may precede the bases that would be kept.
     """
     since_ms = min([now_ms, max([end.now_ms for end in bases.values()], default=0)]) - days * DAY_MS
-    oldest = {shard: base for shard, base in _oldest_needed(bases, since_ms).items() if base.line == lines.get(shard)}
+    oldest = {shard: base for shard, base in _oldest_needed(bases, since_ms).items() if base.timeline == timelines.get(shard)}
     owned = sorted([(bases[base].start, bases[base].end) for shard, base in oldest.items() if shard != SYSTEM_SHARD])
     starts, ends = [start for start, _ in owned], [end for _, end in owned]
     # Each range is compared only with its predecessor: a grandparent's base is of no use once the parent's log has expired.
@@ -139,15 +139,17 @@ def outlived_markers(
         if shard not in needed.oldest or any(other <= shard for other in unbased):
             return 0, 0
         own = bases[needed.oldest[shard]]
-        return min((base.line, base.point) for base, end in kept if end.start < own.end and own.start < end.end)
+        return min((base.timeline, base.point) for base, end in kept if end.start < own.end and own.start < end.end)
 
-    return [each for each in markers if (each.line, each.entry) <= earliest(each.shard)]
+    return [each for each in markers if (each.timeline, each.entry) <= earliest(each.shard)]
 
 
 def _oldest_needed(bases: Mapping[BaseName, BaseEnd], since_ms: int) -> dict[ShardId, BaseName]:
     """Return, by shard, the newest base from which every point after `since_ms` can be restored, if there is one."""
     newest = {base.shard: base for base in sorted(bases)}
-    old = sorted(base for base, end in bases.items() if base.line == newest[base.shard].line and _time_ms(end) <= since_ms)
+    old = sorted(
+        base for base, end in bases.items() if base.timeline == newest[base.shard].timeline and _time_ms(end) <= since_ms
+    )
     reached = {base.shard: base.point for base in old}
     oldest: dict[ShardId, BaseName] = {}
     for base in old:
@@ -158,15 +160,15 @@ def _oldest_needed(bases: Mapping[BaseName, BaseEnd], since_ms: int) -> dict[Sha
     kept = {
         (end.lineage, end.start, end.end)
         for base, end in bases.items()
-        if base.shard != SYSTEM_SHARD and base.line and base >= oldest.get(base.shard, base)
+        if base.shard != SYSTEM_SHARD and base.timeline and base >= oldest.get(base.shard, base)
     }
-    forked = sorted(kept, key=lambda each: -each[0].line)
+    forked = sorted(kept, key=lambda each: -each[0].timeline)
     return {shard: base for shard, base in oldest.items() if shard == SYSTEM_SHARD or not _is_abandoned(bases[base], forked)}
 
 
 def _time_ms(end: BaseEnd) -> int:
     """Return the earliest time that a base can restore. A recovery's entry has no timestamp, but its timeline number is one."""
-    return max(end.now_ms, end.lineage.line * 1000)
+    return max(end.now_ms, end.lineage.timeline * 1000)
 
 
 def _is_abandoned(end: BaseEnd, forked: Sequence[tuple[Lineage, int, int]]) -> bool:
@@ -174,8 +176,8 @@ def _is_abandoned(end: BaseEnd, forked: Sequence[tuple[Lineage, int, int]]) -> b
 
     forked: the lineage and hash range of each retained base, the latest timeline first.
     """
-    line = end.lineage.line
-    later = takewhile(lambda each: each[0].line > line, forked)
+    timeline = end.lineage.timeline
+    later = takewhile(lambda each: each[0].timeline > timeline, forked)
     return any(
-        start < end.end and end.start < stop and not lineage.includes(line, end.through) for lineage, start, stop in later
+        start < end.end and end.start < stop and not lineage.includes(timeline, end.through) for lineage, start, stop in later
     )

@@ -43,13 +43,13 @@ class Unsalvageable:
     """The description of a corrupt replica that cannot be salvaged.
 
     why: the reason.
-    line, saved: the latest timeline and the latest entry that the replica's log or checkpoints still show. `saved` is 0 only if
-    the log is known to be empty.
+    timeline, saved: the latest timeline and the latest entry that the replica's log or checkpoints still show. `saved` is 0
+    only if the log is known to be empty.
     log_unreadable: whether a part of the log that could begin a later timeline is unreadable or missing.
     """
 
     why: str
-    line: int
+    timeline: int
     saved: LogIndex
     log_unreadable: bool
 
@@ -94,11 +94,11 @@ class Salvage:
         self.configuration = [*self._configurations.values()][-1]
         is_whole = knows_votes and self.last_index == log.last_index and set(damaged).isdisjoint(log.hard_state.configured)
         self.is_lossless = is_whole and bool(damaged) and records.newest_saved() <= self.last_index
-        line, self.saved = (0, self.applied) if self.is_lossless else _newest_in(records)
+        timeline, self.saved = (0, self.applied) if self.is_lossless else _newest_in(records)
         self._cut = max([log.snapshot.index, *[index for index in damaged if index <= self.applied]])
         if self.saved > self.last_index or self.applied > log.last_index:
             self._cut = self.applied  # the log no longer leads to these checkpoints, so new replicas need a snapshot
-        if line > self.configuration.lineage.line or (self.saved > self.last_index and not self._cut):
+        if timeline > self.configuration.lineage.timeline or (self.saved > self.last_index and not self._cut):
             raise StorageDamaged(f"the log of shard {shard} is missing entries that its checkpoints depend on", shard=shard)
         if self.damaged_through and not self.last_index:  # it would pass for an empty replica, which no plan names
             raise StorageDamaged(f"the first entry of shard {shard} is corrupt, and no checkpoint includes it", shard=shard)
@@ -158,8 +158,8 @@ class Salvage:
 
     def as_corrupt(self, why: str) -> Unsalvageable:
         """Return the description of this replica once one of its checkpoints has turned out to be unreadable."""
-        line, saved = self.configuration.lineage.line, max(self.saved, self.last_index)
-        return Unsalvageable(why, line, saved, log_unreadable=bool(self.damaged_through))
+        timeline, saved = self.configuration.lineage.timeline, max(self.saved, self.last_index)
+        return Unsalvageable(why, timeline, saved, log_unreadable=bool(self.damaged_through))
 
     def unapplied(self, last: LogIndex) -> tuple[Term, list[Run]]:
         """Return the term of entry `applied`, and each later entry up to `last` as a run of its own.
@@ -236,34 +236,34 @@ def read_salvage(engine: Engine, shard: ShardId, first: Configuration) -> Salvag
 
 def _remains(engine: Engine, shard: ShardId, first: Configuration, why: str) -> Unsalvageable:
     """Describe an unsalvageable replica from whichever parts of its storage are still readable."""
-    line, saved = first.lineage.line, LogIndex(1)  # a log that cannot be opened must not count as empty
+    timeline, saved = first.lineage.timeline, LogIndex(1)  # a log that cannot be opened must not count as empty
     intact_through = LogIndex(0)
     with suppress(StorageDamaged):
         saved = max(saved, last_stored_entry(engine, shard))
         log, _ = ShardLog.open_damaged(engine, shard)
-        line, saved = max(line, _line_of(log)), log.last_index
+        timeline, saved = max(timeline, _timeline_of(log)), log.last_index
         if all(payload is not None for _, payload in log.checked_entries()):
             intact_through = log.last_index
     with suppress(StorageDamaged):
         records = CheckpointStore(engine, shard)
         saved = max(saved, records.written_through())
-        saved_line, newest = _newest_in(records)
-        line, saved = max(line, saved_line), max(saved, newest)
-    return Unsalvageable(why, line, saved, log_unreadable=intact_through < saved)
+        saved_timeline, newest = _newest_in(records)
+        timeline, saved = max(timeline, saved_timeline), max(saved, newest)
+    return Unsalvageable(why, timeline, saved, log_unreadable=intact_through < saved)
 
 
-def _line_of(log: ShardLog) -> int:
+def _timeline_of(log: ShardLog) -> int:
     """Return the latest timeline among a log's readable configurations."""
     logged = [decode(payload) for _, payload in log.checked_entries() if payload and is_reserved([payload])]
-    return max(each.lineage.line for each in (log.snapshot.configuration, *logged))
+    return max(each.lineage.timeline for each in (log.snapshot.configuration, *logged))
 
 
 def _newest_in(records: CheckpointStore) -> tuple[int, LogIndex]:
     """Return the latest timeline and the latest entry that any checkpoint reflects."""
-    line, index = 0, int(max(records.written_through(), records.newest_saved()))
+    timeline, index = 0, int(max(records.written_through(), records.newest_saved()))
     for _, head in _heads(records):
-        line, index = max(line, head.epoch // EPOCHS_SKIPPED), max(index, head.applied_through)
-    return line, LogIndex(index)
+        timeline, index = max(timeline, head.epoch // EPOCHS_SKIPPED), max(index, head.applied_through)
+    return timeline, LogIndex(index)
 
 
 def _heads(records: CheckpointStore) -> Iterator[tuple[DocumentId, CheckpointHead]]:

@@ -55,7 +55,7 @@ _decode_causes = of_msgpack(_EntryCauses, StorageDamaged, "cannot decode a commi
 
 def cause_at(cache: DocumentCache, index: int) -> Cause:
     """Return the cause that identifies the applied entry `index` of the cache's shard."""
-    return Cause(cache.interval[0], cache.lineage.line, index)
+    return Cause(cache.interval[0], cache.lineage.timeline, index)
 
 
 def cause_of(cache: DocumentCache, live: LiveDocument | None) -> Cause:

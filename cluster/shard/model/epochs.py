@@ -33,7 +33,7 @@ An epoch divided by this number is the timeline in which the epoch started.
 
 def first_epoch(lineage: Lineage) -> int:
     """Return the epoch that is above those of all earlier timelines, and below that of every document in the current one."""
-    return EPOCHS_SKIPPED * lineage.line
+    return EPOCHS_SKIPPED * lineage.timeline
 
 
 def raise_epoch(live: LiveDocument, lineage: Lineage) -> None:

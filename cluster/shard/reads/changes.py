@@ -30,7 +30,7 @@ from sortedcontainers import SortedList  # type: ignore[import-untyped]
 
 from cluster.documents.runtime import DeclaredAggregate
 from cluster.errors import HistoryTrimmed, InvalidRequest
-from cluster.raft.lineage import LINE_MAX
+from cluster.raft.lineage import TIMELINE_MAX
 from cluster.shard.model.decoders import of_json
 
 PUBLIC: Final = "*"
@@ -38,8 +38,8 @@ PUBLIC: Final = "*"
 
 ChangeKey = tuple[int, str, bool]
 """The log index of a document's last change, its key, and whether it contributes to the aggregate or is masked."""
-_LINES: Final = 1 << LINE_MAX.bit_length()
-_MASKINGS: Final = (1 << 63) // _LINES
+_TIMELINES: Final = 1 << TIMELINE_MAX.bit_length()
+_MASKINGS: Final = (1 << 63) // _TIMELINES
 
 
 class Cursor(Struct, frozen=True, array_like=True):
@@ -73,7 +73,7 @@ class Cursor(Struct, frozen=True, array_like=True):
         """
         if not self.index:
             return Cursor(basis, since=last)
-        if self.basis % _LINES != basis % _LINES:
+        if self.basis % _TIMELINES != basis % _TIMELINES:
             return Cursor(basis)
         if self.seen < purged:
             raise HistoryTrimmed("the feed has missed an erased document whose key is no longer stored; start it over")
@@ -117,12 +117,12 @@ class ChangeIndex:
         self._taking = SortedList()
         self._others = SortedList()
 
-    def basis(self, line: int, code_hash: bytes, unloaded: Iterable[bytes]) -> int:
+    def basis(self, timeline: int, code_hash: bytes, unloaded: Iterable[bytes]) -> int:
         """Return the `Cursor.basis` for a timeline, the latest code, and the code versions that the leader lacks."""
         if not self.masked:
-            return line
+            return timeline
         digest = blake2b(b"".join([code_hash, *sorted(unloaded)]), digest_size=8).digest()
-        return line + _LINES * (int.from_bytes(digest) % _MASKINGS or 1)
+        return timeline + _TIMELINES * (int.from_bytes(digest) % _MASKINGS or 1)
 
     def given(self, shown: bytes | None, aggregate: DeclaredAggregate | None = None) -> bytes | None:
         """Return the value that this feed delivers for a document's exports, by default under the latest code."""
@@ -196,9 +196,9 @@ class PublicChangeIndex(ChangeIndex):
         super().__init__(aggregate)
         self.published = published
 
-    def basis(self, line: int, code_hash: bytes, unloaded: Iterable[bytes]) -> int:
+    def basis(self, timeline: int, code_hash: bytes, unloaded: Iterable[bytes]) -> int:
         """See Changes. A cursor of the full feed stays valid only if both feeds have the same documents."""
-        return super().basis(line, code_hash, unloaded) ^ (0 if self.aggregate.lists_all else _LINES)
+        return super().basis(timeline, code_hash, unloaded) ^ (0 if self.aggregate.lists_all else _TIMELINES)
 
     def given(self, shown: bytes | None, aggregate: DeclaredAggregate | None = None) -> bytes | None:
         """See Changes."""

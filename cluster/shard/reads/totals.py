@@ -454,7 +454,7 @@ class Totals:
         """Return a page of the changes after a cursor, as `ChangePage` in JSON. Raises HistoryTrimmed or StorageDamaged."""
         changes = count.followed[feed]
         changes.unasked = 0
-        basis = changes.basis(self._cache.lineage.line, space.code_hash, count.unloaded)
+        basis = changes.basis(self._cache.lineage.timeline, space.code_hash, count.unloaded)
         purged = self._cache.floor(space.name).changed
         last = next(iter(count.changed.values()))[0] - 1 if count.changed else max(changes.newest, purged)
         changes.check(cursor, basis)

@@ -24,7 +24,7 @@ class _Copy(NamedTuple):
     node: the node that has the copy, or None for the archive.
     """
 
-    line: int
+    timeline: int
     last: LogIndex
     shard: ShardId
     start: int
@@ -51,7 +51,7 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
         for each in continuations.replacing(stored):
             by_id[each.shard] = _naming_unceded_entries(by_id[each.shard], stored)
     seen = set()
-    for copy in sorted(_copies(sources), key=lambda each: (each.line, each.last), reverse=True):
+    for copy in sorted(_copies(sources), key=lambda each: (each.timeline, each.last), reverse=True):
         order = by_id.get(copy.shard)
         if copy.shard != SYSTEM_SHARD and (place := bisect_right(starts, copy.start)) and copy.start < ranged[place - 1].end:
             order = by_id[ranged[place - 1].shard]
@@ -107,9 +107,9 @@ def _naming_later_entries(order: ShardRecovery, copy: StoredCopy) -> ShardRecove
         return order
     # If the copy has seen a later recovery, its unusable entries may be in a timeline that the source does not have.
     supplied = 0 if skips_terms(replica.last_term, replica.term) else log.index
-    if replica.line == log.line and replica.damaged_through > supplied:
+    if replica.timeline == log.timeline and replica.damaged_through > supplied:
         order = warned_of_corrupt_log(order, copy.node, replica)
-    is_source = copy.node == order.source and replica.newness == (order.from_line, order.last_term, order.last_index)
+    is_source = copy.node == order.source and replica.newness == (order.from_timeline, order.last_term, order.last_index)
     if log != order.extent and not is_source and copy.exceeds(replace(order.continuation, extent=log)):
         order = forfeiting(order, copy.node, replica)
     return order
@@ -130,8 +130,8 @@ def _naming_replaced_entries(order: ShardRecovery, copy: StoredCopy) -> ShardRec
     A comparison of extents misses this if the copy's log has forked since the range left it, which hides the range's last term.
     """
     replica = copy.replica
-    line, _, index = recency_at(max(copy.start, order.start), copy.start, replica.extent, replica.splits)
-    has_forked = copy.start == order.log_start and line == order.from_line < replica.line
+    timeline, _, index = recency_at(max(copy.start, order.start), copy.start, replica.extent, replica.splits)
+    has_forked = copy.start == order.log_start and timeline == order.from_timeline < replica.timeline
     if has_forked and order.archived is None and order.commit_index < index:
         return forfeiting(order, copy.node, replica)
     return order
@@ -139,26 +139,26 @@ def _naming_replaced_entries(order: ShardRecovery, copy: StoredCopy) -> ShardRec
 
 def _copies(sources: Sources) -> Iterator[_Copy]:
     for histories in sources.archived.values():
-        yield from [_Copy(each.line, each.last_index, each.shard, each.start, None) for each in histories]
+        yield from [_Copy(each.timeline, each.last_index, each.shard, each.start, None) for each in histories]
     for shard in sources.held:
         for node, replica in sources.replicas(shard).items():
-            yield _Copy(replica.line, replica.last_index, shard, sources.starts.get(shard, 0), node)
+            yield _Copy(replica.timeline, replica.last_index, shard, sources.starts.get(shard, 0), node)
 
 
 def _is_omitted(sources: Sources, copy: _Copy, order: ShardRecovery) -> bool:
     # A recovered parent is in a later timeline than its child, but has nothing newer of a range that it has yet to cede.
     is_ceded = any(order.log_start < each.at <= copy.start for each in order.splits)
-    if copy.node is None and is_ceded and copy.line < order.from_line:
+    if copy.node is None and is_ceded and copy.timeline < order.from_timeline:
         return True
     if copy.shard != order.shard:
-        return order.origin is Origin.NOTHING or (copy.line, copy.start, copy.last) > order.recency
-    if (copy.line, copy.last) <= order.kept:
+        return order.origin is Origin.NOTHING or (copy.timeline, copy.start, copy.last) > order.recency
+    if (copy.timeline, copy.last) <= order.kept:
         return False
     if order.origin is not Origin.SURVIVOR:
         return True
     source = sources.replicas(order.shard)[order.source]
     if copy.node is None:  # a halted source keeps more entries than it is sure to apply, and already has a warning for those
-        return (copy.line, copy.last) > (source.line, source.last_index)
+        return (copy.timeline, copy.last) > (source.timeline, source.last_index)
     # The extra entries in a longer log from an earlier term were never committed.
     newest = source.newness if order.archived is None else max(source.newness, order.archived.newness)
     return sources.replicas(copy.shard)[copy.node].newness > newest

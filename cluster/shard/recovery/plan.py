@@ -22,8 +22,8 @@ from cluster.shard.recovery.surveys import (
     PlannedRanges,
     Recency,
     ShardStart,
-    line_at,
     recency_at,
+    timeline_at,
 )
 
 RETIRED = "is not used, and stays as a retired copy for 7 healthy days (see moot shards retired)"
@@ -64,7 +64,7 @@ class Cession:
 class StaleEnd:
     """The timeline, index and Unix time in milliseconds of the last entry that a stale copy of a range reflects."""
 
-    line: int
+    timeline: int
     index: LogIndex
     time_ms: int
 
@@ -75,11 +75,11 @@ class ShardRecovery:
 
     source: the node that will have the shard's only replica.
     replica, term: that replica's new ID, and the term of the entry that makes it the only voter.
-    line: the number of the timeline that starts with that entry. 0 means the previous number plus one. Nodes before release 0.4
-    always number timelines that way.
+    timeline: the number of the timeline that starts with that entry. 0 means the previous number plus one. Nodes before release
+    0.4 always number timelines that way.
     last_term, last_index: the current end of the source's log. If that end changes, a new plan is needed.
     commit_index: the source's commit index. Later entries are kept as well.
-    recovered, from_line: the log index at which the source's shard was last recovered, and the source's current timeline.
+    recovered, from_timeline: the log index at which the source's shard was last recovered, and the source's current timeline.
     voters: the nodes of the old voters.
     vacated: the source's voters that respond, but have no usable replica or have a newer configuration.
     rebuilt: the other survivors, whose replicas are retired and rebuilt.
@@ -112,8 +112,8 @@ class ShardRecovery:
     rebuilt: tuple[NodeId, ...]
     caution: str = ""
     recovered: LogIndex = NOWHERE
-    line: int = 0
-    from_line: int = 0
+    timeline: int = 0
+    from_timeline: int = 0
     vacated: tuple[NodeId, ...] = ()
     origin: Origin = Origin.SURVIVOR
     start: int = 0
@@ -140,12 +140,14 @@ class ShardRecovery:
         After a split, a parent's entries differ from those of its child even though they have the same indexes.
         """
         if self.stale_end is not None:
-            return self.stale_end.line, self.stale_end.index
-        line, index = self._log_end
+            return self.stale_end.timeline, self.stale_end.index
+        timeline, index = self._log_end
         if self.origin not in (Origin.PARENT, Origin.RESERVE):
-            return line, index
+            return timeline, index
         splits = self.all_splits
-        return line_at(self.start, line, splits), min([index, *[each.index for each in splits if each.at <= self.start]])
+        return timeline_at(self.start, timeline, splits), min(
+            [index, *[each.index for each in splits if each.at <= self.start]]
+        )
 
     @property
     def all_splits(self) -> tuple[LoggedSplit, ...]:
@@ -160,18 +162,22 @@ class ShardRecovery:
     @property
     def _log_end(self) -> tuple[int, LogIndex]:
         if self.halted_at:
-            return self.from_line, LogIndex(self.halted_at - 1)
-        return (self.from_line, self.last_index) if self.archived is None else (self.archived.line, self.archived.last_index)
+            return self.from_timeline, LogIndex(self.halted_at - 1)
+        return (
+            (self.from_timeline, self.last_index)
+            if self.archived is None
+            else (self.archived.timeline, self.archived.last_index)
+        )
 
     @property
     def recency(self) -> Recency:
-        line, index = self._log_end
-        return line, self.log_start, index
+        timeline, index = self._log_end
+        return timeline, self.log_start, index
 
     @property
     def log_extent(self) -> Extent:
         """The end of the source's log. Unlike `kept`, it includes the entries after a halt."""
-        return Extent(self.from_line, self.last_term, self.last_index) if self.archived is None else self.archived.extent
+        return Extent(self.from_timeline, self.last_term, self.last_index) if self.archived is None else self.archived.extent
 
     @property
     def extent(self) -> Extent:
@@ -181,7 +187,7 @@ class ShardRecovery:
     @property
     def reach(self) -> Recency:
         """Like `recency`, but for the full `extent`."""
-        return self.extent.line, self.log_start, self.extent.index
+        return self.extent.timeline, self.log_start, self.extent.index
 
     def reach_at(self, at: int) -> Recency:
         """Like `reach`, for a hash that the source may have yet to split off."""
@@ -216,8 +222,8 @@ class ShardRecovery:
         if self.history_deleted > agreed.history_deleted or not set(self.forfeited) <= set(agreed.forfeited):
             return True
         told = agreed.extent
-        if (self.extent.line, self.log_start) != (told.line, agreed.log_start):
-            return self.reach_at(agreed.start) < (told.line, agreed.log_start, told.index)
+        if (self.extent.timeline, self.log_start) != (told.timeline, agreed.log_start):
+            return self.reach_at(agreed.start) < (told.timeline, agreed.log_start, told.index)
         # The earlier plan may have had all entries up to its extent, which a checkpoint ahead of the log does not replace.
         return self.log_extent.index < told.index or self.extent.term < told.term < UNKNOWN_TERM
 
@@ -234,8 +240,10 @@ class ShardRecovery:
     @property
     def dropping(self) -> tuple[Cession, ...]:
         """The cessions whose documents the source may delete. An earlier, unapplied cession takes effect first."""
-        line = self.from_line
-        return tuple([each for each in self.cessions if not each.creates or line_at(each.at, line, self.splits) < line])
+        timeline = self.from_timeline
+        return tuple(
+            [each for each in self.cessions if not each.creates or timeline_at(each.at, timeline, self.splits) < timeline]
+        )
 
     def may_create(self, child: ShardRecovery) -> bool:
         """Return whether a split in this survivor's log moves the range of `child` to a new replica, which preserves it."""
@@ -289,9 +297,9 @@ class RecoveryPlan:
         return self.removed and not self.shards and self.unrecorded is None and not self.unreported
 
     @property
-    def line(self) -> int:
+    def timeline(self) -> int:
         """The timeline that all recovered shards start, or 0 if there are no such shards."""
-        return self.shards[0].line if self.shards else 0
+        return self.shards[0].timeline if self.shards else 0
 
     def check_within(self, agreed: RecoveryPlan) -> None:
         """Raise an error if this plan loses more of any range than the earlier plan that the operator confirmed."""

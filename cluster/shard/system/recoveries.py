@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cluster.errors import InvalidPayload
 from cluster.foundation.config import SHARDS_MAX
 from cluster.ids import SHARD_ID_MAX, SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, check_node
-from cluster.raft.lineage import LINES_PROTOCOL_VERSION
+from cluster.raft.lineage import TIMELINES_PROTOCOL_VERSION
 from cluster.shard.map import nodes as registry
 from cluster.shard.map.map import MapState, Placement
 from cluster.shard.map.recoveries import RECOVERIES_KEPT_MAX, RecoveredShard, Recovery, recorded_system_fork
@@ -113,7 +113,7 @@ def _above(now: ClusterMetadata, request: Recover) -> ClusterMetadata:
         members_epoch=now.members_epoch + behind,
         shard_map=None if shard_map is None else replace(shard_map, version=shard_map.version + behind),
         next_shard=max(now.next_shard, request.next_shard),
-        protocol=max(now.protocol, LINES_PROTOCOL_VERSION),
+        protocol=max(now.protocol, TIMELINES_PROTOCOL_VERSION),
     )
 
 

@@ -57,7 +57,7 @@ async def test_the_operator_abandons_a_corrupt_cluster_only_if_the_run_has_corru
 def test_an_upload_may_make_a_restore_lose_only_the_commands_of_a_torn_base(is_torn):
     world, contents = Mock(), Mock()
     world.journals.is_given_up.return_value = False
-    before, after = Mock(pasts={1: Mock(is_torn=is_torn)}), Mock(pasts={})
+    before, after = Mock(sources={1: Mock(is_torn=is_torn)}), Mock(sources={})
     contents.plan.side_effect = before, after
     contents.restored = {before: [("a", Mock())], after: []}.get
     with nullcontext() if is_torn else pytest.raises(Violation, match="uploads have made a restore lose"):

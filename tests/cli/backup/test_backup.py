@@ -86,7 +86,7 @@ def test_list_does_not_report_a_nonexistent_shard_as_missing(archive: Path, monk
 
     def guessed(archive: Archive, **options: Any) -> Catalog:
         catalog = read_catalog(archive, **options)
-        catalog.lines.add(ShardId(3), Lineage())
+        catalog.timelines.add(ShardId(3), Lineage())
         return catalog
 
     monkeypatch.setattr("cluster.node.restore.restore.read_catalog", guessed)
@@ -136,7 +136,7 @@ def test_a_restore_ends_before_a_gap_only_on_request(tmp_path: Path) -> None:
     for _ in range(2):
         bank.pay(bank.a, bank.a)
         bank.store.run(500)
-    del bank.store.objects[read_catalog(Archive(bank.store, CLUSTER)).lines[shard, 0].chain(None)[-2].name]
+    del bank.store.objects[read_catalog(Archive(bank.store, CLUSTER)).timelines[shard, 0].chain(None)[-2].name]
     folder = saved(bank.store, tmp_path / "archive")
     refused = moot("restore", folder, tmp_path / "n1")
     assert (refused.exit_code, "--before-gaps" in refused.output) == (6, True)

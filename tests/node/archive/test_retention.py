@@ -59,7 +59,7 @@ pytestmark = pytest.mark.slow
 CLUSTER = "0123456789abcdef" * 2
 DAYS = 7
 KEPT = 2
-KNOWN = KnownHistory(highest_shard=2, lines={0: 0, 1: 0, 2: 0})
+KNOWN = KnownHistory(highest_shard=2, timelines={0: 0, 1: 0, 2: 0})
 
 
 class Written(Store):
@@ -104,7 +104,7 @@ def outdated(written: Written, folder: ObjectStore) -> list[str]:
 
 
 def check_sound(catalog: Catalog) -> None:
-    assert (catalog.problems, catalog.gaps, catalog.pasts()[1]) == ({}, [], {})
+    assert (catalog.problems, catalog.gaps, catalog.sources()[1]) == ({}, [], {})
 
 
 def test_an_archive_is_sound_after_each_object_that_is_deleted(written: Written, folder: ObjectStore) -> None:
@@ -232,19 +232,19 @@ def test_nothing_is_deleted_while_code_is_damaged_or_missing(written: Written, f
     assert_refused(written, folder, f"{name} is missing")
 
 
-@pytest.mark.parametrize(("shard", "line"), [(3, 0), (1, 1)])
+@pytest.mark.parametrize(("shard", "timeline"), [(3, 0), (1, 1)])
 @pytest.mark.parametrize("kind", [BASES, LOGS])
 def test_nothing_is_deleted_while_another_history_exists(
-    written: Written, folder: ObjectStore, kind: str, shard: int, line: int
+    written: Written, folder: ObjectStore, kind: str, shard: int, timeline: int
 ) -> None:
     base = oldest_kept(written, folder)
     if kind == BASES:
-        other = base._replace(shard=shard, line=line)
+        other = base._replace(shard=shard, timeline=timeline)
         folder.create(other.end, encode_end(CLUSTER, 1, other, decode_end(folder.read(base.end), CLUSTER, base)))
     else:
-        part = part_of(shard, UNFORKED.forked(5) if line else UNFORKED, 10, 9)
+        part = part_of(shard, UNFORKED.forked(5) if timeline else UNFORKED, 10, 9)
         folder.create(log_name(written.now_ms - DAYS * DAY_MS, "n9", 1, 1), encode_log(CLUSTER, 1, [(part, [])]))
-    assert_refused(written, folder, f"shard {shard} in timeline {line}, which is unknown")
+    assert_refused(written, folder, f"shard {shard} in timeline {timeline}, which is unknown")
 
 
 def assert_refused(written: Written, folder: ObjectStore, why: str) -> None:
@@ -360,7 +360,7 @@ async def test_only_the_leader_of_the_system_shard_deletes_and_only_once_all_lea
     async def known() -> KnownHistory:
         if len(asked) == 3:
             raise KeyError("a malformed status")
-        return KNOWN if len(asked) > 4 else KNOWN._replace(lines={})
+        return KNOWN if len(asked) > 4 else KNOWN._replace(timelines={})
 
     task = asyncio.create_task(delete_outdated(folder, CLUSTER, 14, leads, known))
     task.add_done_callback(lambda _: ran.set())
@@ -379,7 +379,7 @@ async def test_real_nodes_confirm_their_timelines(tmp_path: Path, monkeypatch: p
     (tmp_path / "archive").mkdir()
     archived = {"archive": str(tmp_path / "archive"), "archive_every_ms": 100}
     async with a_cluster(tmp_path, shard_count=2, **archived) as (_, address):
-        assert (await runs.get()).lines == {0: 0, 1: 0, 2: 0}
+        assert (await runs.get()).timelines == {0: 0, 1: 0, 2: 0}
         second = Node(configured(tmp_path / "n2", "n2", choose_ports(1, 3)[0], join=(address,), **archived))
         await second.start()
         try:

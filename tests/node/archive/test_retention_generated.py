@@ -11,7 +11,7 @@ import pytest
 from cluster.node.archive.retention import judged
 from cluster.node.core.archiving.identity.known_timelines import KnownHistory
 from cluster.node.restore.catalog.catalog import Archive, read_catalog
-from cluster.raft.lineage import UNFORKED, Lineage, next_line
+from cluster.raft.lineage import UNFORKED, Lineage, next_timeline
 from cluster.raft.messages import Configuration, Run
 from cluster.shard.archive.bases import BaseEnd, encode_end, encode_records
 from cluster.shard.archive.logs import encode_log, part_of
@@ -79,11 +79,11 @@ class History:
             del shard.log[self.random.randint(shard.floor, len(shard.log)) :]
             self.recoveries.append((self.now_ms, shard.id, len(shard.log)))
             shard.shipped, shard.based, shard.floor = len(shard.log), 0, len(shard.log) + 1
-            shard.lineage = shard.lineage.forked(shard.floor, next_line(shard.lineage.line, self.now_ms))
+            shard.lineage = shard.lineage.forked(shard.floor, next_timeline(shard.lineage.timeline, self.now_ms))
             shard.append(b"")
         elif event < 0.12:
             split = Split(shard.id, (shard.start + shard.end) // 2, len(self.shards))
-            members = Configuration((1,), recovered=shard.lineage.forks, lines=shard.lineage.lines)
+            members = Configuration((1,), recovered=shard.lineage.forks, lines=shard.lineage.timelines)
             shard.append(encode_split(SplitEntry(1, split, shard.end, members)))
             shard.floor = len(shard.log)
             child = Shard(split.child, split.at, shard.end, 0.5, shard.log[:], shard.lineage, shard.floor + 1, shard.floor)
@@ -104,23 +104,25 @@ class History:
         shard.shipped = last
         if shard.based < last and self.random.random() < 0.8:
             shard.based, lineage = last, shard.lineage
-            name = BaseName(shard.id, lineage.line, last, node, 1, len(self.moments))
-            end = BaseEnd(1, 1, last, shard.log[-1][0], shard.start, shard.end, lineage.forks, (), lineage.lines)
+            name = BaseName(shard.id, lineage.timeline, last, node, 1, len(self.moments))
+            end = BaseEnd(1, 1, last, shard.log[-1][0], shard.start, shard.end, lineage.forks, (), lineage.timelines)
             objects[name.end] = encode_end(CLUSTER, 1, name, end)
             if self.random.random() < 0.9:
                 objects[name.records(0)] = encode_records(CLUSTER, 1, name, 0, [])
 
     def ends(self) -> dict[tuple[int, int], tuple[int, int]]:
-        """By moment of the window and shard, the line and entry to which it is restored, if it can be."""
+        """By moment of the window and shard, the timeline and entry to which it is restored, if it can be."""
         found = {}
         for at_ms in sorted(self.moments)[-KEPT - 1 :]:
             catalog = read_catalog(Archive(self.folder, CLUSTER), whole=True, at_ms=at_ms)
             for recovered_ms, shard, last in self.recoveries:
                 if recovered_ms > at_ms:
                     catalog.note_later_recovery(shard, last)
-            pasts = catalog.pasts()[0]
+            sources = catalog.sources()[0]
             found |= {
-                (at_ms, each): (pasts[each].lineage.line, pasts[each].last) for each in self.moments[at_ms] if each in pasts
+                (at_ms, each): (sources[each].lineage.timeline, sources[each].last)
+                for each in self.moments[at_ms]
+                if each in sources
             }
         return found
 
@@ -132,8 +134,8 @@ def test_every_moment_of_the_window_is_restored_as_before(first: int) -> None:
         history = History(seed)
         before = history.ends()
         recovered_ms = max([at_ms for at_ms, _, _ in history.recoveries], default=0)
-        lines = {shard.id: shard.lineage.line for shard in history.shards}
-        verdicts = judged(history.folder, CLUSTER, KEPT, history.now_ms, KnownHistory(max(lines), lines, recovered_ms))
+        timelines = {shard.id: shard.lineage.timeline for shard in history.shards}
+        verdicts = judged(history.folder, CLUSTER, KEPT, history.now_ms, KnownHistory(max(timelines), timelines, recovered_ms))
         outdated = [name for name, is_outdated in verdicts if is_outdated]
         for name in outdated:
             del history.folder.objects[name]

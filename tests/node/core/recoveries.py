@@ -58,7 +58,7 @@ def survivors(world: World, lost: frozenset[NodeId]) -> list[SimulatedNode]:
 
 
 def command(world: World, *lost: str, store=None, dated: bool = False, only: frozenset[ShardId] = frozenset()) -> Recovery:
-    """The command, before it has made its plan. store: for `--archive`. dated: number new lines by the clock, not from 1."""
+    """The command, before it has a plan. store: for `--archive`. dated: number new timelines by the clock, not from 1."""
     nodes = {node.name: Bare(node) for node in survivors(world, names(*lost))}
     places = places_of(nodes, lambda: world.now_ms, lambda: world.wall_ms if dated else 0)
     return Recovery(places, names(*lost), only, None if store is None else lambda cluster: Archive(store, cluster))
@@ -81,11 +81,11 @@ def recover(world: World, *lost: str, steps: int = 0, store=None, **options) -> 
 
 
 def recovered_epoch(world: World, key: str) -> int:
-    """The first epoch of a document in the line that a recovery of its shard has begun."""
+    """The first epoch of a document in the timeline that a recovery of its shard has begun."""
     shard = survivors(world, names())[0].core.router.shard_of("tally", key)
-    line = world.leader_of(shard).core.replicas[shard].raft.configuration.lineage.line
-    assert line > 0, f"shard {shard} was not recovered"
-    return line * EPOCHS_SKIPPED + 1
+    timeline = world.leader_of(shard).core.replicas[shard].raft.configuration.lineage.timeline
+    assert timeline > 0, f"shard {shard} was not recovered"
+    return timeline * EPOCHS_SKIPPED + 1
 
 
 def go_on(world: World, each: ShardRecovery) -> None:

@@ -39,7 +39,7 @@ def test_a_range_that_only_its_grandparent_covers_is_reported() -> None:
     for base, _, _ in cluster.store.bases(CHILD)[:-1]:
         del cluster.store.objects[base.end]
     plan = cluster.plan(latest=True)
-    assert plan.pasts[GRANDCHILD].last == last
+    assert plan.sources[GRANDCHILD].last == last
     assert plan.catalog.before_gaps[GRANDCHILD] <= split_ms
 
 
@@ -124,8 +124,8 @@ def test_a_split_stays_if_only_its_copy_in_a_later_timeline_is_cut() -> None:
     cluster.store.run(2_000)
     catalog = read_catalog(Archive(cluster.store, ""))
     assert len(catalog.divisions[CHILD]) == 2
-    catalog.cuts = catalog.cuts_to_end(PARENT, catalog.lines[PARENT, 0].lineage, last)
-    assert CHILD in catalog.pasts()[0]
+    catalog.cuts = catalog.cuts_to_end(PARENT, catalog.timelines[PARENT, 0].lineage, last)
+    assert CHILD in catalog.sources()[0]
 
 
 @pytest.mark.parametrize("behind", [SYSTEM_SHARD, PARENT])
@@ -140,8 +140,8 @@ def test_a_lost_split_that_was_repeated_at_the_same_hash_is_restored(behind: Sha
     cluster.world.tell_system_at("n1", "split", {"shard": PARENT, "at": AT})
     cluster.store.run(2_000)
     cluster.add(9, HIGH, at="n1")
-    cluster.drop(lambda part: part.shard == behind and part.line)
+    cluster.drop(lambda part: part.shard == behind and part.timeline)
     for base, _, _ in cluster.store.bases(behind):
-        if base.line:
+        if base.timeline:
             del cluster.store.objects[base.end]
     assert cluster.restored(latest=True) == [[7], [7, 9]]

@@ -19,7 +19,7 @@ from tests.node.core.archiving.store import started
 from tests.node.restore.restored import restored
 
 
-@pytest.mark.parametrize("with_bases", [True, False], ids=["from bases", "from the logs of both lines"])
+@pytest.mark.parametrize("with_bases", [True, False], ids=["from bases", "from the logs of both timelines"])
 @pytest.mark.parametrize("release", ["0.2.0", "0.3.0"])
 def test_the_archive_of_a_release_is_restored(release: str, with_bases: bool) -> None:
     recorded = json.loads((Path(__file__).parent / "archives" / f"{release}.json").read_text())

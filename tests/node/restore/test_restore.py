@@ -410,7 +410,7 @@ def test_a_base_that_is_newer_than_all_entries_is_enough() -> None:
 
 
 def restored_epochs(store: Store, number: int = 1) -> int:
-    """What a restore adds to the epochs of line 0, if the old world has stood still since."""
+    """What a restore adds to the epochs of timeline 0, if the old world has stood still since."""
     return (store.world.wall_ms // 1000 + number) * 1_000_000
 
 
@@ -422,7 +422,7 @@ def crash_and_recover(world: World, store: Store, *, dated: bool = True) -> None
     recover(world, "n2", "n3", dated=dated)
 
 
-@pytest.mark.parametrize("based", [True, False], ids=["with a base of the new line", "without one"])
+@pytest.mark.parametrize("based", [True, False], ids=["with a base of the new timeline", "without one"])
 def test_a_shard_that_was_recovered_before_is_restored_in_a_later_epoch(based: bool) -> None:
     world, store, client = started()
     fill(client, store, 3)
@@ -527,10 +527,10 @@ def test_a_shard_that_the_restored_cluster_never_had_is_not_reported_missing() -
     split(world, store)
     world.tell_system("split", {"shard": 2, "at": 3 << 30})
     store.run(1_000)
-    found, missing = plan_restore(Archive(store, ""), at_ms).catalog.pasts()
+    found, missing = plan_restore(Archive(store, ""), at_ms).catalog.sources()
     assert (sorted(found), missing) == ([0, 1, 2, 4], {}), "what `moot backup restore` says"
     catalog = verify(archived_again(store, at_ms)[1])
-    assert (catalog.problems, catalog.pasts()[1]) == ({}, {})
+    assert (catalog.problems, catalog.sources()[1]) == ({}, {})
 
 
 @pytest.mark.parametrize("base_commands", [3, 1_000_000], ids=["in a base", "in the log"])

@@ -27,8 +27,8 @@ pytestmark = pytest.mark.slow
 
 
 def _from_earlier(*arguments: Any, has_files: bool) -> ClusterMetadata:
-    now, shard_map, pasts, node, _, now_ms = arguments
-    return restored_metadata(now, shard_map, pasts, node, "earlier", now_ms, has_files=has_files)
+    now, shard_map, sources, node, _, now_ms = arguments
+    return restored_metadata(now, shard_map, sources, node, "earlier", now_ms, has_files=has_files)
 
 
 def test_a_restore_reports_an_end_before_the_earlier_restore(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -41,7 +41,7 @@ def test_a_restore_reports_an_end_before_the_earlier_restore(monkeypatch: pytest
         assert client.insist(Kind.SEND, key, "add", {"amount": 1}).failure is None
         first.run(10)
     first.run(1_000)
-    whole = plan_restore(Archive(first, "")).pasts[shard]
+    whole = plan_restore(Archive(first, "")).sources[shard]
     assert whole.base is None
 
     monkeypatch.setattr("cluster.node.core.archiving.logs.READ_BYTES", 500)  # stands in for a log of many objects
@@ -56,7 +56,7 @@ def test_a_restore_reports_an_end_before_the_earlier_restore(monkeypatch: pytest
         second.objects = dict(uploads[:count])
         with suppress(ArchiveDamaged):
             plan = plan_restore(Archive(second, ""))
-            is_short = plan.pasts[shard].last < whole.last
+            is_short = plan.sources[shard].last < whole.last
             assert (shard in plan.catalog.before_gaps) == is_short
             assert not is_short or cut_fields(plan)["earlier_clusters"] == ["earlier"]
             short += is_short

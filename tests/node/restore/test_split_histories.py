@@ -65,7 +65,7 @@ def test_an_erasure_in_an_abandoned_child_costs_no_document() -> None:
     recover(cluster.world, "n2", "n3")
     store.run(2_000)
     cluster.add(8, HIGH, at="n1")
-    cluster.drop(lambda part: (part.shard, part.line) == (PARENT, 0))  # as retention does, once the new line has bases
+    cluster.drop(lambda part: (part.shard, part.timeline) == (PARENT, 0))  # as retention does, once the new timeline has bases
     assert (cluster.restored(), len(cluster.plan().erased), cluster.plan().left_out) == ([[7], [7, 8]], 0, [])
 
 
@@ -90,7 +90,7 @@ def test_a_plan_that_revives_an_abandoned_child_reports_the_later_commands(monke
     recover(cluster.world, "n2", "n3", dated=True)
     cluster.add(8, LOW, HIGH, at="n1")
     cluster.store.run(2_000)
-    cluster.drop(lambda part: part.shard == SYSTEM_SHARD and part.line)
+    cluster.drop(lambda part: part.shard == SYSTEM_SHARD and part.timeline)
     assert PARENT not in [row.shard for row in cluster.plan().left_out]
     monkeypatch.setattr("cluster.node.restore.restore.superseded_shards", lambda *_: set())
     assert [(row.shard, row.commands) for row in cluster.plan().left_out] == [(PARENT, 1)]
@@ -165,7 +165,12 @@ def test_a_base_from_after_a_split_counts_only_with_latest_while_it_is_all_that_
     cluster.split()
     cluster.add(8, *[LOW] * 4)
     cluster.store.run(2_000)
-    bases = [base for line in read_catalog(Archive(cluster.store, "")).lines.values() for base in line.bases if base.name.line]
+    bases = [
+        base
+        for timeline in read_catalog(Archive(cluster.store, "")).timelines.values()
+        for base in timeline.bases
+        if base.name.timeline
+    ]
     after_split = [base for base in bases if base.name.shard == PARENT and base.end.end == AT]
     assert after_split
     for base in set(bases).difference(after_split):
@@ -256,9 +261,9 @@ def test_a_marker_alone_keeps_a_document_out_of_an_abandoned_child_in_the_map() 
     cluster.store.run(1_500)
     for shard in cluster.plan().catalog.mapped:
         for base, end, _ in cluster.store.bases(shard):
-            if base.line and (shard, end.end) != (PARENT, AT):
+            if base.timeline and (shard, end.end) != (PARENT, AT):
                 del cluster.store.objects[base.end]
-    cluster.drop(lambda part: part.line)
+    cluster.drop(lambda part: part.timeline)
     assert cluster.plan(latest=True).catalog.mapped == [SYSTEM_SHARD, PARENT, CHILD]
     low, high = cluster.restored(latest=True)
     assert (low[:2], high) == ([7, 8], "UNKNOWN_DOCUMENT")

@@ -64,7 +64,7 @@ def test_a_survivor_that_missed_much_gets_it_from_the_archive(had: str) -> None:
         world.nodes[survivor].boot()
     world.run(500)
     core, archive = world.nodes[survivor].core, Archive(store, "")
-    newest = archive.entries(read_catalog(archive).lines[shard, 0].chain(None)[-1])[-1]
+    newest = archive.entries(read_catalog(archive).timelines[shard, 0].chain(None)[-1])[-1]
     with pytest.raises(QuorumStands):
         core.replica_set.archived_replicas.append(shard, LogIndex(0), newest, world.now_ms)
     core.replica_set.recovery.bar(names(*lost))
@@ -133,8 +133,8 @@ def test_a_base_replaces_a_survivor_that_the_archived_entries_do_not_continue() 
     bucket.log(21, 30)
     order = planned_from(bucket, 7, commit_index=7)
     assert (order.origin, order.kept) == (Origin.ARCHIVE, (0, 30))
-    past = missing(bucket, order)
-    assert (past.point, [(each.first, each.last) for each in past.entries]) == (20, [(21, 30)])
+    source = missing(bucket, order)
+    assert (source.point, [(each.first, each.last) for each in source.entries]) == (20, [(21, 30)])
 
 
 @pytest.mark.parametrize(("term", "origin"), [(1, Origin.SURVIVOR), (2, Origin.ARCHIVE)])

@@ -23,15 +23,15 @@ from tests.node.restore.catalog.buckets import CLUSTER, DAY_MS, NOON_MS, Bucket
 from tests.node.restore.restored import NODE, record, restored
 
 FIRST, SECOND = NOON_MS // 1000 + 100, NOON_MS // 1000 + 2 * DAY_MS // 1000
-"""Lines that began on day 0 and on day 2."""
+"""Timelines that began on day 0 and on day 2."""
 
 
 def log(bucket: Bucket, first: int, last: int, lineage: Lineage = UNFORKED, shard: int = 1, **more) -> None:
-    bucket.log(first, last, shard, lineage.forks, lines=lineage.lines, **more)
+    bucket.log(first, last, shard, lineage.forks, timelines=lineage.timelines, **more)
 
 
 def split(bucket: Bucket, index: int, lineage: Lineage = UNFORKED, voters: tuple[int, ...] = (1,), child: int = 2) -> None:
-    members = Configuration(voters, recovered=lineage.forks, lines=lineage.lines)
+    members = Configuration(voters, recovered=lineage.forks, lines=lineage.timelines)
     log(
         bucket,
         index,
@@ -41,8 +41,8 @@ def split(bucket: Bucket, index: int, lineage: Lineage = UNFORKED, voters: tuple
     )
 
 
-def path(past) -> list[tuple[int, int, int, int]]:
-    return [(each.shard, each.line, each.first, each.last) for each in past.entries]
+def path(source) -> list[tuple[int, int, int, int]]:
+    return [(each.shard, each.timeline, each.first, each.last) for each in source.entries]
 
 
 def test_the_parent_timeline_fills_no_gap_from_the_fork_on() -> None:
@@ -51,7 +51,7 @@ def test_the_parent_timeline_fills_no_gap_from_the_fork_on() -> None:
     log(bucket, 26, 40, lineage)
     assert bucket.missing() == "shard 1 is missing entries 1 to 25"
     log(bucket, 25, 25, lineage)
-    assert path(bucket.past()) == [(1, 0, 1, 24), (1, FIRST, 25, 25), (1, FIRST, 26, 40)]
+    assert path(bucket.source()) == [(1, 0, 1, 24), (1, FIRST, 25, 25), (1, FIRST, 26, 40)]
 
 
 def test_two_timelines_with_one_parent_never_mix() -> None:
@@ -59,7 +59,7 @@ def test_two_timelines_with_one_parent_never_mix() -> None:
     log(bucket, 1, 30)
     log(bucket, 5, 50, UNFORKED.forked(10, FIRST))
     log(bucket, 20, 22, UNFORKED.forked(20, SECOND))
-    assert path(bucket.past()) == [(1, 0, 1, 19), (1, SECOND, 20, 22)]
+    assert path(bucket.source()) == [(1, 0, 1, 19), (1, SECOND, 20, 22)]
 
 
 def test_a_time_in_an_abandoned_timeline_is_restored_from_that_timeline() -> None:
@@ -69,7 +69,7 @@ def test_a_time_in_an_abandoned_timeline_is_restored_from_that_timeline() -> Non
     log(bucket, 10, 10, UNFORKED.forked(10, SECOND), payload=b"", day=2)
     catalog = read_catalog(Archive(bucket, CLUSTER), at_ms=NOON_MS + DAY_MS)
     catalog.note_later_recovery(1, 9)
-    assert path(catalog.pasts()[0][1]) == [(1, 0, 1, 24), (1, FIRST, 25, 40)]
+    assert path(catalog.sources()[0][1]) == [(1, 0, 1, 24), (1, FIRST, 25, 40)]
 
 
 @pytest.mark.parametrize(
@@ -85,11 +85,11 @@ def test_a_timeline_that_ends_before_its_fork_can_only_continue_its_parent(first
     bucket = Bucket()
     log(bucket, 1, 20)
     log(bucket, first, last, UNFORKED.forked(30, FIRST), term=term)
-    past = bucket.past()
-    assert (path(past), past.lineage, past.last) == (expected, UNFORKED, expected[-1][-1])
-    runs = Archive(bucket, CLUSTER).entries(past.entries[-1])
-    assert runs[-1].last_index == past.last
-    assert bucket.catalog().highest_line == FIRST
+    source = bucket.source()
+    assert (path(source), source.lineage, source.last) == (expected, UNFORKED, expected[-1][-1])
+    runs = Archive(bucket, CLUSTER).entries(source.entries[-1])
+    assert runs[-1].last_index == source.last
+    assert bucket.catalog().highest_timeline == FIRST
 
 
 def test_a_gap_before_the_entries_of_a_timeline_that_ends_before_its_fork_is_reported() -> None:
@@ -105,7 +105,7 @@ def test_a_timeline_that_ends_before_its_fork_does_not_hide_a_parent_that_ended_
     for day in (4, 5, 6):
         log(bucket, 1, 3, shard=0, day=day)
         log(bucket, 1, 9, UNFORKED.forked(21, FIRST), day=day, payload=b"")
-    assert path(bucket.past()) == [(1, 0, 1, 20)]
+    assert path(bucket.source()) == [(1, 0, 1, 20)]
 
 
 def test_a_timeline_that_ends_before_its_fork_does_not_hide_one_that_has_begun() -> None:
@@ -113,7 +113,7 @@ def test_a_timeline_that_ends_before_its_fork_does_not_hide_one_that_has_begun()
     log(bucket, 1, 20)
     log(bucket, 21, 22, UNFORKED.forked(21, FIRST))
     log(bucket, 1, 25, UNFORKED.forked(30, SECOND))
-    assert path(bucket.past()) == [(1, 0, 1, 20), (1, FIRST, 21, 22)]
+    assert path(bucket.source()) == [(1, 0, 1, 20), (1, FIRST, 21, 22)]
 
 
 @pytest.mark.parametrize(
@@ -128,14 +128,14 @@ def test_a_partly_archived_second_recovery_keeps_the_state_before_it(shipped: in
     bucket, second = Bucket(), parent.forked(35, SECOND)
     log(bucket, 1, 20)
     log(bucket, 5, shipped, UNFORKED.forked(30, FIRST))
-    before = bucket.past()
+    before = bucket.source()
     if is_base:
-        bucket.base(40, 40, recovered=second.forks, lines=second.lines)
+        bucket.base(40, 40, recovered=second.forks, timelines=second.timelines)
     else:
         log(bucket, 40, 41, second)
     catalog = bucket.catalog()
     catalog.cuts[1, SECOND] = 0
-    assert catalog.pasts()[0][1] == before
+    assert catalog.sources()[0][1] == before
 
 
 @pytest.mark.parametrize(
@@ -153,12 +153,12 @@ def test_a_stranded_timeline_that_resumes_after_a_gap_keeps_the_state_before_it(
     bucket = Bucket()
     log(bucket, 1, 20, shard=0)
     log(bucket, 5, 24, UNFORKED.forked(30, FIRST), shard=0)
-    before = bucket.past(0)
+    before = bucket.source(0)
     log(bucket, first, last, lineage, shard=0)
     assert "is missing entries" in bucket.missing(0)
     catalog = bucket.catalog()
     end_system_before_gap(catalog)
-    assert catalog.pasts()[0][0] == before
+    assert catalog.sources()[0][0] == before
 
 
 @pytest.mark.parametrize(("term", "is_filled"), [(1, True), (2, False)])
@@ -167,7 +167,7 @@ def test_a_stranded_timeline_fills_the_gap_of_a_sibling_only_if_the_terms_match(
     log(bucket, 1, 20)
     log(bucket, 5, 24, UNFORKED.forked(30, FIRST))
     log(bucket, 23, 28, UNFORKED.forked(27, SECOND), term=term)
-    assert (1 in bucket.catalog().pasts()[0]) == is_filled
+    assert (1 in bucket.catalog().sources()[0]) == is_filled
 
 
 @pytest.mark.parametrize(("fork", "term", "last"), [(10, 1, 24), (21, 1, 24), (23, 1, 24), (23, 2, 20), (25, 1, 20)])
@@ -176,15 +176,15 @@ def test_a_stranded_timeline_keeps_the_entries_that_a_later_recovery_abandoned(f
     log(bucket, 1, 20)
     log(bucket, 5, 24, UNFORKED.forked(30, FIRST))
     log(bucket, 1, 28, UNFORKED.forked(fork, SECOND), term=term)
-    assert bucket.catalog().lines[1, 0].logged == last
-    assert path(bucket.past(1)) == [(1, SECOND, 1, 28)]
+    assert bucket.catalog().timelines[1, 0].logged == last
+    assert path(bucket.source(1)) == [(1, SECOND, 1, 28)]
 
 
 def test_entries_that_a_child_inherits_are_not_its_own_history() -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
     log(bucket, 1, 9, UNFORKED.forked(21, FIRST), shard=2)
-    assert not bucket.catalog().lines.of(2)
+    assert not bucket.catalog().timelines.of(2)
 
 
 @pytest.mark.parametrize(("point", "term", "is_used"), [(12, 1, True), (12, 2, False), (21, 1, False)])
@@ -194,8 +194,8 @@ def test_a_base_of_the_parent_timeline_serves_among_entries_that_were_shipped_ag
     bucket = Bucket()
     bucket.base(point, point)
     log(bucket, 9, 25, UNFORKED.forked(21, FIRST), term=term)
-    past = bucket.catalog().pasts()[0].get(1)
-    assert (past and path(past)) == ([(1, FIRST, 13, 25)] if is_used else None)
+    source = bucket.catalog().sources()[0].get(1)
+    assert (source and path(source)) == ([(1, FIRST, 13, 25)] if is_used else None)
 
 
 def lost_split() -> tuple[Bucket, Lineage]:
@@ -214,18 +214,18 @@ def test_a_child_that_ships_all_its_entries_again_keeps_its_base() -> None:
     log(bucket, 16, 20, shard=2)
     bucket.base(18, 18, shard=2)
     log(bucket, 16, 22, UNFORKED.forked(21, FIRST), shard=2)
-    assert path(bucket.past(2)) == [(2, FIRST, 19, 22)]
+    assert path(bucket.source(2)) == [(2, FIRST, 19, 22)]
 
 
 def test_a_child_that_is_split_off_again_begins_in_the_new_timeline() -> None:
     bucket, lineage = lost_split()
     split(bucket, 11, lineage)
     inherited = [(1, 0, 1, 9), (1, FIRST, 10, 10), (1, FIRST, 11, 11)]
-    assert path(bucket.past(2)) == inherited
+    assert path(bucket.source(2)) == inherited
     log(bucket, 17, 18, lineage, shard=2)
     assert bucket.missing(2) == "shard 2 is missing entries 1 to 16"
     log(bucket, 12, 16, lineage, shard=2)
-    assert path(bucket.past(2)) == [*inherited, (2, FIRST, 12, 16), (2, FIRST, 17, 18)]
+    assert path(bucket.source(2)) == [*inherited, (2, FIRST, 12, 16), (2, FIRST, 17, 18)]
 
 
 def test_a_split_without_voters_narrows_the_parent_and_is_no_origin() -> None:
@@ -233,7 +233,7 @@ def test_a_split_without_voters_narrows_the_parent_and_is_no_origin() -> None:
     assert bucket.catalog().splits == {}
     split(bucket, 11, lineage, voters=())
     assert bucket.catalog().splits[2].at == 11
-    assert path(bucket.past(2)) == [(1, 0, 1, 14), (1, 0, 15, 15), (2, 0, 16, 20)]
+    assert path(bucket.source(2)) == [(1, 0, 1, 14), (1, 0, 15, 15), (2, 0, 16, 20)]
 
 
 @pytest.mark.parametrize("recoveries", ["one", "another before", "another after"])
@@ -250,7 +250,7 @@ def test_a_later_recovery_from_before_a_split_does_not_hide_the_entries_that_a_c
         log(bucket, 4, 20, lineage.forked(20, SECOND + 1), shard=2, payload=b"", day=2)
     catalog = read_catalog(Archive(bucket, CLUSTER), at_ms=NOON_MS + 1_000)
     catalog.note_later_recovery(2, 1)
-    assert path(catalog.pasts()[0][2]) == expected
+    assert path(catalog.sources()[0][2]) == expected
 
 
 def test_shard_ids_may_jump() -> None:
@@ -351,5 +351,5 @@ def test_an_order_with_an_impossible_timeline_changes_nothing() -> None:
     core.replica_set.recovery.bar(frozenset({"n2", "n3"}))
     order = planned(world, "n2", "n3").shards[0]
     with pytest.raises(InvalidRequest, match="not -1"):
-        core.replica_set.recovery.recover(replace(order, line=-1), world.now_ms)
+        core.replica_set.recovery.recover(replace(order, timeline=-1), world.now_ms)
     assert planned(world, "n2", "n3").shards[0] == order

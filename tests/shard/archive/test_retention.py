@@ -27,17 +27,17 @@ class Bases(dict):
         point: int,
         days_ago: float,
         through: int = 0,
-        line: int = 0,
+        timeline: int = 0,
         owns: tuple[int, int] = (0, HASH_SPACE),
         packs: tuple[str, ...] = (),
     ) -> BaseName:
-        name = BaseName(ShardId(shard), line, LogIndex(point), NodeId("n1"), 1, len(self))
+        name = BaseName(ShardId(shard), timeline, LogIndex(point), NodeId("n1"), 1, len(self))
         at_ms = int(NOW_MS - days_ago * DAY_MS)
-        self[name] = BaseEnd(1, Term(1), LogIndex(through or point), at_ms, *owns, (LogIndex(1),) * line, packs)
+        self[name] = BaseEnd(1, Term(1), LogIndex(through or point), at_ms, *owns, (LogIndex(1),) * timeline, packs)
         return name
 
     def needed(self, days: int = 14, now_ms: int = NOW_MS) -> RetainedObjects | None:
-        return needed_for(days, self, now_ms, {base.shard: base.line for base in sorted(self)})
+        return needed_for(days, self, now_ms, {base.shard: base.timeline for base in sorted(self)})
 
     def kept(self, *shards: int) -> set[int]:
         """The points of the bases of these shards that are needed."""
@@ -46,8 +46,8 @@ class Bases(dict):
         return {base.point for base in self if base.shard in shards and needed.has_base(base)}
 
 
-def has_entries(needed: RetainedObjects, first: int, last: int, shard: int = 1, line: int = 0) -> bool:
-    return needed.has_log([LogPart(ShardId(shard), (LogIndex(1),) * line, LogIndex(first), LogIndex(last))])
+def has_entries(needed: RetainedObjects, first: int, last: int, shard: int = 1, timeline: int = 0) -> bool:
+    return needed.has_log([LogPart(ShardId(shard), (LogIndex(1),) * timeline, LogIndex(first), LogIndex(last))])
 
 
 def test_the_newest_old_enough_base_and_everything_after_it_are_retained() -> None:
@@ -96,7 +96,7 @@ def test_an_idle_shard_keeps_its_only_base() -> None:
 
 
 def test_everything_is_kept_while_a_shard_has_no_base_that_is_old_enough() -> None:
-    """Its past may be in the log of another shard."""
+    """Its source may be in the log of another shard."""
     bases = Bases()
     bases.add(1, 10, 40)
     bases.add(1, 20, 30, owns=(0, HALF))
@@ -120,7 +120,7 @@ def test_a_recently_split_shard_needs_the_base_from_before_the_split() -> None:
 
 
 def test_a_hole_between_bases_is_found_although_an_older_one_spans_it() -> None:
-    """Shard 3 left shard 2, whose own past must then be kept, too."""
+    """Shard 3 left shard 2, whose own source must then be kept, too."""
     bases = Bases()
     bases.add(1, 10, 40)
     bases.add(2, 15, 30, owns=(HALF, HALF + QUARTER))
@@ -132,16 +132,16 @@ def test_a_hole_between_bases_is_found_although_an_older_one_spans_it() -> None:
 def test_pre_recovery_objects_are_retained_until_a_later_base_is_old_enough() -> None:
     bases = Bases()
     bases.add(1, 10, 40)
-    bases.add(1, 20, 13, line=1)
+    bases.add(1, 20, 13, timeline=1)
     assert bases.needed() is None
     before = bases.add(1, 30, 20)
-    bases.add(1, 15, 15, line=1)
+    bases.add(1, 15, 15, timeline=1)
     needed = bases.needed()
     assert needed is not None
     assert not needed.has_base(before)
     assert not has_entries(needed, 31, 40)
-    assert has_entries(needed, 16, 19, line=1)
-    assert has_entries(needed, 1, 1, line=2)
+    assert has_entries(needed, 16, 19, timeline=1)
+    assert has_entries(needed, 1, 1, timeline=2)
 
 
 def test_the_second_newest_base_is_retained_one_more_day() -> None:
@@ -154,12 +154,12 @@ def test_the_second_newest_base_is_retained_one_more_day() -> None:
 
 
 def test_a_shard_whose_split_was_lost_covers_no_other_shard() -> None:
-    """Shard 3 took its place, and until its first base its past is in the older base of shard 1."""
+    """Shard 3 took its place, and until its first base its source is in the older base of shard 1."""
     bases = Bases()
     bases.add(2, 15, 40, owns=(HALF, HASH_SPACE))
-    bases.add(1, 12, 30, line=1)
-    bases.add(1, 20, 20, line=1, owns=(0, HALF))
-    bases.add(3, 25, 10, line=1, owns=(HALF, HASH_SPACE))
+    bases.add(1, 12, 30, timeline=1)
+    bases.add(1, 20, 20, timeline=1, owns=(0, HALF))
+    bases.add(3, 25, 10, timeline=1, owns=(HALF, HASH_SPACE))
     assert bases.needed() is None
 
 
@@ -167,10 +167,10 @@ def test_a_shard_that_is_not_in_the_map_covers_no_documents() -> None:
     """No retained base overlaps shard 2, and shard 3, which took its place, has no base yet."""
     bases = Bases()
     bases.add(2, 15, 40, owns=(HALF, HASH_SPACE))
-    bases.add(1, 12, 30, line=1)
-    bases.add(1, 20, 20, line=1, owns=(0, HALF))
+    bases.add(1, 12, 30, timeline=1)
+    bases.add(1, 20, 20, timeline=1, owns=(0, HALF))
     assert needed_for(14, bases, NOW_MS, {0: 0, 1: 1, 3: 1}) is None
-    bases.add(3, 25, 20, line=1, owns=(HALF, HASH_SPACE))
+    bases.add(3, 25, 20, timeline=1, owns=(HALF, HASH_SPACE))
     assert needed_for(14, bases, NOW_MS, {0: 0, 1: 1, 3: 1}).oldest.keys() == {0, 1, 3}
 
 

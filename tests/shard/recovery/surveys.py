@@ -55,4 +55,4 @@ def lost_child(surveys: list[Survey], archived: Sequence[ArchivedHistory] = ()) 
 def live_parent() -> list[Survey]:
     """The nodes on which the parent has regained its quorum, in a later timeline than that of the reserves."""
     found = [survey(node, ONE_SPLIT, 1, 1, [PARENT], (*CURRENT, LOST[0])) for node in CURRENT]
-    return [replace(each, replicas=(each.replicas[0], replace(each.replicas[1], line=1))) for each in found]
+    return [replace(each, replicas=(each.replicas[0], replace(each.replicas[1], timeline=1))) for each in found]

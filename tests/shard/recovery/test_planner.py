@@ -169,7 +169,7 @@ def test_a_plan_names_the_entries_of_the_child_that_a_corrupt_reserve_loses(spli
 def test_a_plan_names_the_archive_of_a_child_that_a_recovered_parent_has_yet_to_cede(splits: tuple[LoggedSplit, ...]) -> None:
     """Without a pending split, the earlier recovery has abandoned the child, and the parent has served its range since."""
     archived = ArchivedHistory(CHILD, MIDDLE, HASH_SPACE, 0, LogIndex(1 << 62), Term(1), LogIndex(50), 0, True)
-    child = lost_child([unsplit("a", 7, line=1, recovered=6, splits=splits)], [archived])
+    child = lost_child([unsplit("a", 7, timeline=1, recovered=6, splits=splits)], [archived])
     assert child.origin is Origin.PARENT
     assert ("the archive has entries up to 50" in child.caution) == bool(splits)
 
@@ -246,8 +246,8 @@ def test_a_learner_that_is_ahead_of_the_only_voter_is_the_source() -> None:
 
 def test_a_rerun_in_a_later_timeline_may_not_give_up_another_copy() -> None:
     agreed = lost_child([unsplit("a", 5)])
-    assert not replace(agreed, from_line=1).falls_short_of(agreed.continuation)
-    assert replace(agreed, from_line=1, forfeited=(NodeId("b"),)).falls_short_of(agreed.continuation)
+    assert not replace(agreed, from_timeline=1).falls_short_of(agreed.continuation)
+    assert replace(agreed, from_timeline=1, forfeited=(NodeId("b"),)).falls_short_of(agreed.continuation)
 
 
 def test_a_reserve_keeps_less_command_history_than_a_parent_with_the_same_entries() -> None:

@@ -24,7 +24,7 @@ LOST = frozenset({"n4", "n5"})
 STARTS = (ShardStart(1, 0, True), ShardStart(2, MIDDLE, True))
 HOLDERS = {0: ("n1", "n2"), 1: ("n1", "n4", "n5"), 2: ("n2", "n4", "n5")}
 RESERVE = {"detached": True, "stopped": True, "reserve": True}
-CEDING = {"line": 7, "last_term": 1_000_003, "splits": (LoggedSplit(MIDDLE, 35, 0),)}
+CEDING = {"timeline": 7, "last_term": 1_000_003, "splits": (LoggedSplit(MIDDLE, 35, 0),)}
 """A parent that was recovered after entry 35, and has yet to cede the child's range."""
 
 
@@ -90,10 +90,10 @@ def test_a_round_may_not_abandon_further_archived_commands():
 
 @pytest.mark.parametrize("fault", [{"unwell": "corrupt"}, {"damaged_through": 45}])
 def test_a_parent_whose_cession_may_be_unreadable_has_not_taken_over_its_child(fault):
-    child, source = replica(2, 60, voters=("n2",)), replica(1, 40, line=7, end=MIDDLE)
+    child, source = replica(2, 60, voters=("n2",)), replica(1, 40, timeline=7, end=MIDDLE)
     with pytest.raises(NothingSurvives, match="shard 1 has had the range of shard 2"):
-        plan([source], [child, replica(1, 37, line=7, **RESERVE)])
-    assert [each.shard for each in plan([source], [child, replica(1, 37, line=7, **RESERVE, **fault)]).shards] == [1]
+        plan([source], [child, replica(1, 37, timeline=7, **RESERVE)])
+    assert [each.shard for each in plan([source], [child, replica(1, 37, timeline=7, **RESERVE, **fault)]).shards] == [1]
 
 
 def beside_missed_node(shard, *, archived=(), **of_witness):

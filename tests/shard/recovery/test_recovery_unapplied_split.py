@@ -19,10 +19,10 @@ def replica(shard, last, end, **fields):
     return SurvivingReplica(shard, 1, 1, last, last, HOLDERS[shard], (), 9, end=end, **fields)
 
 
-def plan(line, outdated):
+def plan(timeline, outdated):
     """Plan with a halted parent in this timeline, a current replica of its child, and one that missed the child's split."""
     halted = {"unwell": "halted", "halted_at": 9, "applied": 8, "splits": (LoggedSplit(MIDDLE, 10, 0),), **RESERVE}
-    copies = {"n1": replica(1, 12, HASH_SPACE, line=line, **halted), "n2": replica(2, 90, UPPER), "n3": outdated}
+    copies = {"n1": replica(1, 12, HASH_SPACE, timeline=timeline, **halted), "n2": replica(2, 90, UPPER), "n3": outdated}
     nobody, system = frozenset(), replica(0, 5, 0)
     surveys = [
         Survey(node, nobody, nobody, LOST, (system, copy), 1, HOLDERS, nobody, 0, STARTS, Ceilings(9, 1, 1))
@@ -31,13 +31,13 @@ def plan(line, outdated):
     return plan_recovery(surveys, LOST)
 
 
-@pytest.mark.parametrize("line", [0, 7])
-def test_a_plan_is_rejected_if_it_would_rebuild_the_newest_copy_of_a_grandchild(line):
+@pytest.mark.parametrize("timeline", [0, 7])
+def test_a_plan_is_rejected_if_it_would_rebuild_the_newest_copy_of_a_grandchild(timeline):
     with pytest.raises(NothingSurvives, match="copy of shard 3 is on n3"):
-        plan(line, replica(2, 70, HASH_SPACE))
+        plan(timeline, replica(2, 70, HASH_SPACE))
 
 
-@pytest.mark.parametrize("line", [0, 7])
-def test_a_grandchild_continues_from_a_reserve_of_the_child(line):
-    order = plan(line, replica(2, 70, HASH_SPACE, **RESERVE)).shards[-1]
+@pytest.mark.parametrize("timeline", [0, 7])
+def test_a_grandchild_continues_from_a_reserve_of_the_child(timeline):
+    order = plan(timeline, replica(2, 70, HASH_SPACE, **RESERVE)).shards[-1]
     assert (order.shard, order.source, order.reserve_of) == (3, "n3", 2)

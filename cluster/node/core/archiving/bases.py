@@ -268,10 +268,10 @@ class BaseWriter:
                 self._queue.postpone(replica, now_ms, DOUBT_PAUSE_MS)
                 continue
             self._number += 1
-            line = raft.configuration.lineage.line
+            timeline = raft.configuration.lineage.timeline
             self._base = Base(
                 replica=replica,
-                name=BaseName(replica.id, line, point, self._context.node, self._boot, self._number),
+                name=BaseName(replica.id, timeline, point, self._context.node, self._boot, self._number),
                 led_term=raft.term,
                 term=raft.term_of(point),
                 time_ms=replica.time_ms,
@@ -379,7 +379,7 @@ class BaseWriter:
                 *base.interval,
                 lineage.forks,
                 tuple(sorted(base.packs)),
-                lineage.lines,
+                lineage.timelines,
                 base.began_ms,
                 tuple(sorted(base.codes)),
             )

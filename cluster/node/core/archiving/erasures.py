@@ -26,7 +26,7 @@ def notes_of(cluster: str, pieces: list[Piece], replicas: Mapping[ShardId, Shard
                 if _MARK in payload and payload[0] != SPLIT_MARK:
                     entry = LogIndex(run.first_index + place)
                     for offset, document in _erased_by(payload, entry, replicas.get(part.shard)):
-                        name = str(ErasureMarkerName(part.shard, part.line, entry, offset))
+                        name = str(ErasureMarkerName(part.shard, part.timeline, entry, offset))
                         yield Upload(name, partial(encode_erased, cluster, document))
 
 

@@ -277,7 +277,7 @@ class LogShipper:
         if replica is None or replica.archive is None or not replica.serves:
             return
         archived, lineage = replica.archive.archived, replica.raft.configuration.lineage
-        if archived.through and archived.line == lineage.line:
+        if archived.through and archived.line == lineage.timeline:
             self._pieces.append((part_of(shard, lineage, LogIndex(archived.through + 1), archived.through), []))
 
     def _stored(self, shipped: LogObject, next_ms: float, now_ms: float) -> None:
@@ -313,7 +313,7 @@ def _abandoned_in(pieces: list[Piece]) -> Iterator[IsolationHint]:
     for part, runs in pieces:
         for each in chain.from_iterable(map(logged_in, runs)):
             if each.isolation.epoch:
-                yield IsolationHint(part.shard, part.lineage.until(each.index).line, each.isolation.index, each.index)
+                yield IsolationHint(part.shard, part.lineage.until(each.index).timeline, each.isolation.index, each.index)
 
 
 def _commands_in(runs: list[Run]) -> Iterator[tuple[LogIndex, LogCommand]]:

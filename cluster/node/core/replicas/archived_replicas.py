@@ -63,13 +63,13 @@ class _Staged:
     """The log entries that are buffered in memory until a replica's incoming base is installed.
 
     order: the order that began the base.
-    lines: the number of each timeline that begins within these entries, keyed by its first index.
+    timelines: the number of each timeline that begins within these entries, keyed by its first index.
     """
 
     replica: ShardReplica
     order: ShardRecovery
     runs: list[Run] = field(default_factory=list)
-    lines: dict[LogIndex, int] = field(default_factory=dict)
+    timelines: dict[LogIndex, int] = field(default_factory=dict)
 
 
 class ArchivedReplicas:
@@ -129,12 +129,12 @@ class ArchivedReplicas:
         """Store the next checkpoints of the base. Raises InvalidName unless they sort after the earlier ones."""
         self._receiving(order, now_ms).stored.write(records, LogIndex(0), self._context.turn, owned=(order.start, order.end))
 
-    def stage(self, shard: ShardId, run: Run, line: int) -> None:
-        """Buffer the next entries until the base is installed. For `line`, see `append`. Raises StaleConfiguration."""
+    def stage(self, shard: ShardId, run: Run, timeline: int) -> None:
+        """Buffer the next entries until the base is installed. For `timeline`, see `append`. Raises StaleConfiguration."""
         staged = self._staged_for(shard)
         staged.runs.append(run)
-        if line:
-            staged.lines[run.first_index] = line
+        if timeline:
+            staged.timelines[run.first_index] = timeline
 
     def install(self, order: ShardRecovery, continuation: Continuation, base: BasePoint, now_ms: float) -> None:
         """Replace the replica's state, log and history with the base and the staged entries. It reopens after the next write.
@@ -147,8 +147,8 @@ class ArchivedReplicas:
         self._survivors.check_covered([continuation])
         lost = ReplicaId(max(record.highest, highest_of(replica.raft.configuration), order.replica) + 1)
         places = ((replica.replica, replica.node), (lost, min(self._context.barred)))
-        forks, lines = base.lineage.forks, base.lineage.lines
-        configuration = Configuration((lost,), (replica.replica,), (), lost, places, forks, lines, base.index, loaded=True)
+        forks, timelines = base.lineage.forks, base.lineage.timelines
+        configuration = Configuration((lost,), (replica.replica,), (), lost, places, forks, timelines, base.index, loaded=True)
         runs = _following(base, staged, configuration)
         term = Term(max(replica.raft.term, base.term, *[run.term for run in runs]) + 1)  # it may have voted in its term
         replica.stored.write([], base.through, turn)
@@ -159,7 +159,7 @@ class ArchivedReplicas:
         replica.stored.switch(meta, ShardMetadata(base.time_ms), applied=LogIndex(0), resets_log=True, turn=turn)
         replica.stored.note_damage("", turn.batch)
         replica.isolations.forget(turn.batch)
-        replica.log.persist(turn.batch, Persist(term, 0, HardState(term, NOBODY, tuple(staged.lines)), None, runs, None))
+        replica.log.persist(turn.batch, Persist(term, 0, HardState(term, NOBODY, tuple(staged.timelines)), None, runs, None))
         replica.isolations.log_changed(runs, turn.batch)
         held.save(replace(record, shard=replace(record.shard, start=order.start, end=order.end), first=configuration))
         held.open_again(order.shard)
@@ -185,20 +185,20 @@ class ArchivedReplicas:
         except StorageDamaged as error:
             raise StaleConfiguration(error.message) from error
         lineage = salvage.configuration.lineage
-        lines = dict(zip(lineage.forks, lineage.numbers, strict=True))
+        timelines = dict(zip(lineage.forks, lineage.numbers, strict=True))
         for run in runs:
-            self.stage(order.shard, run, lines.get(run.first_index, 0))
+            self.stage(order.shard, run, timelines.get(run.first_index, 0))
         base = BasePoint(salvage.applied, term, through, salvage.time_ms, lineage.until(salvage.applied), len(runs))
         self.install(order, continuation, base, now_ms)
         return b""
 
     def append(
-        self, shard: ShardId, recovered: LogIndex, run: Run, now_ms: float, vacated: tuple[NodeId, ...] = (), line: int = 0
+        self, shard: ShardId, recovered: LogIndex, run: Run, now_ms: float, vacated: tuple[NodeId, ...] = (), timeline: int = 0
     ) -> None:
         """Append committed entries from the archive. Matching entries are kept, and conflicting ones are replaced.
 
         recovered: the index of the shard's last fork before these entries.
-        line: if not 0, the timeline that begins at the first entry.
+        timeline: if not 0, the timeline that begins at the first entry.
 
         Raises NoReplica, and StaleConfiguration if the entries do not follow the local log.
         """
@@ -212,8 +212,8 @@ class ArchivedReplicas:
             raise StaleConfiguration(
                 f"the received entries do not directly follow entry {known}, the last known entry of shard {shard}", index=known
             )
-        if line:
-            _, run = _forked(raft.configuration, run, line)
+        if timeline:
+            _, run = _forked(raft.configuration, run, timeline)
         if known < run.last_index:
             gone = self._recovery.lost_members(replica, vacated, now_ms)
             sender = gone[0] if gone else ReplicaId(replica.replica + 1)  # without a configuration, any other id will do
@@ -259,16 +259,16 @@ def _following(base: BasePoint, staged: _Staged, configuration: Configuration) -
         if run.first_index != index + 1 or run.term < term:
             raise StaleConfiguration(f"the staged entries do not follow entry {index}", index=index)
         stored, index, term = run, run.last_index, run.term
-        if run.first_index in staged.lines:
-            configuration, stored = _forked(configuration, run, staged.lines[run.first_index])
+        if run.first_index in staged.timelines:
+            configuration, stored = _forked(configuration, run, staged.timelines[run.first_index])
         runs.append(stored)
     if index != base.index + base.staged:
         raise StaleConfiguration(f"the staged entries end at {index}, not at {base.index + base.staged}", index=index)
     return runs
 
 
-def _forked(before: Configuration, run: Run, line: int) -> tuple[Configuration, Run]:
+def _forked(before: Configuration, run: Run, timeline: int) -> tuple[Configuration, Run]:
     """Return the configuration that begins a timeline at the first index of `run`, and the run with it at that index."""
-    lineage = before.lineage.forked(run.first_index, line)
-    after = replace(before, recovered=lineage.forks, lines=lineage.lines)
+    lineage = before.lineage.forked(run.first_index, timeline)
+    after = replace(before, recovered=lineage.forks, timelines=lineage.timelines)
     return after, replace(run, payloads=[encode(after), *run.payloads[1:]])

@@ -51,7 +51,7 @@ def has_entries(replica: ShardReplica, label: Label) -> bool:
     own_term = term_at(raft, label.index)
     if label.term and own_term == label.term:
         return True  # Raft's Log Matching Property
-    if label.term and own_term and lineage.line != label.line:
+    if label.term and own_term and lineage.timeline != label.line:
         # A recovery committed this entry. Its source may have had an older one, or padded its log in the recovery's term.
         return own_term > label.term and not skips_terms(label.term, own_term)
     committed = max(raft.commit_index, replica.applied)
@@ -68,7 +68,7 @@ def labels_of(replica: ShardReplica) -> tuple[Label, ...]:
         start,
         0 if replica.id == SYSTEM_SHARD else replica.cache.interval[1],
         start,
-        lineage.line,
+        lineage.timeline,
         stored.newest_entry,
         UNKNOWN if stored.ahead_of_log else term_at(raft, raft.last_index),
         replica.settled,
@@ -82,11 +82,13 @@ def labels_of(replica: ShardReplica) -> tuple[Label, ...]:
 def labels_of_stopped(shard: Shard, salvage: Salvage | Unsalvageable) -> tuple[Label, ...]:
     """Describe the data of a replica that lost its log, or that release 0.4 has retired. Corrupt entries count too."""
     if isinstance(salvage, Unsalvageable):
-        label = Label(shard.start, shard.end, shard.start, salvage.line, salvage.saved, UNKNOWN, LogIndex(0), NO_GAP, False)
+        label = Label(shard.start, shard.end, shard.start, salvage.timeline, salvage.saved, UNKNOWN, LogIndex(0), NO_GAP, False)
         return (label,) if salvage.saved else ()
     index, lineage = max(salvage.last_index, salvage.saved, salvage.damaged_through), salvage.configuration.lineage
     term = salvage.last_term if index == salvage.last_index == salvage.log.last_index else UNKNOWN
-    whole = Label(shard.start, shard.end, shard.start, lineage.line, index, term, salvage.applied, salvage.history_gap, True)
+    whole = Label(
+        shard.start, shard.end, shard.start, lineage.timeline, index, term, salvage.applied, salvage.history_gap, True
+    )
     splits = [logged_split(entry, at, lineage) for entry, at in salvage.splits]
     return (*_divided(whole, splits), *_leftovers(whole, salvage.leaving, lineage)) if index else ()
 
@@ -118,8 +120,10 @@ def _divided(whole: Label, splits: Iterable[LoggedSplit]) -> list[Label]:
     for split in splits:
         if whole.start < split.at < whole.end:
             through = _through_split(whole.history_through, split.index)
-            line = whole.line if split.line is None else split.line
-            ceded.insert(0, replace(whole, start=split.at, line=line, index=split.index, term=UNKNOWN, history_through=through))
+            timeline = whole.line if split.timeline is None else split.timeline
+            ceded.insert(
+                0, replace(whole, start=split.at, line=timeline, index=split.index, term=UNKNOWN, history_through=through)
+            )
             whole = replace(whole, end=split.at)
     return [whole, *ceded]
 
@@ -129,8 +133,10 @@ def _leftovers(whole: Label, leaving: SplitChild | None, lineage: Lineage) -> It
     if leaving is not None and leaving.shard != NO_HEIR and leaving.end > whole.end:
         index = leaving.whole_through
         through = index if whole.history_gap != NO_GAP else _through_split(index, LogIndex(index + 1))
-        line = lineage.until(index).line
-        yield Label(whole.end, leaving.end, whole.start, line, LogIndex(index + 1), UNKNOWN, through, NO_GAP, whole.is_intact)
+        timeline = lineage.until(index).timeline
+        yield Label(
+            whole.end, leaving.end, whole.start, timeline, LogIndex(index + 1), UNKNOWN, through, NO_GAP, whole.is_intact
+        )
 
 
 def _through_split(through: LogIndex, split: LogIndex) -> LogIndex:

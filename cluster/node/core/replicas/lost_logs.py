@@ -183,7 +183,7 @@ class LostLogs:
             shard, _ = self.unexamined.popitem()
             salvage, record = self.salvage(shard), self._held.records[shard]
             if isinstance(salvage, Salvage) and salvage.is_lossless and _is_only_voter(record.lost, salvage.configuration):
-                if is_ending(shard, salvage.configuration.lineage.line):
+                if is_ending(shard, salvage.configuration.lineage.timeline):
                     continue  # a read error was transient, but another node may already lead the recovered shard
                 salvage.write(self._turn.batch)
                 self._held.save(msgspec.structs.replace(record, replica=record.lost, lost=NO_REPLICA, why=""))

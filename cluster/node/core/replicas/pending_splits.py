@@ -29,8 +29,8 @@ def logged_split(entry: SplitEntry, index: LogIndex, lineage: Lineage) -> Logged
     """Describe a split entry. One without voters drops a range right after a fork, so the range never enters that timeline."""
     lineage = lineage.until(index)
     if entry.configuration.voters:
-        return LoggedSplit(entry.split.at, index, lineage.line)
-    return LoggedSplit(entry.split.at, LogIndex(lineage.fork - 1), lineage.parent.line)
+        return LoggedSplit(entry.split.at, index, lineage.timeline)
+    return LoggedSplit(entry.split.at, LogIndex(lineage.fork - 1), lineage.parent.timeline)
 
 
 def _readable(raft: Raft, first: LogIndex) -> Iterator[Run]:

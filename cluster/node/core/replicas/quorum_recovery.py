@@ -71,9 +71,9 @@ class QuorumRecovery:
     It reports the node's replicas, fences the lost nodes, and forces a surviving replica to become its shard's only voter.
 
     agreed: for each shard, the last recovery plan that this node has accepted since it last fenced a node.
-    ended_lines: for each shard, the highest timeline that an accepted plan ends. Unlike `agreed`, it outlasts the fencing of
-    further nodes, because replicas of those timelines may still be running.
-    line_ceiling: see `Ceilings.line`.
+    ended_timelines: for each shard, the highest timeline that an accepted plan ends. Unlike `agreed`, it outlasts the fencing
+    of further nodes, because replicas of those timelines may still be running.
+    timeline_ceiling: see `Ceilings.timeline`.
     """
 
     def __init__(
@@ -85,8 +85,8 @@ class QuorumRecovery:
         aside: CopyRelocator,
         survivors: Survivors,
         agreed: Sequence[Continuation],
-        ended_lines: dict[ShardId, int],
-        line_ceiling: int,
+        ended_timelines: dict[ShardId, int],
+        timeline_ceiling: int,
     ) -> None:
         self._node = context.node
         self._peers = context.peers
@@ -104,8 +104,8 @@ class QuorumRecovery:
         self._aside = aside
         self._survivors = survivors
         self._agreed = {each.shard: each for each in agreed}
-        self._ended_lines = ended_lines
-        self._line_ceiling = line_ceiling
+        self._ended_timelines = ended_timelines
+        self._timeline_ceiling = timeline_ceiling
         self._reported: frozenset[_Damage] = frozenset()
         """The damaged copies in the last survey."""
         self._planned: frozenset[_Damage] = frozenset()
@@ -180,7 +180,7 @@ class QuorumRecovery:
         terms = [each.term for each in records] + [raft.term for raft in rafts]
         metadata = self._metadata.current
         return Ceilings(
-            ReplicaId(max(ids)), max(terms, default=Term(0)), metadata.version, metadata.next_shard, self._line_ceiling
+            ReplicaId(max(ids)), max(terms, default=Term(0)), metadata.version, metadata.next_shard, self._timeline_ceiling
         )
 
     def _starts(self) -> tuple[ShardStart, ...]:
@@ -192,8 +192,8 @@ class QuorumRecovery:
         starts |= {shard.shard: shard.start for shard in known} | reported
         return tuple([ShardStart(shard, start, shard in reported) for shard, start in sorted(starts.items())])
 
-    def bar(self, nodes: frozenset[NodeId], continuations: Sequence[Continuation] = (), line: int = 0) -> None:
-        """Permanently fence these nodes, so that shards can continue as planned in timeline `line`.
+    def bar(self, nodes: frozenset[NodeId], continuations: Sequence[Continuation] = (), timeline: int = 0) -> None:
+        """Permanently fence these nodes, so that shards can continue as planned in `timeline`.
 
         Changes nothing if it raises: NodeAlive if one of the nodes is still reachable, or StaleConfiguration if this node has
         newer data than the plan keeps.
@@ -212,14 +212,17 @@ class QuorumRecovery:
             self._agreed = agreed
             node_metadata.remember_agreed(self._turn.batch, list(agreed.values()))
         # A copy that the plan gives up may be in a later timeline than the source.
-        ending = {each.shard: max(each.extent.line, line - 1, self._ended_lines.get(each.shard, 0)) for each in continuations}
-        ended = self._ended_lines | ending
-        if ended != self._ended_lines:
-            self._ended_lines = ended
-            node_metadata.remember_ended_lines(self._turn.batch, ended)
-        if line > self._line_ceiling:
-            self._line_ceiling = line
-            node_metadata.remember_line_ceiling(self._turn.batch, line)
+        ending = {
+            each.shard: max(each.extent.timeline, timeline - 1, self._ended_timelines.get(each.shard, 0))
+            for each in continuations
+        }
+        ended = self._ended_timelines | ending
+        if ended != self._ended_timelines:
+            self._ended_timelines = ended
+            node_metadata.remember_ended_timelines(self._turn.batch, ended)
+        if timeline > self._timeline_ceiling:
+            self._timeline_ceiling = timeline
+            node_metadata.remember_timeline_ceiling(self._turn.batch, timeline)
         for node in sorted(nodes - self._barred):
             self._barred.add(node)
             node_metadata.remember_barred(self._turn.batch, node)
@@ -344,13 +347,13 @@ class QuorumRecovery:
         replica = self._replicas.get(shard)
         return replica is not None and replica.stored.has_stale_history and not replica.health.failed
 
-    def is_ending(self, shard: ShardId, line: int) -> bool:
+    def is_ending(self, shard: ShardId, timeline: int) -> bool:
         """Whether this node has accepted a plan that ends this timeline of a shard."""
-        return shard in self._ended_lines and self._ended_lines[shard] >= line
+        return shard in self._ended_timelines and self._ended_timelines[shard] >= timeline
 
     def could_outlive_plan(self, shard: ShardId, configuration: Configuration) -> bool:
         """Whether a configuration is in a timeline that an accepted plan ends, and has a quorum without the fenced nodes."""
-        if not self.is_ending(shard, configuration.lineage.line):
+        if not self.is_ending(shard, configuration.lineage.timeline):
             return False
         nodes = dict(configuration.places)
         voters, outgoing = ([nodes[each] for each in half] for half in (configuration.voters, configuration.outgoing))
@@ -376,7 +379,7 @@ class QuorumRecovery:
 
         The new timeline never needs such a vote, because its replicas become voters only after they have caught up.
         """
-        return isinstance(message, RequestVote) and not replica.raft.last_index and replica.id in self._ended_lines
+        return isinstance(message, RequestVote) and not replica.raft.last_index and replica.id in self._ended_timelines
 
     def is_needed(self, shard: ShardId) -> bool:
         """Whether only a recovery can replace the lost replica of this shard."""
@@ -435,7 +438,7 @@ class QuorumRecovery:
             raise StaleConfiguration(f"{self._node} is still deleting the earlier history of shard {order.shard}")
         if order.replica <= now.highest or order.term <= now.term:
             raise InvalidRequest("a recovered shard must have a new replica id and a later term")
-        replica.raft.configuration.lineage.check_next(order.line)
+        replica.raft.configuration.lineage.check_next(order.timeline)
         replica.stored.give_up(self._turn)  # a snapshot from a lost leader includes entries that no longer exist
         self._write(replica, order)
         self._held.save(msgspec.structs.replace(record, replica=order.replica, highest=order.replica, term=order.term))
@@ -450,7 +453,7 @@ class QuorumRecovery:
         raft = replica.raft
         log = replica.log
         first, index = LogIndex(raft.last_index + 1), LogIndex(replica.stored.newest_entry + 1)
-        configuration = single_survivor(raft.configuration, order.replica, self._node, index, order.line)
+        configuration = single_survivor(raft.configuration, order.replica, self._node, index, order.timeline)
         configuration = msgspec.structs.replace(configuration, inherited=_inherited(replica))
         replica.checkpoint(self._turn)  # so that an applied entry is not needed if it turns out to be corrupt
         self._held.stop(order.shard)

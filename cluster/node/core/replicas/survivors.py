@@ -273,7 +273,7 @@ def _salvaged(record: ReplicaRecord, salvage: Salvage | Unsalvageable) -> Surviv
             found = dataclasses.replace(found, unwell=f"it has halted at entry {record.halted_at}", halted_at=record.halted_at)
     else:
         found = _configured(shard.shard, Configuration(()), record.term, Term(0), LogIndex(0))
-        found = dataclasses.replace(found, unwell=salvage.why, line=salvage.line, log_unreadable=salvage.log_unreadable)
+        found = dataclasses.replace(found, unwell=salvage.why, timeline=salvage.timeline, log_unreadable=salvage.log_unreadable)
     return dataclasses.replace(found, end=shard.end, saved=salvage.saved, detached=True, stopped=True, reserve=record.reserve)
 
 
@@ -282,7 +282,7 @@ def _configured(shard: ShardId, now: Configuration, term: Term, last_term: Term,
     voters, outgoing = (tuple([nodes[voter] for voter in half]) for half in (now.voters, now.outgoing))
     highest, lineage = highest_of(now), now.lineage
     found = SurvivingReplica(shard, term, last_term, last_index, LogIndex(0), voters, outgoing, highest, "", lineage.fork, 0)
-    return dataclasses.replace(found, line=lineage.line, loaded=now.loaded)
+    return dataclasses.replace(found, timeline=lineage.timeline, loaded=now.loaded)
 
 
 def _owns(shard: Shard, document: DocumentId) -> bool:

@@ -104,7 +104,15 @@ class ReplicaSet:
         self.divergences = DivergenceDetector(context.node, context.connected, context.replicas, stored.divergence_reports)
         survivors = Survivors(context, registry, lost_logs, relocator, self.divergences.reports, storage.refused_heals)
         self.recovery = QuorumRecovery(
-            context, registry, lost_logs, custody, relocator, survivors, stored.agreed, stored.ended_lines, stored.line_ceiling
+            context,
+            registry,
+            lost_logs,
+            custody,
+            relocator,
+            survivors,
+            stored.agreed,
+            stored.ended_timelines,
+            stored.timeline_ceiling,
         )
         self.witnesses.is_ending = self.recovery.is_ending
 

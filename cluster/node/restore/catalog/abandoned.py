@@ -36,19 +36,19 @@ class AbandonedRun(NamedTuple):
 
     An isolation is unsafe if some replica may already have run the command.
 
-    line, until: the timeline and index of the isolating entry.
+    timeline, until: the timeline and index of the isolating entry.
     time_ms: the time of that entry.
     """
 
     shard: ShardId
-    line: int
+    timeline: int
     isolation: Isolation
     until: LogIndex
     time_ms: int
 
     def taints(self, name: BaseName, end: BaseEnd) -> bool:
         """Whether a base may contain effects of the command."""
-        return IsolationHint(self.shard, self.line, self.isolation.index, self.until).taints(name, end)
+        return IsolationHint(self.shard, self.timeline, self.isolation.index, self.until).taints(name, end)
 
 
 def abandoned_runs(part: LogPart, run: Run) -> Iterator[AbandonedRun]:
@@ -57,8 +57,8 @@ def abandoned_runs(part: LogPart, run: Run) -> Iterator[AbandonedRun]:
         if payload[:1] == _MARK:
             for isolation in isolations_in(payload):
                 if isolation.epoch and isolation.index < index:
-                    line = part.lineage.until(LogIndex(index)).line
-                    yield AbandonedRun(part.shard, line, isolation, LogIndex(index), entry_time_ms(payload))
+                    timeline = part.lineage.until(LogIndex(index)).timeline
+                    yield AbandonedRun(part.shard, timeline, isolation, LogIndex(index), entry_time_ms(payload))
 
 
 def carrying(run: Run, isolations: Iterable[Isolation]) -> Run:

@@ -40,7 +40,7 @@ from cluster.node.restore.catalog.source import (
     has_happened,
     lineage_at,
     may_overwrite,
-    past_of,
+    source_of,
 )
 from cluster.node.restore.catalog.stranded_timelines import continues, detached_prefix, first_to_adopt, is_stranded
 from cluster.raft.lineage import Lineage
@@ -188,7 +188,7 @@ def sound(contents: Iterable[tuple[str, Content | ArchiveDamaged]]) -> Iterator[
 class Catalog:
     """An index of an archive's contents, together with the last entry to restore for each shard.
 
-    lines: the archived bases and entries, by shard and timeline.
+    timelines: the archived bases and entries, by shard and timeline.
     divisions: the shard splits in all timelines, by child shard.
     problems: a description of the fault of each unusable object, by object name.
     since: the oldest day whose log objects were read.
@@ -199,7 +199,7 @@ class Catalog:
     mapped: the shards that exist at the target time. Empty until a restore plan has determined them.
     """
 
-    lines: LogLineages = field(default_factory=LogLineages)
+    timelines: LogLineages = field(default_factory=LogLineages)
     divisions: dict[ShardId, list[ArchivedSplit]] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)
     since: str = ""
@@ -211,7 +211,7 @@ class Catalog:
     mapped: list[ShardId] = field(default_factory=list)
     files_unarchived: int = 0
     """The number of files that replayed commands upload and that are not in the archive. Set when a plan is checked."""
-    base_lines: set[tuple[ShardId, int]] = field(default_factory=set)
+    base_timelines: set[tuple[ShardId, int]] = field(default_factory=set)
     """The shard and timeline of each listed base, even an unfinished or unreadable one."""
     disputed: set[str] = field(default_factory=set)
     """The log objects that disagree with another on a shard's entries. Their entries of other shards are still used."""
@@ -246,21 +246,21 @@ class Catalog:
         """
         if self.mapped:
             return self.mapped
-        known = sorted({shard for shard, _ in self.lines} | self.divisions.keys())
+        known = sorted({shard for shard, _ in self.timelines} | self.divisions.keys())
         steps = pairwise([-1, *known])
         return [each for low, high in steps for each in range(low + 1 if high - low <= SHARDS_MAX else high, high + 1)]
 
     @property
-    def highest_line(self) -> int:
+    def highest_timeline(self) -> int:
         """The highest timeline number of any shard, including timelines that began after the target time."""
-        return self.lines.highest
+        return self.timelines.highest
 
-    def pasts(self) -> tuple[dict[ShardId, RestoreSource], dict[ShardId, str]]:
+    def sources(self) -> tuple[dict[ShardId, RestoreSource], dict[ShardId, str]]:
         """Return the restore source of each restorable shard, and the reason why each other shard has none."""
         found, missing = {}, {}
         for shard in map(ShardId, self.shards):
             try:
-                found[shard] = past_of(self.lines, self.divisions, shard, self.cuts, self.at_ms)
+                found[shard] = source_of(self.timelines, self.divisions, shard, self.cuts, self.at_ms)
             except ArchiveDamaged as error:
                 missing[shard] = error.message
         return found, missing
@@ -271,8 +271,8 @@ class Catalog:
         return {
             child: each
             for child, divisions in self.divisions.items()
-            for each in sorted(divisions, key=lambda each: each.line)
-            if has_happened(self.lines, self.divisions, each, self.cuts)
+            for each in sorted(divisions, key=lambda each: each.timeline)
+            if has_happened(self.timelines, self.divisions, each, self.cuts)
         }
 
     @property
@@ -282,10 +282,10 @@ class Catalog:
         Gaps before a shard's oldest base are not reported, because retention may have deleted those entries.
         """
         found = []
-        bases = [base.name for line in self.lines.values() for base in line.bases]
-        oldest = {base.shard: (base.line, base.point) for base in sorted(bases, reverse=True)}
-        for (shard, number), line in sorted(self.lines.items()):
-            for before, after in pairwise(line.chains()):
+        bases = [base.name for timeline in self.timelines.values() for base in timeline.bases]
+        oldest = {base.shard: (base.timeline, base.point) for base in sorted(bases, reverse=True)}
+        for (shard, number), timeline in sorted(self.timelines.items()):
+            for before, after in pairwise(timeline.chains()):
                 if (number, after[0].first - 1) > oldest.get(shard, (0, 0)):
                     found.append(f"shard {shard} is missing entries {before[-1].last + 1} to {after[0].first - 1}")
         return found
@@ -293,40 +293,42 @@ class Catalog:
     @property
     def newest_ms(self) -> int:
         """The time of the newest restored command in Unix milliseconds, or 0 if there is none."""
-        return int(min(self.at_ms, max([line.newest_ms for line in self.lines.values()], default=0)))
+        return int(min(self.at_ms, max([timeline.newest_ms for timeline in self.timelines.values()], default=0)))
 
     @property
     def begins_ms(self) -> int:
         """The earliest time to which every shard can be restored from its bases, in Unix milliseconds; 0 without bases."""
         bases: dict[ShardId, list[Base]] = {}
-        for _, line in sorted(self.lines.items()):
-            for base in sorted(line.bases):
+        for _, timeline in sorted(self.timelines.items()):
+            for base in sorted(timeline.bases):
                 bases.setdefault(base.name.shard, []).append(base)
         return max([_reached_ms(each) for each in bases.values()], default=0)
 
-    def inherited_isolations(self, shard: ShardId, past: RestoreSource) -> list[Isolation]:
+    def inherited_isolations(self, shard: ShardId, source: RestoreSource) -> list[Isolation]:
         """Return the unsafe isolations of commands that a shard's restore source inherits from its ancestors.
 
         An ancestor may have logged them after the split. Isolations that a recovery of the ancestor lost are excluded.
         """
         found = []
-        for segment in past.entries:
+        for segment in source.entries:
             for each in self.abandoned.get(segment.shard, ()) if segment.shard != shard else ():
-                index, kept = each.isolation.index, lineage_at(self.lines, self.divisions, each.shard, self.cuts)
-                if segment.first <= index <= segment.last and kept is not None and kept.includes(each.line, each.until):
-                    logged_in = self.lines[segment.shard, segment.line].lineage.until(index).line
+                index, kept = each.isolation.index, lineage_at(self.timelines, self.divisions, each.shard, self.cuts)
+                if segment.first <= index <= segment.last and kept is not None and kept.includes(each.timeline, each.until):
+                    logged_in = self.timelines[segment.shard, segment.timeline].lineage.until(index).timeline
                     if kept.includes(logged_in, index):
                         found.append(each.isolation)
         return found
 
     def cuts_to_end(self, shard: ShardId, lineage: Lineage, end: LogIndex) -> dict[tuple[ShardId, int], LogIndex]:
         """Return the cuts that end a shard at index `end` of `lineage`, unless it already ends earlier."""
-        cuts, first = {}, lineage.until(end).line
-        for number, line in self.lines.of(shard).items():
+        cuts, first = {}, lineage.until(end).timeline
+        for number, timeline in self.timelines.of(shard).items():
             if number >= first:
                 abandoned = number not in (0, *lineage.numbers)
-                is_base = any(each.name.point == each.end.through == end for each in line.sources)  # this base needs no log
-                archived = end if is_base else max([each.last for each in line.segments], default=end)
+                is_base = any(
+                    each.name.point == each.end.through == end for each in timeline.usable_bases
+                )  # this base needs no log
+                archived = end if is_base else max([each.last for each in timeline.segments], default=end)
                 cut = LogIndex(0) if abandoned else min(end, archived)
                 cuts[shard, number] = min(cut, self.cuts.get((shard, number), cut))
         return cuts
@@ -337,8 +339,8 @@ class Catalog:
         kept = [
             each
             for each in known
-            if each.at <= self.cuts.get((each.shard, each.line), each.at)
-            and lineage_at(self.lines, self.divisions, each.shard, self.cuts) is not None
+            if each.at <= self.cuts.get((each.shard, each.timeline), each.at)
+            and lineage_at(self.timelines, self.divisions, each.shard, self.cuts) is not None
         ]
         self.disregarded = {child: known} | self.disregarded
         self.divisions = {shard: splits for shard, splits in (self.divisions | {child: kept}).items() if splits}
@@ -349,10 +351,14 @@ class Catalog:
         The shard then ends in the previous timeline, if that is longer than the log, may differ from it, or has commands after
         the target time. A child's previous timeline includes its parent's log up to the split.
         """
-        lines = {(shard, number): line for number, line in sorted(self.lines.of(shard).items())}
-        later = {key: line for key, line in lines.items() if line.lineage.fork > last and not self._has_begun(line.lineage)}
-        before = [line for key, line in lines.items() if key not in later]
-        ended = [key for key, line in later.items() if self._lost_split(shard, line.lineage, last)]
+        timelines = {(shard, number): timeline for number, timeline in sorted(self.timelines.of(shard).items())}
+        later = {
+            key: timeline
+            for key, timeline in timelines.items()
+            if timeline.lineage.fork > last and not self._has_begun(timeline.lineage)
+        }
+        before = [timeline for key, timeline in timelines.items() if key not in later]
+        ended = [key for key, timeline in later.items() if self._lost_split(shard, timeline.lineage, last)]
         if before and later:
             differs = may_overwrite(later[min(later)], before[-1])
             if differs or any(each.last > last or each.time_ms > self.at_ms for each in before[-1].segments):
@@ -366,19 +372,19 @@ class Catalog:
 
     def is_later_dead_end(self, shard: ShardId, lineage: Lineage) -> bool:
         """Whether a timeline began after the target time, and a newer one does not descend from it."""
-        newer = [line.lineage for number, line in self.lines.of(shard).items() if number > lineage.line]
-        return (lineage.line + 1) * 1000 > self.at_ms and any(lineage.line not in (0, *each.numbers) for each in newer)
+        newer = [timeline.lineage for number, timeline in self.timelines.of(shard).items() if number > lineage.timeline]
+        return (lineage.timeline + 1) * 1000 > self.at_ms and any(lineage.timeline not in (0, *each.numbers) for each in newer)
 
     def _has_begun(self, lineage: Lineage) -> bool:
         """Whether a timeline's number shows that it began before the target time.
 
         The fork index cannot show this, because an abandoned timeline can have a later fork than its replacement.
         """
-        return len(lineage.lines) == len(lineage.forks) and (lineage.line + 1) * 1000 <= self.at_ms
+        return len(lineage.timelines) == len(lineage.forks) and (lineage.timeline + 1) * 1000 <= self.at_ms
 
     def exclude(self, base: Base) -> None:
         """Prevent later plans from starting at this base (`cluster.node.restore.catalog.fallback`)."""
-        self.lines[base.name.shard, base.name.line].excluded.add(base.name)
+        self.timelines[base.name.shard, base.name.timeline].excluded.add(base.name)
 
     def set_aside(self, bases: list[Base]) -> None:
         """Exclude these bases until `reinstate`."""
@@ -390,7 +396,7 @@ class Catalog:
         """Put back the splits and bases that the current plan has disregarded or set aside."""
         self.divisions, self.disregarded = self.divisions | self.disregarded, {}
         for name, _ in self.aside:
-            self.lines[name.shard, name.line].excluded.discard(name)
+            self.timelines[name.shard, name.timeline].excluded.discard(name)
         self.aside = []
 
     def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
@@ -410,8 +416,8 @@ class Catalog:
 
 def _reached_ms(bases: list[Base]) -> int:
     """Return a time by which the shard had reached the `through` of its first base, taken from a later base."""
-    through = (bases[0].name.line, bases[0].end.through)
-    return next((each.end.now_ms for each in bases if (each.name.line, each.name.point) >= through), bases[-1].end.now_ms)
+    through = (bases[0].name.timeline, bases[0].end.through)
+    return next((each.end.now_ms for each in bases if (each.name.timeline, each.name.point) >= through), bases[-1].end.now_ms)
 
 
 def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.inf) -> Catalog:
@@ -438,7 +444,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
     catalog.check_vanished(archive)
     _compare_doubles(archive, catalog)
     if catalog.problems:
-        catalog.misdated = misdated_nodes(catalog.lines, catalog.problems)
+        catalog.misdated = misdated_nodes(catalog.timelines, catalog.problems)
     _settle_reshipped(archive, catalog)
     _extend_to_target(archive, catalog)
     reset_cuts(archive, catalog)
@@ -465,7 +471,7 @@ def _note_missing(names: list[str], catalog: Catalog) -> None:
     This covers only objects since the day before the newest base, which retention never deletes. An older missing object shows
     as a gap in the entries, because leaders have reported each shard's last index since then.
     """
-    based_ms = max([base.end.now_ms for line in catalog.lines.values() for base in line.bases], default=0)
+    based_ms = max([base.end.now_ms for timeline in catalog.timelines.values() for base in timeline.bases], default=0)
     recent = day_of(based_ms - DAY_MS)
     known = [(found, name) for name in names if (found := parse_log_name(name))]
     listed = {(found.node, found.boot, found.number) for found, _ in known}  # a slow clock puts recent objects in older days
@@ -487,7 +493,7 @@ def _may_be_misdated(archive: Archive, catalog: Catalog, names: list[str], day: 
     After a recovery, no other voter corrects the survivor's clock. The timeline number, from the operator's clock, shows
     whether that may have happened on the days that were read.
     """
-    recovered_ms = 1000 * max([number for _, number in catalog.lines], default=0)
+    recovered_ms = 1000 * max([number for _, number in catalog.timelines], default=0)
     return day_of(recovered_ms) >= catalog.since or _hides_newer(names, day) or _has_later_writer(archive, catalog, names, day)
 
 
@@ -506,15 +512,16 @@ def _has_later_writer(archive: Archive, catalog: Catalog, names: list[str], day:
     """
     written = sorted([(found.node, found.boot, found.number, name) for name in names if (found := parse_log_name(name))])
     last = {node: name for node, _, _, name in written if _day_of(name) <= day}
-    segments = (each for line in catalog.lines.values() for each in line.segments)
+    segments = (each for timeline in catalog.timelines.values() for each in timeline.segments)
     comparable = {each.shard for each in segments if _day_of(each.name) == catalog.since}
     oldest = {
-        shard: (number, min(each.last for each in line.segments))
-        for (shard, number), line in sorted(catalog.lines.items(), reverse=True)
-        if line.segments and shard in comparable
+        shard: (number, min(each.last for each in timeline.segments))
+        for (shard, number), timeline in sorted(catalog.timelines.items(), reverse=True)
+        if timeline.segments and shard in comparable
     }
     return any(
-        isinstance(pieces, ArchiveDamaged) or any((part.line, part.last) > oldest.get(part.shard, (0, 0)) for part, _ in pieces)
+        isinstance(pieces, ArchiveDamaged)
+        or any((part.timeline, part.last) > oldest.get(part.shard, (0, 0)) for part, _ in pieces)
         for _, pieces in archive.logs(last.values())
     )
 
@@ -527,16 +534,16 @@ def _is_enough(catalog: Catalog) -> bool:
     """
     if catalog.at_ms < math.inf and catalog.since >= day_of(catalog.at_ms):
         return False
-    if catalog.at_ms < math.inf and not all(line.segments for line in catalog.lines.values()):
+    if catalog.at_ms < math.inf and not all(timeline.segments for timeline in catalog.timelines.values()):
         return False  # the target time may fall in a timeline that ended days ago
-    if any(line.ends_before_fork for line in catalog.lines.values()):
+    if any(timeline.ends_before_fork for timeline in catalog.timelines.values()):
         return False  # the previous timeline may be longer, and may have ended days ago
-    if any(line.has_unconfirmed_erasure for line in catalog.lines.values()):
+    if any(timeline.has_unconfirmed_erasure for timeline in catalog.timelines.values()):
         return False  # see `LogLineages.committed_in`
-    newest = {shard: line for (shard, _), line in sorted(catalog.lines.items())}
-    met = {shard for shard, line in newest.items() if line.segments}
+    newest = {shard: timeline for (shard, _), timeline in sorted(catalog.timelines.items())}
+    met = {shard for shard, timeline in newest.items() if timeline.segments}
     _cut(catalog, lambda later: LogIndex(later.first - 1))  # the exact index does not matter here
-    return bool(met) and met.issuperset(catalog.shards) and not catalog.pasts()[1]
+    return bool(met) and met.issuperset(catalog.shards) and not catalog.sources()[1]
 
 
 def _cut(catalog: Catalog, last_in: Callable[[LogSegment], LogIndex]) -> None:
@@ -546,18 +553,18 @@ def _cut(catalog: Catalog, last_in: Callable[[LogSegment], LogIndex]) -> None:
     """
     if catalog.at_ms == math.inf:
         return
-    for key, line in catalog.lines.items():
-        later = line.later_than(catalog.at_ms)
+    for key, timeline in catalog.timelines.items():
+        later = timeline.later_than(catalog.at_ms)
         if later is not None:
             catalog.cuts[key] = last_in(later)
-        elif line.segments and not _has_base_beyond_log(line, catalog.at_ms):
-            catalog.cuts[key] = line.logged
+        elif timeline.segments and not _has_base_beyond_log(timeline, catalog.at_ms):
+            catalog.cuts[key] = timeline.logged
 
 
-def _has_base_beyond_log(line: LogLineage, at_ms: float) -> bool:
+def _has_base_beyond_log(timeline: LogLineage, at_ms: float) -> bool:
     """Whether a base from before the target time has entries after the archived log. A cut would hide that base."""
-    logged = line.logged
-    return any(each.end.through > logged and each.end.now_ms <= at_ms for each in line.sources)
+    logged = timeline.logged
+    return any(each.end.through > logged and each.end.now_ms <= at_ms for each in timeline.usable_bases)
 
 
 # -- bases -------------------------------------------------------------------------------------------------------------------
@@ -572,23 +579,24 @@ def _read_bases(archive: Archive, catalog: Catalog) -> None:
             catalog.problems[name] = f"{name} is not a valid name for an archive object"
         else:
             stored.setdefault(base, set()).add(name)
-    catalog.base_lines = {(base.shard, base.line) for base in stored}
+    catalog.base_timelines = {(base.shard, base.timeline) for base in stored}
     ends = {base.end: base for base, names in stored.items() if base.end in names}
     for name, end in archive.each(ends, lambda name, body: _complete(body, archive.cluster, ends[name], stored[ends[name]])):
         if isinstance(end, ArchiveDamaged):
             catalog.note_wrong(name, end)
         else:
-            line = catalog.lines.add(ends[name].shard, end.lineage)
-            line.bases.append(Base(ends[name], end))
-            line.newest_ms = max(line.newest_ms, end.now_ms)
+            timeline = catalog.timelines.add(ends[name].shard, end.lineage)
+            timeline.bases.append(Base(ends[name], end))
+            timeline.newest_ms = max(timeline.newest_ms, end.now_ms)
 
 
 def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> BaseEnd:
     """Decode the `end` object of a base. Raises ArchiveDamaged if any object of the base is missing."""
     end = decode_end(body, cluster, base)
-    if end.lineage.line != base.line:
+    if end.lineage.timeline != base.timeline:
         raise ArchiveDamaged(
-            f"{base.end} belongs to timeline {end.lineage.line}, which differs from the timeline in its name", object=base.end
+            f"{base.end} belongs to timeline {end.lineage.timeline}, which differs from the timeline in its name",
+            object=base.end,
         )
     for number in range(end.objects):
         if base.records(number) not in names:
@@ -601,28 +609,30 @@ def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> Bas
 
 def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
     for part, runs in pieces:
-        line = catalog.lines.add(part.shard, part.lineage)
-        line.inherited = line.inherited if part.inherited is None else part.inherited
+        timeline = catalog.timelines.add(part.shard, part.lineage)
+        timeline.inherited = timeline.inherited if part.inherited is None else part.inherited
         time_ms = _time_ms(runs)
         causes = newest([cause for run in runs for payload in run.payloads for cause in causes_in(payload)])
         erasures = tuple([each for run in runs for each in erasures_in(run)])
-        line.segments.append(LogSegment(part.first, part.last, name, part.shard, part.line, time_ms, tuple(causes), erasures))
-        line.newest_ms = max(line.newest_ms, time_ms)
+        timeline.segments.append(
+            LogSegment(part.first, part.last, name, part.shard, part.timeline, time_ms, tuple(causes), erasures)
+        )
+        timeline.newest_ms = max(timeline.newest_ms, time_ms)
         for run in runs:
-            first, last = line.terms.get(run.term, (run.first_index, run.last_index))
-            line.terms[run.term] = min(first, run.first_index), max(last, run.last_index)
+            first, last = timeline.terms.get(run.term, (run.first_index, run.last_index))
+            timeline.terms[run.term] = min(first, run.first_index), max(last, run.last_index)
             _note_divisions(catalog, part, run)
             _note_abandoned(catalog, part, run)
             for heal in heals_in(run):
-                catalog.heals.setdefault((part.shard, part.line), set()).add(heal)
+                catalog.heals.setdefault((part.shard, part.timeline), set()).add(heal)
 
 
 def _note_abandoned(catalog: Catalog, part: LogPart, run: Run) -> None:
     for abandoned in abandoned_runs(part, run):
         if abandoned.time_ms <= catalog.at_ms:
             catalog.abandoned.setdefault(part.shard, []).append(abandoned)
-            for line in catalog.lines.values():
-                line.bases = [base for base in line.bases if not abandoned.taints(*base)]
+            for timeline in catalog.timelines.values():
+                timeline.bases = [base for base in timeline.bases if not abandoned.taints(*base)]
 
 
 def _time_ms(runs: list[Run]) -> int:
@@ -661,8 +671,8 @@ def _note_divisions(catalog: Catalog, part: LogPart, run: Run) -> None:
 
 def _compare_doubles(archive: Archive, catalog: Catalog) -> None:
     """Compare the entries that a new leader shipped again. If they differ, two clusters wrote here: discard both objects."""
-    for line in catalog.lines.values():
-        for one, other in line.doubles():
+    for timeline in catalog.timelines.values():
+        for one, other in timeline.doubles():
             first, last = other.first, min(one.last, other.last)
             with suppress(ObjectGone):
                 pairs = zip_longest(_each(archive, one, first, last), _each(archive, other, first, last), fillvalue=(0, b""))
@@ -670,22 +680,24 @@ def _compare_doubles(archive: Archive, catalog: Catalog) -> None:
                     what = f"{one.name} and {other.name} disagree on entries {first} to {last} of shard {one.shard}"
                     catalog.problems[one.name] = catalog.problems[other.name] = what
                     catalog.disputed |= {one.name, other.name}
-                    line.segments = [each for each in line.segments if each not in (one, other)]
+                    timeline.segments = [each for each in timeline.segments if each not in (one, other)]
 
 
 def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
     """Extend earlier timelines with the entries that do not reach their own timeline's fork, and empty stranded timelines."""
-    lines = catalog.lines
-    for shard, number in sorted(lines, key=lambda key: (key[1], key[0])):
-        line = lines[shard, number]
-        stranded = is_stranded(lines, shard, line)
-        copy = line if stranded else detached_prefix(lines, shard, line)
+    timelines = catalog.timelines
+    for shard, number in sorted(timelines, key=lambda key: (key[1], key[0])):
+        timeline = timelines[shard, number]
+        stranded = is_stranded(timelines, shard, timeline)
+        copy = timeline if stranded else detached_prefix(timelines, shard, timeline)
         if copy is None:
             continue
-        first = first_to_adopt(lines, catalog.divisions, shard, copy, partial(_is_of_ancestor, archive, lines, shard, copy))
+        first = first_to_adopt(
+            timelines, catalog.divisions, shard, copy, partial(_is_of_ancestor, archive, timelines, shard, copy)
+        )
         earlier, adopted = copy.lineage.until(copy.logged), [] if first is None else entries_after(copy.segments, first - 1)
         if stranded:
-            _forget_entries(catalog, shard, line)
+            _forget_entries(catalog, shard, timeline)
         _adopt(archive, catalog, earlier, adopted)
 
 
@@ -694,18 +706,18 @@ def _extend_to_target(archive: Archive, catalog: Catalog) -> None:
 
     The first entry after the target time is included, because it shows that no earlier one is missing.
     """
-    for (shard, _), line in sorted(catalog.lines.items()):
-        later = line.later_than(catalog.at_ms)
-        last = fork = line.lineage.fork
+    for (shard, _), timeline in sorted(catalog.timelines.items()):
+        later = timeline.later_than(catalog.at_ms)
+        last = fork = timeline.lineage.fork
         if later is not None and later.first < fork:
             last = LogIndex(_last_until(archive.entries(later), catalog.at_ms) + 1)
         if last >= fork:
-            if not catalog.is_later_dead_end(shard, line.lineage):
+            if not catalog.is_later_dead_end(shard, timeline.lineage):
                 continue  # the restore can follow this timeline itself
             last = LogIndex(fork - 1)
-        earlier = catalog.lines.get((shard, line.lineage.until(last).line))
-        if earlier is not None and earlier.later_than(catalog.at_ms) is None and continues(line, earlier, last):
-            entries = [each._replace(last=min(each.last, last)) for each in line.segments if each.first <= last]
+        earlier = catalog.timelines.get((shard, timeline.lineage.until(last).timeline))
+        if earlier is not None and earlier.later_than(catalog.at_ms) is None and continues(timeline, earlier, last):
+            entries = [each._replace(last=min(each.last, last)) for each in timeline.segments if each.first <= last]
             _adopt(archive, catalog, earlier.lineage, entries_after(entries, earlier.logged))
 
 
@@ -714,31 +726,31 @@ def _adopt(archive: Archive, catalog: Catalog, earlier: Lineage, segments: list[
     for each in sorted(segments):
         with suppress(ObjectGone):
             _note_log(catalog, each.name, [(part_of(each.shard, earlier, each.first, each.last), archive.entries(each))])
-            catalog.lines[each.shard, earlier.line].adopted.setdefault(each.line, each.first)
+            catalog.timelines[each.shard, earlier.timeline].adopted.setdefault(each.timeline, each.first)
 
 
-def _is_of_ancestor(archive: Archive, lines: LogLineages, shard: ShardId, line: LogLineage) -> bool:
+def _is_of_ancestor(archive: Archive, timelines: LogLineages, shard: ShardId, timeline: LogLineage) -> bool:
     """Whether an older shard has an entry identical to the last entry of this timeline."""
-    index = line.logged
+    index = timeline.logged
 
     def entries(of: LogLineage) -> Iterator[tuple[int, bytes]]:
         for segment in [each for each in of.segments if each.first <= index <= each.last][:1]:
             with suppress(ObjectGone):
                 yield from _each(archive, segment, index, index)
 
-    others = [entry for (older, _), other in lines.items() if SYSTEM_SHARD < older < shard for entry in entries(other)]
-    return any(own[0] == term and is_same_entry(own[1], payload) for own in entries(line) for term, payload in others)
+    others = [entry for (older, _), other in timelines.items() if SYSTEM_SHARD < older < shard for entry in entries(other)]
+    return any(own[0] == term and is_same_entry(own[1], payload) for own in entries(timeline) for term, payload in others)
 
 
-def _forget_entries(catalog: Catalog, shard: ShardId, line: LogLineage) -> None:
+def _forget_entries(catalog: Catalog, shard: ShardId, timeline: LogLineage) -> None:
     """Undo `_note_log` for a timeline. Its isolations remain, because each is recorded under the timeline of its entry."""
-    key = shard, line.lineage.line
-    line.stranded, line.segments, line.terms = line.stranded + line.segments, [], {}
-    line.newest_ms = max([each.end.now_ms for each in line.bases], default=0)
-    if not line.bases:
-        catalog.lines.remove(*key)
+    key = shard, timeline.lineage.timeline
+    timeline.stranded, timeline.segments, timeline.terms = timeline.stranded + timeline.segments, [], {}
+    timeline.newest_ms = max([each.end.now_ms for each in timeline.bases], default=0)
+    if not timeline.bases:
+        catalog.timelines.remove(*key)
     catalog.heals.pop(key, None)
-    kept = {child: [each for each in known if (each.shard, each.line) != key] for child, known in catalog.divisions.items()}
+    kept = {child: [each for each in known if (each.shard, each.timeline) != key] for child, known in catalog.divisions.items()}
     catalog.divisions = {child: known for child, known in kept.items() if known}
 
 

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from cluster.errors import ArchiveDamaged
 from cluster.node.restore.catalog.catalog import Archive, Catalog
 from cluster.node.restore.catalog.dependencies import Load, MissingObjects, find_lacks
-from cluster.node.restore.catalog.source import Base, RestoreSource, older_pasts
+from cluster.node.restore.catalog.source import Base, RestoreSource, older_sources
 
 
 def exclude_damaged(archive: Archive, catalog: Catalog, bases: Iterable[Base]) -> None:
@@ -47,9 +47,9 @@ def _worse_bases(archive: Archive, catalog: Catalog, load: Load, lacks: MissingO
     if not lost or not isinstance(load.source, RestoreSource) or load.source.base is None:
         return []
     newer = [load.source.base]
-    for past in older_pasts(catalog.lines, catalog.divisions, load.source):
-        other = find_lacks(archive, [load._replace(source=past)], offloads=lacks.offloads, files=())
+    for source in older_sources(catalog.timelines, catalog.divisions, load.source):
+        other = find_lacks(archive, [load._replace(source=source)], offloads=lacks.offloads, files=())
         if not other.bases and other.code.keys() <= lacks.code.keys() and {stub.document for stub in other.stubs} < lost:
             return newer
-        newer += [] if past.base is None else [past.base]
+        newer += [] if source.base is None else [source.base]
     return []

@@ -17,34 +17,34 @@ CLOCK_SKEW_MS: Final = 60_000
 """The assumed upper bound on the clock skew between two shards."""
 
 
-def forks_by_shard(lines: LogLineages, recoveries: Iterable[Recovery]) -> dict[ShardId, list[int]]:
+def forks_by_shard(timelines: LogLineages, recoveries: Iterable[Recovery]) -> dict[ShardId, list[int]]:
     """Return the forks of each shard's recorded recoveries, oldest first."""
     records: dict[ShardId, list[tuple[int, int]]] = {}
     for recovery in recoveries:
         for row in recovery.shards:
             records.setdefault(row.shard, []).append((row.last_index + 1, recovery.at_ms))
-    return {shard: _forks(lines, shard, own) for shard, own in records.items()}
+    return {shard: _forks(timelines, shard, own) for shard, own in records.items()}
 
 
-def _forks(lines: LogLineages, shard: ShardId, records: list[tuple[int, int]]) -> list[int]:
+def _forks(timelines: LogLineages, shard: ShardId, records: list[tuple[int, int]]) -> list[int]:
     """Return the fork of each record, which consists of the index after the survivor's log and the time.
 
     If no timeline begins at that index, the record matches the timeline closest in time that could have been padded from there,
     has no other record and did not begin later.
     """
-    timelines = {
+    branches = {
         each
-        for line in lines.of(shard).values()
-        for each in zip((0, *line.lineage.forks), line.lineage.forks, line.lineage.numbers, strict=False)
+        for timeline in timelines.of(shard).values()
+        for each in zip((0, *timeline.lineage.forks), timeline.lineage.forks, timeline.lineage.numbers, strict=False)
     }
     times = dict(records)  # an interrupted recovery may be recorded again
-    forks: dict[int, int] = {fork: fork for _, fork, _ in timelines if fork in times}
+    forks: dict[int, int] = {fork: fork for _, fork, _ in branches if fork in times}
     for first, at_ms in times.items():
         if first not in forks:
             taken = set(forks.values())
             padded = [
                 (abs(number * 1000 - at_ms), fork)
-                for previous, fork, number in timelines
+                for previous, fork, number in branches
                 if previous < first < fork and fork not in taken and number * 1000 <= at_ms + CLOCK_SKEW_MS
             ]
             forks[first] = min(padded)[1] if padded else first

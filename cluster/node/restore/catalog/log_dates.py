@@ -18,7 +18,7 @@ def is_clearly_later(day: str, other: str) -> bool:
         return False
 
 
-def misdated_nodes(lines: LogLineages, unreadable: Iterable[str]) -> set[NodeId]:
+def misdated_nodes(timelines: LogLineages, unreadable: Iterable[str]) -> set[NodeId]:
     """Return the nodes whose clocks may have been days behind.
 
     Either such a node continued a shard's log under an earlier date, or its last object is unreadable and cannot be checked.
@@ -26,8 +26,8 @@ def misdated_nodes(lines: LogLineages, unreadable: Iterable[str]) -> set[NodeId]
     found: set[NodeId] = set()
     days: dict[ShardId, str] = {}
     last: dict[NodeId, tuple[int, int]] = {}
-    for (shard, _), line in sorted(lines.items()):
-        names = [name for _, name in sorted([(each.last, each.name) for each in line.segments])]
+    for (shard, _), timeline in sorted(timelines.items()):
+        names = [name for _, name in sorted([(each.last, each.name) for each in timeline.segments])]
         for log in filter(None, map(parse_log_name, names)):
             days[shard] = max(log.day, days.get(shard, ""))
             last[log.node] = max((log.boot, log.number), last.get(log.node, (0, 0)))

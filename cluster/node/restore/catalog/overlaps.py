@@ -33,11 +33,11 @@ class Overlaps:
     def within(self, history: ArchivedHistory) -> list[ArchivedHistory]:
         """Return the histories of earlier timelines that start inside the range of `history`, in hash order."""
         inside = self._histories[bisect_right(self._starts, history.start) : bisect_left(self._starts, history.end)]
-        return [each for each in inside if each.line < history.line]
+        return [each for each in inside if each.timeline < history.timeline]
 
-    def without_stale_range(self, archive: Archive, history: ArchivedHistory, past: RestoreSource) -> ArchivedHistory:
+    def without_stale_range(self, archive: Archive, history: ArchivedHistory, source: RestoreSource) -> ArchivedHistory:
         """End the range of `history` at the first shard that it has not taken over. Raises ArchiveDamaged."""
-        starts = (each.start for each in self.within(history) if not has_taken_over(archive, past, each))
+        starts = (each.start for each in self.within(history) if not has_taken_over(archive, source, each))
         return replace(history, end=next(starts, history.end))
 
     def nearest_source(self, order: ShardRecovery) -> ArchivedHistory | None:
@@ -49,38 +49,40 @@ class Overlaps:
 
 
 def successors_of(
-    archive: Archive, pasts: Mapping[ArchivedHistory, RestoreSource], surviving: Iterable[ArchivedHistory]
+    archive: Archive, sources: Mapping[ArchivedHistory, RestoreSource], surviving: Iterable[ArchivedHistory]
 ) -> dict[ArchivedHistory, ArchivedHistory]:
     """Return, for each history that another shard has taken over, the newest one that did. Raises ArchiveDamaged.
 
     surviving: the histories of the surviving replicas, whose shards may have no source in the archive.
     """
-    overlaps = Overlaps([*pasts, *surviving])
+    overlaps = Overlaps([*sources, *surviving])
     return {
         other: history
-        for history in sorted(pasts, key=lambda each: each.recency)
+        for history in sorted(sources, key=lambda each: each.recency)
         for other in overlaps.within(history)
-        if has_taken_over(archive, pasts[history], other)
+        if has_taken_over(archive, sources[history], other)
     }
 
 
-def supersedes(past: RestoreSource, other: RestoreSource | None) -> bool:
+def supersedes(source: RestoreSource, other: RestoreSource | None) -> bool:
     """Whether a source's base proves that it owned its range in a later timeline than `other`, or than timeline 0 if None."""
-    based = past.lineage.until(past.point - 1)
-    return bool(based.lines) and (other is None or other.lineage.line < based.line)  # counted timelines are not comparable
+    based = source.lineage.until(source.point - 1)
+    return bool(based.timelines) and (
+        other is None or other.lineage.timeline < based.timeline
+    )  # counted timelines are not comparable
 
 
-def may_have_survived(line: int, past: RestoreSource) -> bool:
+def may_have_survived(timeline: int, source: RestoreSource) -> bool:
     """Whether a child in this timeline may have survived a recovery that a source replays. Such a child keeps its timeline."""
-    return past.lineage.until(past.point - 1).line <= line < past.lineage.line
+    return source.lineage.until(source.point - 1).timeline <= timeline < source.lineage.timeline
 
 
-def has_taken_over(archive: Archive, past: RestoreSource, other: ArchivedHistory) -> bool:
+def has_taken_over(archive: Archive, source: RestoreSource, other: ArchivedHistory) -> bool:
     """Whether a source's shard owned the first hash of a history within it in a later timeline. Raises ArchiveDamaged."""
-    fork = next(fork for fork in past.lineage.forks if past.lineage.until(fork).line > other.line)
-    return past.point > fork or any(
+    fork = next(fork for fork in source.lineage.forks if source.lineage.until(fork).timeline > other.timeline)
+    return source.point > fork or any(
         command.key and key_hash(command.space, command.key) >= other.start
-        for run in chain.from_iterable(map(archive.entries, entries_after(past.entries, fork)))
+        for run in chain.from_iterable(map(archive.entries, entries_after(source.entries, fork)))
         for payload in run.payloads
         if payload and payload[0] != SPLIT_MARK
         for command in decode_entry(payload).commands

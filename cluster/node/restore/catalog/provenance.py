@@ -54,7 +54,7 @@ class Provenance:
     def ends(self, replicas: Iterable[SurvivingReplica]) -> dict[ShardId, LogIndex]:
         """Return the last archived index in each replica's timeline, or 0 if there is none."""
         return {
-            each.shard: max([segment.last for segment in self._segments(each.shard, each.line)], default=LogIndex(0))
+            each.shard: max([segment.last for segment in self._segments(each.shard, each.timeline)], default=LogIndex(0))
             for each in replicas
         }
 
@@ -63,7 +63,7 @@ class Provenance:
 
         Nodes before release 0.4 provide no evidence. If only such nodes survive, the operator's choice of archive is trusted.
         """
-        if not evidence or not self._catalog.lines:
+        if not evidence or not self._catalog.timelines:
             return
         for node, each in sorted(evidence.items()):
             if why := next(self._contradictions(each), ""):
@@ -94,11 +94,11 @@ class Provenance:
         if index is None or self._fingerprint(log, index) is not None:
             return False
         times = []
-        for number, line in self._catalog.lines.of(log.shard).items():
-            if number >= log.line:
-                after = index if number == log.line else line.lineage.fork
-                times += [each.time_ms for each in line.segments if each.first > after]
-                times += [each.end.now_ms for each in line.bases if each.name.point >= after]
+        for number, timeline in self._catalog.timelines.of(log.shard).items():
+            if number >= log.timeline:
+                after = index if number == log.timeline else timeline.lineage.fork
+                times += [each.time_ms for each in timeline.segments if each.first > after]
+                times += [each.end.now_ms for each in timeline.bases if each.name.point >= after]
         return 0 < max(times, default=0) < log.entries[index].at_ms
 
     def _is_confirmed(self, evidence: list[Evidence]) -> bool:
@@ -125,12 +125,12 @@ class Provenance:
 
     def _fingerprint(self, log: LogEvidence, index: LogIndex) -> Fingerprint | None:
         """Return the fingerprint of the archived entry at `index` in the log's timeline, or None if there is no such entry."""
-        for segment in self._segments(log.shard, log.line):
+        for segment in self._segments(log.shard, log.timeline):
             if segment.first <= index <= segment.last:
                 (run,) = self._archive.entries(segment._replace(first=index, last=index))
                 return fingerprint_of(run.term, run.payloads[0])
         return None
 
     def _segments(self, shard: ShardId, number: int) -> list[LogSegment]:
-        line = self._catalog.lines.get((shard, number))
-        return [] if line is None else [each for each in line.segments if each.first <= each.last]
+        timeline = self._catalog.timelines.get((shard, number))
+        return [] if timeline is None else [each for each in timeline.segments if each.first <= each.last]

@@ -75,7 +75,7 @@ class LogSegment(NamedTuple):
     last: LogIndex
     name: str
     shard: ShardId
-    line: int
+    timeline: int
     time_ms: int = 0
     causes: tuple[Cause, ...] = ()
     erasures: tuple[Erasure, ...] = ()
@@ -84,9 +84,9 @@ class LogSegment(NamedTuple):
         """Extract this segment's entries from the decoded content of its object."""
         found = []
         for part, runs in pieces:
-            # A later line may have shipped them (`cluster.node.restore.catalog.stranded_timelines`).
-            is_of_line = part.shard == self.shard and part.lineage.includes(self.line, self.first)
-            if is_of_line and part.first <= self.first and self.last <= part.last:
+            # A later timeline may have shipped them (`cluster.node.restore.catalog.stranded_timelines`).
+            is_of_timeline = part.shard == self.shard and part.lineage.includes(self.timeline, self.first)
+            if is_of_timeline and part.first <= self.first and self.last <= part.last:
                 for run in runs:
                     begin, end = max(0, self.first - run.first_index), self.last - run.first_index + 1
                     if begin < min(end, len(run.payloads)):
@@ -112,9 +112,9 @@ class ArchivedSplit(NamedTuple):
     born: Lineage | None
 
     @property
-    def line(self) -> int:
+    def timeline(self) -> int:
         """The timeline of `shard` that contains the entry."""
-        return self.lineage.line
+        return self.lineage.timeline
 
 
 ArchivedSplits = Mapping[ShardId, Sequence[ArchivedSplit]]
@@ -145,7 +145,7 @@ class LogLineage:
     stranded: list[LogSegment] = field(default_factory=list)
 
     @property
-    def sources(self) -> list[Base]:
+    def usable_bases(self) -> list[Base]:
         """The bases that are not excluded."""
         return [each for each in self.bases if each.name not in self.excluded]
 
@@ -208,7 +208,7 @@ class LogLineage:
                 return [each._replace(last=min(each.last, until)) for each in chain if each.first <= until]
         return []
 
-    def usable_bases(
+    def connecting_bases(
         self, begins: LogIndex | None, until: LogIndex | None, interval: Interval | None, at_ms: float
     ) -> list[Base]:
         """Return the bases that connect to a log that starts at index `begins`.
@@ -218,7 +218,7 @@ class LogLineage:
         """
         return [
             each
-            for each in self.sources
+            for each in self.usable_bases
             if (begins is None or each.name.point >= begins - 1)
             and (until is None or each.end.through <= until)
             and each.end.now_ms <= at_ms
@@ -241,7 +241,7 @@ class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
         return self._by_shard[key[0]][key[1]]
 
     def __iter__(self) -> Iterator[tuple[ShardId, int]]:
-        return ((shard, number) for shard, lines in self._by_shard.items() for number in lines)
+        return ((shard, number) for shard, timelines in self._by_shard.items() for number in timelines)
 
     def __len__(self) -> int:
         return sum(map(len, self._by_shard.values()))
@@ -252,8 +252,8 @@ class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
 
     def add(self, shard: ShardId, lineage: Lineage) -> LogLineage:
         """Return the shard's timeline in which `lineage` ends, creating it if necessary."""
-        self.highest = max(self.highest, lineage.line)
-        return self._by_shard.setdefault(shard, {}).setdefault(lineage.line, LogLineage(lineage))
+        self.highest = max(self.highest, lineage.timeline)
+        return self._by_shard.setdefault(shard, {}).setdefault(lineage.timeline, LogLineage(lineage))
 
     def remove(self, shard: ShardId, number: int) -> None:
         """Remove a timeline."""
@@ -261,10 +261,10 @@ class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
 
     def reshipped_erasures(self) -> Iterator[tuple[int, Erasure]]:
         """Yield the erasures that were shipped again after a recovery, each with the timeline in which it was first logged."""
-        for line in (*self.values(), *self._removed.values()):
-            for each in [each for part in (*line.segments, *line.stranded) for each in part.erasures]:
-                if each.entry < line.lineage.fork:
-                    yield line.lineage.until(each.entry).line, each
+        for timeline in (*self.values(), *self._removed.values()):
+            for each in [each for part in (*timeline.segments, *timeline.stranded) for each in part.erasures]:
+                if each.entry < timeline.lineage.fork:
+                    yield timeline.lineage.until(each.entry).timeline, each
 
     def committed_in(self, shard: ShardId, number: int, index: LogIndex) -> int:
         """Return the earlier timeline that had committed an entry which timeline `number` shipped, or `number`.
@@ -275,7 +275,7 @@ class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
         shipped = self.get((shard, number)) or self._removed.get((shard, number))
         if shipped is None or not any(other < number for other in self.of(shard)):
             return number
-        earlier = shipped.lineage.until(index).line
+        earlier = shipped.lineage.until(index).timeline
         segments = self[shard, earlier].segments if (shard, earlier) in self else []
         is_logged = any(each.first <= index <= each.last for each in segments)
         return number if index > (shipped.inherited or 0) and is_logged else earlier
@@ -303,7 +303,7 @@ class RestoreSource(NamedTuple):
     @property
     def place(self) -> tuple[int, int]:
         """The timeline and index at which the source ends, by which the sources of one range are ordered."""
-        return self.lineage.line, self.last
+        return self.lineage.timeline, self.last
 
     @property
     def is_torn(self) -> bool:
@@ -323,13 +323,13 @@ class RestoreSource(NamedTuple):
         place = bisect_left(self.entries, index, key=lambda each: each.last)
         return self.entries[place] if self.point < index and place < len(self.entries) else None
 
-    def restored(self, line: int) -> Lineage:
-        """Return the lineage of the restored shard, which continues in timeline `line`."""
-        return self.lineage.forked(LogIndex(self.last + 1), line)
+    def restored(self, timeline: int) -> Lineage:
+        """Return the lineage of the restored shard, which continues in `timeline`."""
+        return self.lineage.forked(LogIndex(self.last + 1), timeline)
 
 
-def past_of(
-    lines: LogLineages,
+def source_of(
+    timelines: LogLineages,
     divisions: ArchivedSplits,
     shard: ShardId,
     cuts: Cuts = NO_CUTS,
@@ -343,85 +343,87 @@ def past_of(
 
     Raises ArchiveDamaged if entries of the shard are missing, or if the shard did not exist yet.
     """
-    return _past(lines, divisions, shard, *_end_of(lines, divisions, shard, cuts), at_ms, interval)
+    return _source(timelines, divisions, shard, *_end_of(timelines, divisions, shard, cuts), at_ms, interval)
 
 
-def earlier_pasts(lines: LogLineages, divisions: ArchivedSplits, shard: ShardId) -> Iterator[RestoreSource]:
+def earlier_sources(timelines: LogLineages, divisions: ArchivedSplits, shard: ShardId) -> Iterator[RestoreSource]:
     """Yield a shard's restore sources that end at a natural boundary.
 
     The boundaries are a base, a gap, the end of a timeline, and the split that created the shard.
     """
     ends = [(each.born, each.at) for each in divisions.get(shard, ()) if each.born is not None]
-    for line in lines.of(shard).values():
-        chains = line.chains()
-        ends += [(line.lineage, chain[-1].last) for chain in chains]
-        for base in line.sources:
+    for timeline in timelines.of(shard).values():
+        chains = timeline.chains()
+        ends += [(timeline.lineage, chain[-1].last) for chain in chains]
+        for base in timeline.usable_bases:
             if not any(chain[0].first <= base.name.point + 1 and base.end.through <= chain[-1].last for chain in chains):
-                yield _ending(base, [], line.lineage, base.end.through)
+                yield _ending(base, [], timeline.lineage, base.end.through)
     for lineage, until in ends:
         with suppress(ArchiveDamaged):
-            yield _past(lines, divisions, shard, lineage, until, math.inf, None)
+            yield _source(timelines, divisions, shard, lineage, until, math.inf, None)
 
 
-def reshipped_pasts(lines: LogLineages, divisions: ArchivedSplits, shard: ShardId) -> Iterator[RestoreSource]:
+def reshipped_sources(timelines: LogLineages, divisions: ArchivedSplits, shard: ShardId) -> Iterator[RestoreSource]:
     """Yield a shard's restore sources that end just before a fork, with entries that a later timeline has shipped."""
-    for line in lines.of(shard).values():
-        for last in [LogIndex(fork - 1) for fork in line.lineage.forks]:
-            if line.chain(last):
+    for timeline in timelines.of(shard).values():
+        for last in [LogIndex(fork - 1) for fork in timeline.lineage.forks]:
+            if timeline.chain(last):
                 with suppress(ArchiveDamaged):
-                    yield _past(lines, divisions, shard, line.lineage, last, math.inf, None)
+                    yield _source(timelines, divisions, shard, timeline.lineage, last, math.inf, None)
 
 
-def complete_pasts(
-    lines: LogLineages, divisions: ArchivedSplits, cuts: Cuts, at_ms: float
+def complete_sources(
+    timelines: LogLineages, divisions: ArchivedSplits, cuts: Cuts, at_ms: float
 ) -> Iterator[tuple[ShardId, RestoreSource]]:
     """Yield the restore sources of all shards and timelines that end at a cut, a gap, a split or a base.
 
     Any other source within the cuts is a prefix of one of these that covers the same hashes.
     """
 
-    def cut(shard: ShardId, line: int) -> int:
-        return cuts.get((shard, line), INDEX_MAX)
+    def cut(shard: ShardId, timeline: int) -> int:
+        return cuts.get((shard, timeline), INDEX_MAX)
 
     ends: list[tuple[ShardId, Lineage, int]] = []
     found: list[tuple[ShardId, RestoreSource]] = []
-    for (shard, number), line in lines.items():
-        ends += [(shard, line.lineage, min(chain[-1].last, cut(shard, number))) for chain in line.chains()]
-        found += [(shard, _ending(base, [], line.lineage, base.end.through)) for base in line.sources]
+    for (shard, number), timeline in timelines.items():
+        ends += [(shard, timeline.lineage, min(chain[-1].last, cut(shard, number))) for chain in timeline.chains()]
+        found += [(shard, _ending(base, [], timeline.lineage, base.end.through)) for base in timeline.usable_bases]
     for child, known in divisions.items():
         ends += [(each.shard, each.lineage, each.at - 1) for each in known]
         ends += [(child, each.born, each.at) for each in known if each.born is not None]
     for shard, lineage, until in ends:
         with suppress(ArchiveDamaged):
-            past = _past(lines, divisions, shard, lineage, LogIndex(until), at_ms, None)
-            found += [(shard, each) for each in (past, *older_pasts(lines, divisions, past))]
-    for shard, past in found:
-        base = past.base
-        is_late = base is not None and (base.end.now_ms > at_ms or base.end.through > cut(base.name.shard, base.name.line))
-        if not is_late and all(each.last <= cut(each.shard, each.line) for each in past.entries):
-            yield shard, past
+            source = _source(timelines, divisions, shard, lineage, LogIndex(until), at_ms, None)
+            found += [(shard, each) for each in (source, *older_sources(timelines, divisions, source))]
+    for shard, source in found:
+        base = source.base
+        is_late = base is not None and (base.end.now_ms > at_ms or base.end.through > cut(base.name.shard, base.name.timeline))
+        if not is_late and all(each.last <= cut(each.shard, each.timeline) for each in source.entries):
+            yield shard, source
 
 
-def older_pasts(lines: LogLineages, divisions: ArchivedSplits, past: RestoreSource) -> Iterator[RestoreSource]:
+def older_sources(timelines: LogLineages, divisions: ArchivedSplits, source: RestoreSource) -> Iterator[RestoreSource]:
     """Yield the equivalent restore sources that start at an older base or at the first entry, the shortest first."""
-    if past.base is None:
+    if source.base is None:
         return
-    name, end = past.base
-    entries = past.entries
+    name, end = source.base
+    entries = source.entries
     with suppress(ArchiveDamaged):
-        for chain, bases in _walk_back(lines, divisions, name.shard, end.lineage, name.point, math.inf, (end.start, end.end)):
+        for chain, bases in _walk_back(
+            timelines, divisions, name.shard, end.lineage, name.point, math.inf, (end.start, end.end)
+        ):
             entries = chain + entries
             for base in sorted(bases, reverse=True):
-                if base != past.base:
-                    yield past._replace(base=base, entries=entries_after(entries, base.name.point))
-        yield past._replace(base=None, entries=entries_after(entries, 0))
+                if base != source.base:
+                    yield source._replace(base=base, entries=entries_after(entries, base.name.point))
+        yield source._replace(base=None, entries=entries_after(entries, 0))
 
 
-def last_unlogged(lines: LogLineages, divisions: ArchivedSplits, base: Base) -> int:
+def last_unlogged(timelines: LogLineages, divisions: ArchivedSplits, base: Base) -> int:
     """Return the index of the last entry that a base contains and that is missing from the archived log, or 0."""
     index: int = base.end.through
     with suppress(ArchiveDamaged):
-        for chain, _ in _walk_back(lines, divisions, base.name.shard, base.end.lineage, base.end.through, math.inf, None):
+        for chain, _ in _walk_back(timelines, divisions, base.name.shard, base.end.lineage, base.end.through, math.inf, None):
             index = chain[0].first - 1 if chain else index
     return index
 
@@ -431,8 +433,8 @@ def entries_after(entries: Iterable[LogSegment], index: int) -> list[LogSegment]
     return [each._replace(first=max(each.first, LogIndex(index + 1))) for each in entries if each.last > index]
 
 
-def _past(
-    lines: LogLineages,
+def _source(
+    timelines: LogLineages,
     divisions: ArchivedSplits,
     shard: ShardId,
     lineage: Lineage,
@@ -441,7 +443,7 @@ def _past(
     interval: Interval | None,
 ) -> RestoreSource:
     entries: list[LogSegment] = []
-    for chain, bases in _walk_back(lines, divisions, shard, lineage, until, at_ms, interval):
+    for chain, bases in _walk_back(timelines, divisions, shard, lineage, until, at_ms, interval):
         entries = chain + entries
         base = max(bases, key=lambda each: each.name.point, default=None)
         if base is not None:
@@ -472,16 +474,16 @@ class ContiguousLog(NamedTuple):
 
 
 def trail_of(
-    lines: LogLineages, divisions: ArchivedSplits, shard: ShardId, cuts: Cuts, at_ms: float, interval: Interval
+    timelines: LogLineages, divisions: ArchivedSplits, shard: ShardId, cuts: Cuts, at_ms: float, interval: Interval
 ) -> ContiguousLog:
-    """Return the `ContiguousLog` of a shard that `past_of` can restore with the same arguments."""
-    lineage, until = _end_of(lines, divisions, shard, cuts)
-    if until is None and not lines[shard, lineage.line].segments:
+    """Return the `ContiguousLog` of a shard that `source_of` can restore with the same arguments."""
+    lineage, until = _end_of(timelines, divisions, shard, cuts)
+    if until is None and not timelines[shard, lineage.timeline].segments:
         until = next((each.at for each in origins(divisions, shard, lineage) if each.born == lineage), None)
     entries: list[LogSegment] = []
     floors: list[tuple[LogIndex, int]] = []
     with suppress(ArchiveDamaged):
-        for chain, bases in _walk_back(lines, divisions, shard, lineage, until, at_ms, interval):
+        for chain, bases in _walk_back(timelines, divisions, shard, lineage, until, at_ms, interval):
             entries = chain + entries
             floors += [(each.end.through, each.end.now_ms) for each in bases]
         floors.append((LogIndex(0), 0))
@@ -490,20 +492,20 @@ def trail_of(
     return ContiguousLog(entries, last, floor, floor_ms)
 
 
-def _end_of(lines: LogLineages, divisions: ArchivedSplits, shard: ShardId, cuts: Cuts) -> tuple[Lineage, LogIndex | None]:
+def _end_of(timelines: LogLineages, divisions: ArchivedSplits, shard: ShardId, cuts: Cuts) -> tuple[Lineage, LogIndex | None]:
     """Return the lineage and index at which a shard ends. The index is None for the latest state. Raises ArchiveDamaged."""
-    lineage = lineage_at(lines, divisions, shard, cuts)
+    lineage = lineage_at(timelines, divisions, shard, cuts)
     if lineage is None:
         known = any(each.born is not None for each in divisions.get(shard, ()))
         why = f"shard {shard} had not been split off yet" if known else f"the archive has no data for shard {shard}"
         raise SourceMissing.of(shard, why)
-    if (shard, lineage.line) not in lines:
+    if (shard, lineage.timeline) not in timelines:
         return lineage, origins(divisions, shard, lineage)[0].at
-    return lineage, cuts.get((shard, lineage.line))
+    return lineage, cuts.get((shard, lineage.timeline))
 
 
 def _walk_back(
-    lines: LogLineages,
+    timelines: LogLineages,
     divisions: ArchivedSplits,
     shard: ShardId,
     lineage: Lineage,
@@ -519,12 +521,12 @@ def _walk_back(
     walked: list[LogSegment] = []
     passed: set[Base] = set()
     while True:
-        line = lines.get((owner, lineage.line)) or LogLineage(lineage)
-        chain = line.chain(until)
+        timeline = timelines.get((owner, lineage.timeline)) or LogLineage(lineage)
+        chain = timeline.chain(until)
         walked = chain + walked
         begins = chain[0].first if chain else None if until is None else LogIndex(until + 1)
-        yield chain, line.usable_bases(begins, until, interval, at_ms)
-        passed.update(*[each.usable_bases(begins, None, interval, at_ms) for each in lines.of(owner).values()])
+        yield chain, timeline.connecting_bases(begins, until, interval, at_ms)
+        passed.update(*[each.connecting_bases(begins, None, interval, at_ms) for each in timelines.of(owner).values()])
         if begins == 1:
             return
         if begins is None:
@@ -534,49 +536,51 @@ def _walk_back(
         division = next((each for each in origins(divisions, owner, lineage) if each.at >= until), None)
         if division is not None:
             owner, lineage, interval = division.shard, division.lineage, interval or division.interval
-        elif is_inherited(lineage, until) and not _may_differ(line, lines.get((owner, lineage.parent.line)), until):
+        elif is_inherited(lineage, until) and not _may_differ(timeline, timelines.get((owner, lineage.parent.timeline)), until):
             lineage = lineage.parent
         else:
-            yield [], [each for each in sorted(passed) if _is_shared(lines, history, walked, each)]
-            raise SourceMissing.of(shard, f"shard {shard} is missing {_missing(line, until)}")
+            yield [], [each for each in sorted(passed) if _is_shared(timelines, history, walked, each)]
+            raise SourceMissing.of(shard, f"shard {shard} is missing {_missing(timeline, until)}")
 
 
-def _is_shared(lines: LogLineages, history: Lineage, entries: Iterable[LogSegment], base: Base) -> bool:
+def _is_shared(timelines: LogLineages, history: Lineage, entries: Iterable[LogSegment], base: Base) -> bool:
     """Whether a base of an earlier timeline ends at one of these entries, which a later timeline shipped again.
 
     A survivor's log can start before the oldest archived entry and base of the earlier timeline.
     """
     name, index = base.name, base.end.through
-    term = lines[name.shard, name.line].term_of(index)
+    term = timelines[name.shard, name.timeline].term_of(index)
     again = [
-        each for each in entries if each.shard == name.shard and each.line > name.line and each.first <= index <= each.last
+        each
+        for each in entries
+        if each.shard == name.shard and each.timeline > name.timeline and each.first <= index <= each.last
     ]
-    agrees = term is not None and any(lines[each.shard, each.line].term_of(index) == term for each in again)
-    return agrees and history.until(index).line == name.line
+    agrees = term is not None and any(timelines[each.shard, each.timeline].term_of(index) == term for each in again)
+    return agrees and history.until(index).timeline == name.timeline
 
 
-def _may_differ(line: LogLineage, parent: LogLineage | None, index: LogIndex) -> bool:
+def _may_differ(timeline: LogLineage, parent: LogLineage | None, index: LogIndex) -> bool:
     """Whether an entry before a fork may differ from the parent timeline's, because either is a survivor's uncommitted one.
 
     The logs are equal up to `index` if both have entries of one term at or after it, because one leader wrote those.
     """
     shippers = [] if parent is None else [number for number, first in parent.adopted.items() if first <= index]
-    is_of_sibling = bool(shippers) and max(shippers) != line.lineage.line
-    if not is_of_sibling and (line.inherited is None or not line.inherited < index < line.lineage.fork):
+    is_of_sibling = bool(shippers) and max(shippers) != timeline.lineage.timeline
+    if not is_of_sibling and (timeline.inherited is None or not timeline.inherited < index < timeline.lineage.fork):
         return False
     return parent is None or not any(
-        term in parent.terms and min(last, parent.terms[term][1]) >= index for term, (_, last) in line.terms.items()
+        term in parent.terms and min(last, parent.terms[term][1]) >= index for term, (_, last) in timeline.terms.items()
     )
 
 
-def may_overwrite(line: LogLineage, earlier: LogLineage) -> bool:
+def may_overwrite(timeline: LogLineage, earlier: LogLineage) -> bool:
     """Whether a timeline may have a survivor's uncommitted entries in place of an earlier timeline's committed ones."""
     logged = max([last for _, last in earlier.terms.values()], default=0)
     index = LogIndex(min([logged, *[first - 1 for first in earlier.adopted.values()]]))
-    term, own = earlier.term_of(index), line.term_of(index)
+    term, own = earlier.term_of(index), timeline.term_of(index)
     if term is None or term == own:
         return False
-    return own is not None or not line.terms or _may_differ(line, earlier, index)
+    return own is not None or not timeline.terms or _may_differ(timeline, earlier, index)
 
 
 def is_inherited(lineage: Lineage, index: LogIndex) -> bool:
@@ -584,17 +588,17 @@ def is_inherited(lineage: Lineage, index: LogIndex) -> bool:
     return index < lineage.fork
 
 
-def lineage_at(lines: LogLineages, divisions: ArchivedSplits, shard: ShardId, cuts: Cuts) -> Lineage | None:
+def lineage_at(timelines: LogLineages, divisions: ArchivedSplits, shard: ShardId, cuts: Cuts) -> Lineage | None:
     """Return the lineage of a shard's newest timeline at the cuts, or None if the shard did not exist yet."""
-    own = {number: line.lineage for number, line in lines.of(shard).items()}
-    born = {each.born.line: each.born for each in divisions.get(shard, ()) if each.born is not None}
+    own = {number: timeline.lineage for number, timeline in timelines.of(shard).items()}
+    born = {each.born.timeline: each.born for each in divisions.get(shard, ()) if each.born is not None}
     for number, lineage in sorted((born | own).items(), reverse=True):
         cut = cuts.get((shard, number), INDEX_MAX)
         # A survivor ships entries from before its fork again. They substitute for an earlier timeline that is not archived.
         # If the cut leaves none of them, the shard's split is enough of an earlier timeline.
         known = own if cut else born | own
         began_later = cut < lineage.fork and (
-            any(lineage.until(cut).line <= earlier < number for earlier in known)
+            any(lineage.until(cut).timeline <= earlier < number for earlier in known)
             or forks_before_split(divisions, shard, lineage)
         )
         if not began_later and not _is_split_off_later(divisions, shard, lineage, cuts):
@@ -605,33 +609,36 @@ def lineage_at(lines: LogLineages, divisions: ArchivedSplits, shard: ShardId, cu
 def forks_before_split(divisions: ArchivedSplits, shard: ShardId, lineage: Lineage) -> bool:
     """Whether a recovery continued a child from an ancestor's log that ended before the child's archived split."""
     return not origins(divisions, shard, lineage) and any(
-        each.born is not None and each.born.line < lineage.line and lineage.fork <= each.at for each in divisions.get(shard, ())
+        each.born is not None and each.born.timeline < lineage.timeline and lineage.fork <= each.at
+        for each in divisions.get(shard, ())
     )
 
 
 def origins(divisions: ArchivedSplits, shard: ShardId, lineage: Lineage) -> list[ArchivedSplit]:
     """Return the splits from which this history of a shard can have started, the newest first."""
     found = [
-        (each.born.line, each.line, each)
+        (each.born.timeline, each.timeline, each)
         for each in divisions.get(shard, ())
-        if each.born is not None and lineage.includes(each.born.line, each.at)
+        if each.born is not None and lineage.includes(each.born.timeline, each.at)
     ]
     return [each for *_, each in sorted(found, key=lambda each: each[:2], reverse=True)]
 
 
-def has_happened(lines: LogLineages, divisions: ArchivedSplits, division: ArchivedSplit, cuts: Cuts) -> bool:
+def has_happened(timelines: LogLineages, divisions: ArchivedSplits, division: ArchivedSplit, cuts: Cuts) -> bool:
     """Whether a split is part of its shard's history at the cuts. A recovery may have lost it."""
     shard, at = division.shard, division.at
-    lineage = lineage_at(lines, divisions, shard, cuts)
-    if lineage is None or not lineage.includes(division.line, at) or cuts.get((shard, lineage.line), INDEX_MAX) < at:
+    lineage = lineage_at(timelines, divisions, shard, cuts)
+    if lineage is None or not lineage.includes(division.timeline, at) or cuts.get((shard, lineage.timeline), INDEX_MAX) < at:
         return False
     # A later timeline that has this index takes precedence: its survivor may have had a different, uncommitted entry there.
-    later = [lines[shard, number] for number in lineage.numbers if number > division.line and (shard, number) in lines]
-    is_logged = any(each.first <= at <= each.last for line in later for each in line.segments)
-    return not is_logged and not _is_refuted(lines, division, lineage)
+    later = [
+        timelines[shard, number] for number in lineage.numbers if number > division.timeline and (shard, number) in timelines
+    ]
+    is_logged = any(each.first <= at <= each.last for timeline in later for each in timeline.segments)
+    return not is_logged and not _is_refuted(timelines, division, lineage)
 
 
-def _is_refuted(lines: LogLineages, division: ArchivedSplit, lineage: Lineage) -> bool:
+def _is_refuted(timelines: LogLineages, division: ArchivedSplit, lineage: Lineage) -> bool:
     """Whether a base proves that the later timelines of `lineage` never had a split.
 
     Their log may not include the split's index, because of a gap or retention. The proof is a base that covers the child's
@@ -640,9 +647,9 @@ def _is_refuted(lines: LogLineages, division: ArchivedSplit, lineage: Lineage) -
     later = {lineage.until(fork) for fork in lineage.forks if fork > division.at}
     return bool(later) and any(
         base.name.point >= division.at and base.end.start <= division.split.at < base.end.end
-        for (shard, _), line in lines.items()
-        if shard != division.split.child and line.lineage in later
-        for base in line.bases
+        for (shard, _), timeline in timelines.items()
+        if shard != division.split.child and timeline.lineage in later
+        for base in timeline.bases
     )
 
 
@@ -651,14 +658,14 @@ def _is_split_off_later(divisions: ArchivedSplits, shard: ShardId, lineage: Line
     while found := origins(divisions, shard, lineage):
         # A survivor ships the split again, so a fallback to the earlier timeline cuts only that copy.
         copies = [each for each in found if each._replace(lineage=found[0].lineage) == found[0]]
-        kept = next((each for each in copies if each.at <= cuts.get((each.shard, each.line), INDEX_MAX)), None)
+        kept = next((each for each in copies if each.at <= cuts.get((each.shard, each.timeline), INDEX_MAX)), None)
         if kept is None:
             return True
         shard, lineage = kept.shard, kept.lineage
     return False
 
 
-def _missing(line: LogLineage, until: LogIndex) -> str:
+def _missing(timeline: LogLineage, until: LogIndex) -> str:
     """Describe the missing entries that end at `until`."""
-    known = [chain[-1].last for chain in line.chains()] + [base.name.point for base in line.bases]
+    known = [chain[-1].last for chain in timeline.chains()] + [base.name.point for base in timeline.bases]
     return f"entries {max([each for each in known if each < until], default=0) + 1} to {until}"

@@ -28,21 +28,21 @@ class UnreadableObject(NamedTuple):
 
 
 def hiding_objects(
-    catalog: Catalog, shard: ShardId, kept: tuple[int, LogIndex], known: Container[ShardId], past: RestoreSource | None = None
+    catalog: Catalog, shard: ShardId, kept: tuple[int, LogIndex], known: Container[ShardId], source: RestoreSource | None = None
 ) -> Iterator[str]:
     """Yield the unreadable objects that may contain later entries of a shard than the plan keeps.
 
     kept: the timeline and index of the last entry that the plan keeps.
     known: the shards that the plan knows. Any other shard may have been split off this one.
-    past: the source, if the shard is loaded from the archive alone.
+    source: the source, if the shard is loaded from the archive alone.
     """
     if not catalog.problems:
         return
-    lines = [line for number, line in catalog.lines.of(shard).items() if number >= kept[0]]
-    yield from _beyond(catalog, shard, lines, kept, known)
-    if shard != SYSTEM_SHARD and past is not None:
-        is_own = any(each.shard == shard for each in past.entries)
-        for other, name in _bases_of_survivors(catalog, [past]):
+    timelines = [timeline for number, timeline in catalog.timelines.of(shard).items() if number >= kept[0]]
+    yield from _beyond(catalog, shard, timelines, kept, known)
+    if shard != SYSTEM_SHARD and source is not None:
+        is_own = any(each.shard == shard for each in source.entries)
+        for other, name in _bases_of_survivors(catalog, [source]):
             if other not in known or (other == shard and not is_own):
                 yield name
 
@@ -50,20 +50,20 @@ def hiding_objects(
 def later_bases(catalog: Catalog, shards: Container[ShardId], kept: tuple[int, LogIndex]) -> Iterator[str]:
     """Yield the unreadable bases of these shards that follow a timeline and index."""
     for name in catalog.problems:
-        if (base := parse_base_name(name)) and base.shard in shards and (base.line, base.point) > kept:
+        if (base := parse_base_name(name)) and base.shard in shards and (base.timeline, base.point) > kept:
             yield name
 
 
 def _beyond(
-    catalog: Catalog, shard: ShardId, lines: Sequence[LogLineage], kept: tuple[int, LogIndex], known: Container[ShardId]
+    catalog: Catalog, shard: ShardId, timelines: Sequence[LogLineage], kept: tuple[int, LogIndex], known: Container[ShardId]
 ) -> Iterator[str]:
     """Like `hiding_objects`, but only the log objects of these timelines show how far the shard had advanced."""
-    readable = [(line, _logs_of([line])) for line in lines]
+    readable = [(timeline, _logs_of([timeline])) for timeline in timelines]
 
     def is_superseded(log: LogName, *, is_gap: bool) -> bool:
         return any(
-            any(_supersedes(catalog, each, log) for each in logs) and (is_gap or not _may_be_reshipping(line, log))
-            for line, logs in readable
+            any(_supersedes(catalog, each, log) for each in logs) and (is_gap or not _may_be_reshipping(timeline, log))
+            for timeline, logs in readable
         )
 
     for name in sorted(catalog.problems):
@@ -74,7 +74,7 @@ def _beyond(
             yield name
 
 
-def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, RestoreSource]) -> dict[ShardId, str]:
+def hidden_from_restore(catalog: Catalog, sources: Mapping[ShardId, RestoreSource]) -> dict[ShardId, str]:
     """Return, by shard, an unreadable object that may contain later entries up to the target time.
 
     A shard that ends before a gap has already given up those entries, and entries after a consistent cut are reported with the
@@ -87,96 +87,96 @@ def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, RestoreSource]
         return {}
     hidden: dict[ShardId, str] = {}
     known = {*catalog.mapped, *catalog.divisions}
-    intact = {each.name for line in catalog.lines.values() for each in line.segments} - catalog.disputed
+    intact = {each.name for timeline in catalog.timelines.values() for each in timeline.segments} - catalog.disputed
     after_gaps = intact & catalog.problems.keys()
 
-    def after(shard: ShardId, lines: list[LogLineage], kept: tuple[int, LogIndex]) -> Iterator[str]:
-        if any(line.later_than(catalog.at_ms) for line in lines):
+    def after(shard: ShardId, timelines: list[LogLineage], kept: tuple[int, LogIndex]) -> Iterator[str]:
+        if any(timeline.later_than(catalog.at_ms) for timeline in timelines):
             return
-        logged = [((each.line, each.last), each.name) for line in lines for each in line.segments]
+        logged = [((each.timeline, each.last), each.name) for timeline in timelines for each in timeline.segments]
         end = max([place for place, _ in logged], default=kept)
         writers = {_writer(name) for place, name in logged if place == end}
-        for name in _beyond(catalog, shard, lines, max(end, kept), known):
+        for name in _beyond(catalog, shard, timelines, max(end, kept), known):
             if name not in after_gaps or not writers or _writer(name) in writers:
                 yield name
 
     for shard in [each for each in catalog.mapped if each not in catalog.before_gaps]:
-        past, lines = pasts[shard], catalog.lines.of(shard)
-        newest = [line for number, line in lines.items() if number >= past.lineage.line]
-        names = list(after(shard, newest, (past.lineage.line, past.last)))
+        source, timelines = sources[shard], catalog.timelines.of(shard)
+        newest = [timeline for number, timeline in timelines.items() if number >= source.lineage.timeline]
+        names = list(after(shard, newest, (source.lineage.timeline, source.last)))
         # A timeline that began after the target time does not show where the previous one ended.
-        if later := _begun_later(lines, catalog.at_ms):
-            then = max([0, *[number for number in past.lineage.numbers if number < min(later)]])
-            earlier = [line for number, line in lines.items() if then <= number < min(later)]
-            names += [name for name in after(shard, earlier, (then, past.last)) if _may_precede(catalog, name, later)]
+        if later := _begun_later(timelines, catalog.at_ms):
+            then = max([0, *[number for number in source.lineage.numbers if number < min(later)]])
+            earlier = [timeline for number, timeline in timelines.items() if then <= number < min(later)]
+            names += [name for name in after(shard, earlier, (then, source.last)) if _may_precede(catalog, name, later)]
         if names:
             hidden[shard] = names[0]
-    restored = [pasts[shard] for shard in catalog.mapped if shard != SYSTEM_SHARD]
+    restored = [sources[shard] for shard in catalog.mapped if shard != SYSTEM_SHARD]
     for shard, name in _bases_of_survivors(catalog, restored):
         if shard not in catalog.mapped:
             hidden.setdefault(shard, name)
     return hidden
 
 
-def _bases_of_survivors(catalog: Catalog, pasts: Sequence[RestoreSource]) -> Iterator[tuple[ShardId, str]]:
+def _bases_of_survivors(catalog: Catalog, sources: Sequence[RestoreSource]) -> Iterator[tuple[ShardId, str]]:
     """Yield the unreadable bases, each with its shard, that may be newer than these sources despite an earlier timeline."""
     for name in sorted(catalog.problems):
         base = parse_base_name(name)
-        if base and base.shard != SYSTEM_SHARD and any(may_have_survived(base.line, past) for past in pasts):
+        if base and base.shard != SYSTEM_SHARD and any(may_have_survived(base.timeline, source) for source in sources):
             yield base.shard, name
 
 
-def _begun_later(lines: Mapping[int, LogLineage], at_ms: float) -> dict[int, LogLineage]:
+def _begun_later(timelines: Mapping[int, LogLineage], at_ms: float) -> dict[int, LogLineage]:
     """Return the timelines whose numbers, which are Unix times in seconds, show that they may have begun after `at_ms`."""
-    return {number: line for number, line in lines.items() if number and (number + 1) * 1000 > at_ms}
+    return {number: timeline for number, timeline in timelines.items() if number and (number + 1) * 1000 > at_ms}
 
 
-def _may_precede(catalog: Catalog, name: str, lines: Mapping[int, LogLineage]) -> bool:
+def _may_precede(catalog: Catalog, name: str, timelines: Mapping[int, LogLineage]) -> bool:
     """Whether an object may have entries from before these timelines began."""
     if (base := parse_base_name(name)) is not None:
-        return base.line < min(lines)
-    log, forked = parse_log_name(name), _logs_from_forks(lines.values())
+        return base.timeline < min(timelines)
+    log, forked = parse_log_name(name), _logs_from_forks(timelines.values())
     return log is not None and not any(each != log and _supersedes(catalog, log, each) for each in forked)
 
 
-def _logs_of(lines: Iterable[LogLineage]) -> list[LogName]:
+def _logs_of(timelines: Iterable[LogLineage]) -> list[LogName]:
     """Return the log objects that show how far these timelines had advanced."""
-    return [log for line in lines for log in _without_repeats(line)]
+    return [log for timeline in timelines for log in _without_repeats(timeline)]
 
 
-def _without_repeats(line: LogLineage) -> Iterator[LogName]:
+def _without_repeats(timeline: LogLineage) -> Iterator[LogName]:
     """Yield a timeline's log objects, except those that end before an earlier object of the same node.
 
     A leader that finds a corrupt object starts over, and ships its oldest entries first.
     """
     reached: dict[str, int] = {}
-    logs = [(log, each.last) for each in line.segments if (log := parse_log_name(each.name))]
+    logs = [(log, each.last) for each in timeline.segments if (log := parse_log_name(each.name))]
     for log, last in sorted(logs, key=lambda each: (each[0].boot, each[0].number)):
         if last >= reached.get(log.node, 0):
             reached[log.node] = last
             yield log
 
 
-def _may_be_reshipping(line: LogLineage, unreadable: LogName) -> bool:
+def _may_be_reshipping(timeline: LogLineage, unreadable: LogName) -> bool:
     """Whether the writer of an object repeated older entries after it, and may not have reached that object's entries again.
 
     A progress marker shows that the writer has caught up. So does a base beyond all entries that precede the repetition.
     """
     written = sorted(
         ((log.boot, log.number), each)
-        for each in line.segments
+        for each in timeline.segments
         if (log := parse_log_name(each.name)) and log.node == unreadable.node
     )
     later = [each for place, each in written if place > (unreadable.boot, unreadable.number)]
     if not later or any(each.first > each.last for each in later):
         return False
-    reached = max([each.last for each in set(line.segments).difference(later) if each.last <= later[-1].last], default=0)
-    return later[0].first <= reached and not any(base.name.point > reached for base in line.bases)
+    reached = max([each.last for each in set(timeline.segments).difference(later) if each.last <= later[-1].last], default=0)
+    return later[0].first <= reached and not any(base.name.point > reached for base in timeline.bases)
 
 
-def _logs_from_forks(lines: Iterable[LogLineage]) -> list[LogName]:
+def _logs_from_forks(timelines: Iterable[LogLineage]) -> list[LogName]:
     """Return the log objects that reach their timeline's fork. Before those, a survivor ships the earlier timeline."""
-    own = [each for line in lines for each in line.segments if each.last >= line.lineage.fork]
+    own = [each for timeline in timelines for each in timeline.segments if each.last >= timeline.lineage.fork]
     return [log for each in own if (log := parse_log_name(each.name))]
 
 
@@ -188,8 +188,8 @@ def _writer(name: str) -> str:
 
 def _is_later(base: BaseName, shard: ShardId, kept: tuple[int, LogIndex], known: Container[ShardId]) -> bool:
     if base.shard == shard:
-        return (base.line, base.point) > kept
-    return base.shard not in known and base.line >= kept[0]
+        return (base.timeline, base.point) > kept
+    return base.shard not in known and base.timeline >= kept[0]
 
 
 def _supersedes(catalog: Catalog, one: LogName, other: LogName) -> bool:

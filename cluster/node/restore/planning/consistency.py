@@ -93,26 +93,26 @@ def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: C
         layout = arrange(())
         reason = f"the newest consistent cut cannot be restored: {error.message}"
         return RestorePoint(layout, latest, unusable, [reason, *_torn(layout)])
-    ends = {each.shard: layout.pasts[each.shard].last for each in layout.shards}
-    rows = [_left_out(archive, shard, latest.pasts[shard], trail, ends.get(shard)) for shard, trail in sorted(trails.items())]
+    ends = {each.shard: layout.sources[each.shard].last for each in layout.shards}
+    rows = [_left_out(archive, shard, latest.sources[shard], trail, ends.get(shard)) for shard, trail in sorted(trails.items())]
     left_out = [row for row in rows if row.entries]
     return RestorePoint(
         layout, latest, left_out + unusable, [*reasons, *_torn(layout), *_unknown_causes(catalog, layout, left_out)]
     )
 
 
-def newest_restored_ms(archive: Archive, past: RestoreSource) -> int:
+def newest_restored_ms(archive: Archive, source: RestoreSource) -> int:
     """Return the time of the newest entry or base in a restore source, or 0. Raises ArchiveDamaged."""
-    for segment in reversed(past.entries):
+    for segment in reversed(source.entries):
         if times := [entry_time_ms(payload) for _, payload in commands_of(archive, segment)]:
             return times[-1]
-    return 0 if past.base is None else past.base.end.now_ms
+    return 0 if source.base is None else source.base.end.now_ms
 
 
-def restored_ms_at(archive: Archive, past: RestoreSource, index: int) -> int:
+def restored_ms_at(archive: Archive, source: RestoreSource, index: int) -> int:
     """Return the time of a source's last command up to an index, or 0 if the source starts later. Raises ArchiveDamaged."""
-    entries = [each._replace(last=min(each.last, LogIndex(index))) for each in past.entries if each.first <= index]
-    return newest_restored_ms(archive, past._replace(entries=entries)) if past.point <= index else 0
+    entries = [each._replace(last=min(each.last, LogIndex(index))) for each in source.entries if each.first <= index]
+    return newest_restored_ms(archive, source._replace(entries=entries)) if source.point <= index else 0
 
 
 # -- the cut -----------------------------------------------------------------------------------------------------------------
@@ -128,17 +128,19 @@ def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layo
         orphans, needed = orphans_of(catalog, layout, forks)
         if orphans - undone:  # an undone shard remains if its source is not that of its neighbor
             undone |= orphans
-            catalog.cuts |= {key: LogIndex(0) for key in catalog.lines if key[0] in orphans}  # this undoes their own splits too
+            catalog.cuts |= {
+                key: LogIndex(0) for key in catalog.timelines if key[0] in orphans
+            }  # this undoes their own splits too
         else:
             trails = _trails(catalog, layout)
-            logs = [_log_of(each, layout.pasts[each.shard], trails[each.shard]) for each in layout.shards]
+            logs = [_log_of(each, layout.sources[each.shard], trails[each.shard]) for each in layout.shards]
             cut = _cut_after_erasures(archive, logs)
-            lowered = {shard: end for shard, end in cut.ends.items() if end < layout.pasts[shard].last}
+            lowered = {shard: end for shard, end in cut.ends.items() if end < layout.sources[shard].last}
             if not lowered:
                 return layout, list(_forced(cut, needed))
             before = dict(catalog.cuts)
             for shard, end in lowered.items():
-                catalog.cuts |= catalog.cuts_to_end(layout.sources[shard].shard, layout.pasts[shard].lineage, end)
+                catalog.cuts |= catalog.cuts_to_end(layout.histories[shard].shard, layout.sources[shard].lineage, end)
             if catalog.cuts == before:
                 raise SourceMissing.of(min(lowered), f"shard {min(lowered)} cannot be restored to an earlier entry")
         layout = arrange(undone)
@@ -169,17 +171,19 @@ def _cut_after_erasures(archive: Archive, logs: list[Log]) -> Cut:
 
 def _trails(catalog: Catalog, layout: Layout) -> dict[ShardId, ContiguousLog]:
     return {
-        each.shard: trail_of(catalog.lines, catalog.divisions, source, catalog.cuts, catalog.at_ms, (each.start, each.end))
+        each.shard: trail_of(
+            catalog.timelines, catalog.divisions, archived, catalog.cuts, catalog.at_ms, (each.start, each.end)
+        )
         for each in layout.shards
-        for source in [layout.sources[each.shard].shard]
+        for archived in [layout.histories[each.shard].shard]
     }
 
 
-def _log_of(shard: Shard, past: RestoreSource, trail: ContiguousLog) -> Log:
+def _log_of(shard: Shard, source: RestoreSource, trail: ContiguousLog) -> Log:
     """Build a shard's input to the cut. The shard ends with its log, unless every usable base contains later entries."""
     if trail.floor > trail.last:
-        return Log(shard.shard, shard.start, past.lineage, trail.entries, past.last, past.last)
-    return Log(shard.shard, shard.start, past.lineage, trail.entries, trail.floor, trail.last)
+        return Log(shard.shard, shard.start, source.lineage, trail.entries, source.last, source.last)
+    return Log(shard.shard, shard.start, source.lineage, trail.entries, trail.floor, trail.last)
 
 
 def commands_of(archive: Archive, segment: LogSegment) -> Iterator[tuple[LogIndex, bytes]]:
@@ -219,13 +223,13 @@ def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: Clus
     mapped = set() if metadata.shard_map is None else {each.shard for each in metadata.shard_map.shards}
     recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
     splits = catalog.splits
-    restored = {SYSTEM_SHARD, *latest.sources, *[each.shard for each in latest.sources.values()]}
-    for shard in sorted({shard for shard, _ in catalog.lines} - restored):
-        number, line = max(catalog.lines.of(shard).items())
+    restored = {SYSTEM_SHARD, *latest.histories, *[each.shard for each in latest.histories.values()]}
+    for shard in sorted({shard for shard, _ in catalog.timelines} - restored):
+        number, timeline = max(catalog.timelines.of(shard).items())
         is_split_off = shard in splits or shard not in catalog.divisions
-        if is_split_off and (shard in mapped or line.newest_ms > recovered_ms):
+        if is_split_off and (shard in mapped or timeline.newest_ms > recovered_ms):
             cut = catalog.cuts.get((shard, number), LogIndex(INDEX_MAX))
-            own = entries_after([each for chain in line.chains() for each in chain], line.lineage.fork)
+            own = entries_after([each for chain in timeline.chains() for each in chain], timeline.lineage.fork)
             entries = [each._replace(last=min(each.last, cut)) for each in own if each.first <= min(each.last, cut)]
             commands, since_ms = _count_commands(archive, entries)
             if commands:
@@ -246,7 +250,7 @@ def _count_commands(archive: Archive, entries: Iterable[LogSegment]) -> tuple[in
 
 def _torn(layout: Layout) -> Iterator[str]:
     """Describe the shards whose own documents may be restored to different points in time."""
-    for shard in sorted([each.shard for each in layout.shards if layout.pasts[each.shard].is_torn]):
+    for shard in sorted([each.shard for each in layout.shards if layout.sources[each.shard].is_torn]):
         yield f"the base of shard {shard} was taken while commands ran, and the archived log is missing some of them"
 
 
@@ -260,16 +264,16 @@ def _unknown_causes(catalog: Catalog, layout: Layout, left_out: Collection[Omitt
             continue
         if any(UNKNOWN in each.causes and each.time_ms + CLOCK_SKEW_MS > others_ms for each in trail.entries):
             yield f"shard {shard} has recent messages or link updates from release 0.3 or earlier, whose causes are unknown"
-        if _unlogged_ms(layout.pasts[shard], trail) > others_ms:
+        if _unlogged_ms(layout.sources[shard], trail) > others_ms:
             yield f"the base of shard {shard} contains recent entries that are missing from the archived log"
 
 
-def _unlogged_ms(past: RestoreSource, trail: ContiguousLog) -> float:
+def _unlogged_ms(source: RestoreSource, trail: ContiguousLog) -> float:
     """Return an upper bound, on any clock, for the times of restored entries that only a base contains; 0 if there are none."""
-    if past.base is None or not trail.floor:
+    if source.base is None or not trail.floor:
         return 0
-    if past.base.end.through > trail.last or not trail.entries:
-        return past.base.end.now_ms + CLOCK_SKEW_MS
+    if source.base.end.through > trail.last or not trail.entries:
+        return source.base.end.now_ms + CLOCK_SKEW_MS
     first_ms = min([trail.floor_ms, *[each.time_ms for each in trail.entries if each.time_ms]])
     return min(first_ms + CLOCK_SKEW_MS, _day_ms(trail.entries[0]) + DAY_MS)
 
@@ -277,16 +281,18 @@ def _unlogged_ms(past: RestoreSource, trail: ContiguousLog) -> float:
 def _complete_ms(catalog: Catalog, layout: Layout, left_out: Collection[OmittedEntries]) -> dict[ShardId, float]:
     """Return, by shard, a time before which all its entries are restored. Leaders report idle shards several times a day."""
     known: dict[ShardId, float] = {each.shard: 0 for each in layout.shards}
-    for (shard, _), line in catalog.lines.items():
+    for (shard, _), timeline in catalog.timelines.items():
         if shard in known:
-            reported = max(line.segments, key=lambda each: each.name, default=None)
-            known[shard] = min(catalog.at_ms, max(known[shard], line.newest_ms, 0 if reported is None else _day_ms(reported)))
+            reported = max(timeline.segments, key=lambda each: each.name, default=None)
+            known[shard] = min(
+                catalog.at_ms, max(known[shard], timeline.newest_ms, 0 if reported is None else _day_ms(reported))
+            )
     for row in left_out:
         if row.shard in known:
             known[row.shard] = min(known[row.shard], row.since_ms) if row.commands else 0
     for shard in known:
-        known[shard] = min(known[shard], catalog.before_gaps.get(layout.sources[shard].shard, known[shard]))
-        if (base := layout.pasts[shard].base) is not None and base.end.began_ms:
+        known[shard] = min(known[shard], catalog.before_gaps.get(layout.histories[shard].shard, known[shard]))
+        if (base := layout.sources[shard].base) is not None and base.end.began_ms:
             # No margin for skew here: when an archive is refilled, the shards begin their bases right after its oldest entries.
             known[shard] = max(known[shard], base.end.began_ms + CLOCK_SKEW_MS)
     return known

@@ -32,19 +32,22 @@ def stale_ends(archive: Archive, catalog: Catalog, layout: Layout, archived_map:
     proven, ranges = ProvenRanges(catalog), ArchivedRanges(catalog, {})
     starts = _known_starts(catalog, archived_map)
     boundaries, placed = sorted({start for _, start in starts}), {SYSTEM_SHARD, *[shard for shard, _ in starts]}
-    unplaced_lines = {line for shard, line in (*catalog.lines, *catalog.base_lines) if shard not in placed}
+    unplaced_timelines = {timeline for shard, timeline in (*catalog.timelines, *catalog.base_timelines) if shard not in placed}
     for shard in layout.shards:
-        past, source = layout.pasts[shard.shard], layout.sources[shard.shard]
+        source, history = layout.sources[shard.shard], layout.histories[shard.shard]
         hashes = [shard.start, *boundaries[bisect_right(boundaries, shard.start) : bisect_left(boundaries, shard.end)]]
         # Such a child has kept its timeline, or was recovered together with the source or after it.
-        if any(line >= past.lineage.until(past.point - 1).line for line in unplaced_lines):
+        if any(timeline >= source.lineage.until(source.point - 1).timeline for timeline in unplaced_timelines):
             hashes.append(shard.end - 1)  # a split takes the upper end of a range
-        unproven = [at for at in hashes if at > source.start and at >= proven.owned_end(source.shard, source.line)]
-        if unproven and (last := last_owned(archive, source, past, max(unproven), ranges.splits_in(past.entries))) < past.last:
-            end_ms = restored_ms_at(archive, past, last)
+        unproven = [at for at in hashes if at > history.start and at >= proven.owned_end(history.shard, history.timeline)]
+        if (
+            unproven
+            and (last := last_owned(archive, history, source, max(unproven), ranges.splits_in(source.entries))) < source.last
+        ):
+            end_ms = restored_ms_at(archive, source, last)
             # A recovery's entry has no timestamp, so a source can include one from after the target time.
-            has_begun = (past.lineage.until(last + 1).line + 1) * 1000 <= catalog.at_ms
-            if has_begun or end_ms < newest_restored_ms(archive, past):
+            has_begun = (source.lineage.until(last + 1).timeline + 1) * 1000 <= catalog.at_ms
+            if has_begun or end_ms < newest_restored_ms(archive, source):
                 yield shard.shard, end_ms
 
 
@@ -53,5 +56,5 @@ def _known_starts(catalog: Catalog, archived_map: MapState) -> set[tuple[ShardId
     return {
         *[(each.shard, each.start) for each in archived_map.shards],
         *[(child, each.split.at) for child, known in (catalog.divisions | catalog.disregarded).items() for each in known],
-        *[(name.shard, end.start) for line in catalog.lines.values() for name, end in line.bases],
+        *[(name.shard, end.start) for timeline in catalog.timelines.values() for name, end in timeline.bases],
     }

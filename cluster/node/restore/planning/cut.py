@@ -98,7 +98,7 @@ class _Frontier:
         """
         owner = self.logs[bisect_right(self._starts, cause.start) - 1]
         end = self.ends[owner.shard]
-        return (owner.lineage.until(end).line, end) >= (cause.line, cause.index)
+        return (owner.lineage.until(end).timeline, end) >= (cause.line, cause.index)
 
 
 def _first_orphan(

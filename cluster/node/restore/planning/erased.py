@@ -41,7 +41,7 @@ document has an empty name, so this command has no effect.
 class ErasedDocuments:
     """The set of documents that a restore omits because they were erased after the restore's target time.
 
-    lines: for each such document, the newest timeline in which it was erased. Documents are identified by a hash
+    timelines: for each such document, the newest timeline in which it was erased. Documents are identified by a hash
     (`cluster.shard.archive.erasure_markers`).
     owners: the first key hash and the final timeline of each restored shard, in order. If a shard's final timeline is later
     than the timeline of an erasure, the shard keeps the document. In that case, a recovery lost the erasure, and the document
@@ -53,23 +53,23 @@ class ErasedDocuments:
     def __init__(
         self,
         cluster: str,
-        lines: Mapping[bytes, int] = _NONE,
+        timelines: Mapping[bytes, int] = _NONE,
         owners: Sequence[tuple[int, int]] = (),
         histories: Collection[DocumentId] = (),
         local: Mapping[int, Set[bytes]] = MappingProxyType({}),
     ) -> None:
         self._cluster = cluster
-        self._lines = lines
+        self._timelines = timelines
         self._owners = owners
         self._local = local
-        self._hashes = set(lines).union(*local.values())
+        self._hashes = set(timelines).union(*local.values())
         self.histories = sorted(each for each in histories if each in self)
 
     def __contains__(self, document: DocumentId) -> bool:
         if not self._hashes or (hashed := hash_of(self._cluster, document)) not in self._hashes:
             return False
-        start, line = self._owners[bisect_right(self._owners, key_hash(*document), key=itemgetter(0)) - 1]
-        return self._lines.get(hashed, -1) >= line or hashed in self._local.get(start, ())
+        start, timeline = self._owners[bisect_right(self._owners, key_hash(*document), key=itemgetter(0)) - 1]
+        return self._timelines.get(hashed, -1) >= timeline or hashed in self._local.get(start, ())
 
     def __len__(self) -> int:
         """An upper bound, because a marker does not show which shard owns its document now."""
@@ -88,16 +88,14 @@ def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
     kept = [_NOTHING if omitted(DocumentId(each.space, each.key)) else each for each in entry.commands]
     if _NOTHING not in kept:
         return payload
-    if entry.commands[0].kind in COLD_STORAGE_KINDS or is_purge(
-        entry
-    ):  # such entries have no other commands or random numbers
+    if entry.commands[0].kind in COLD_STORAGE_KINDS or is_purge(entry):  # such entries have no other commands or random numbers
         kept = [each for each in kept if each is not _NOTHING]
     return encode_entry(replace(entry, commands=kept))
 
 
 def erased_later(
     archive: Archive,
-    lines: LogLineages,
+    timelines: LogLineages,
     layout: Layout,
     recoveries: Sequence[Recovery] = (),
     mapped: Sequence[Shard] = (),
@@ -109,38 +107,41 @@ def erased_later(
 
     Raises ArchiveDamaged if a marker is unreadable and its entry is not in the log, because the document is then unknown.
     """
-    restored = [(each, layout.pasts[each.shard]) for each in layout.shards]
-    pasts = _pasts_by_source(layout)
-    oldest = min([past.lineage.line for _, past in restored], default=0)
-    inherited = inherited_erasures(lines, restored)
+    restored = [(each, layout.sources[each.shard]) for each in layout.shards]
+    sources = _sources_by_archived_shard(layout)
+    oldest = min([source.lineage.timeline for _, source in restored], default=0)
+    inherited = inherited_erasures(timelines, restored)
     included = {
         (each.entry, each.offset, hash_of(archive.cluster, each.document))
-        for line, each in lines.reshipped_erasures()
-        if (past := _owner_of(restored, each.document)) is not None and _includes(lines, divisions, past, line, each)
+        for timeline, each in timelines.reshipped_erasures()
+        if (source := _owner_of(restored, each.document)) is not None
+        and _includes(timelines, divisions, source, timeline, each)
     }
 
     def not_included(lost: Mapping[ErasureMarkerName, bytes]) -> dict[ErasureMarkerName, bytes]:
         return {note: hashed for note, hashed in lost.items() if (note.entry, note.offset, hashed) not in included}
 
     def is_kept(note: ErasureMarkerName) -> bool:
-        return note.line < oldest or note in inherited or _is_restored(note, pasts.get(note.shard))
+        return note.timeline < oldest or note in inherited or _is_restored(note, sources.get(note.shard))
 
-    later = not_included(lost_erasures(archive, lines, is_kept))
-    newest = {hashed: note.line for note, hashed in sorted(later.items(), key=lambda each: each[0].line)}
-    logged = _logged(lines)
+    later = not_included(lost_erasures(archive, timelines, is_kept))
+    newest = {hashed: note.timeline for note, hashed in sorted(later.items(), key=lambda each: each[0].timeline)}
+    logged = _logged(timelines)
     hashes = {hash_of(archive.cluster, each.document): key_hash(*each.document) for each in logged.values()}
     local: dict[int, set[bytes]] = {}
     for shard, lost in chain(
-        _erased_elsewhere(archive, lines, layout),
-        _erased_by_heirs(archive, lines, layout, recoveries),
-        _erased_in_stale_ranges(archive, lines, layout, recoveries, mapped),
+        _erased_elsewhere(archive, timelines, layout),
+        _erased_by_heirs(archive, timelines, layout, recoveries),
+        _erased_in_stale_ranges(archive, timelines, layout, recoveries, mapped),
     ):
         own = {note: hashed for note, hashed in lost.items() if shard.start <= hashes.get(hashed, shard.start) < shard.end}
         own = not_included(own)
         local.setdefault(shard.start, set()).update(own.values())
         later |= own
-    owners = [(shard.start, past.lineage.line) for shard, past in restored]
-    histories = _still_existing(archive.cluster, later, [*logged.values(), *[each for _, each in lines.reshipped_erasures()]])
+    owners = [(shard.start, source.lineage.timeline) for shard, source in restored]
+    histories = _still_existing(
+        archive.cluster, later, [*logged.values(), *[each for _, each in timelines.reshipped_erasures()]]
+    )
     return ErasedDocuments(archive.cluster, newest, owners, histories, local)
 
 
@@ -155,26 +156,28 @@ def _still_existing(cluster: str, lost: Mapping[ErasureMarkerName, bytes], logge
 def _owner_of(restored: Sequence[tuple[Shard, RestoreSource]], document: DocumentId) -> RestoreSource | None:
     """Return the source from which a document is restored, given shards in hash order."""
     at = key_hash(*document)
-    shard, past = restored[bisect_right(restored, at, key=lambda each: each[0].start) - 1]
-    return past if shard.start <= at < shard.end else None
+    shard, source = restored[bisect_right(restored, at, key=lambda each: each[0].start) - 1]
+    return source if shard.start <= at < shard.end else None
 
 
-def _includes(lines: LogLineages, divisions: ArchivedSplits, past: RestoreSource, line: int, erasure: Erasure) -> bool:
-    """Whether the source of a document includes its erasure, which was first logged in timeline `line`.
+def _includes(
+    timelines: LogLineages, divisions: ArchivedSplits, source: RestoreSource, timeline: int, erasure: Erasure
+) -> bool:
+    """Whether the source of a document includes its erasure, which was first logged in `timeline`.
 
     It does not matter which shard shipped the erasure. Children continue their parent's indexes, so a hash, a timeline and an
     index identify one entry. A survivor may have had an uncommitted entry there, so the source's own log takes precedence.
     """
     index, at = erasure.entry, key_hash(*erasure.document)
-    if (replayed := past.segment_at(index)) is not None:
+    if (replayed := source.segment_at(index)) is not None:
         return erasure in replayed.erasures
-    if past.base is None or past.point < index or not past.base.covers((at, at + 1)):
+    if source.base is None or source.point < index or not source.base.covers((at, at + 1)):
         return False
-    name, end = past.base
+    name, end = source.base
     shards = _loggers(divisions, name.shard, index)
-    own = [part for shard in shards if (shard, line) in lines for part in lines[shard, line].segments]
+    own = [part for shard in shards if (shard, timeline) in timelines for part in timelines[shard, timeline].segments]
     agrees = all(erasure in part.erasures for part in own if part.first <= index <= part.last)
-    return agrees and end.lineage.until(index).line == line
+    return agrees and end.lineage.until(index).timeline == timeline
 
 
 def _loggers(divisions: ArchivedSplits, shard: ShardId, index: LogIndex) -> set[ShardId]:
@@ -184,109 +187,113 @@ def _loggers(divisions: ArchivedSplits, shard: ShardId, index: LogIndex) -> set[
 
 
 def _erased_elsewhere(
-    archive: Archive, lines: LogLineages, layout: Layout
+    archive: Archive, timelines: LogLineages, layout: Layout
 ) -> Iterator[tuple[Shard, dict[ErasureMarkerName, bytes]]]:
     """Yield shards with the erasures that they may lack, even if another shard's source has them. Raises ArchiveDamaged."""
     if not layout.salvaged:
-        from_ancestors = [each for each in layout.shards if layout.sources[each.shard].shard != each.shard]
-        yield from [(each, _erased_before_split(archive, lines, layout, each)) for each in from_ancestors]
+        from_ancestors = [each for each in layout.shards if layout.histories[each.shard].shard != each.shard]
+        yield from [(each, _erased_before_split(archive, timelines, layout, each)) for each in from_ancestors]
         return
     oldest = min(layout.salvaged.values())
-    lost = lost_erasures(archive, lines, lambda note: (note.line, note.entry) <= oldest)
-    by_age = sorted(lost, key=lambda note: note.line, reverse=True)
+    lost = lost_erasures(archive, timelines, lambda note: (note.timeline, note.entry) <= oldest)
+    by_age = sorted(lost, key=lambda note: note.timeline, reverse=True)
     originals = {(note.entry, note.offset, lost[note]): note for note in by_age}.values()
     for each in layout.shards:  # any shard may have owned a salvaged range since
-        yield each, {note: lost[note] for note in originals if (note.line, note.entry) > layout.salvaged[each.shard]}
+        yield each, {note: lost[note] for note in originals if (note.timeline, note.entry) > layout.salvaged[each.shard]}
 
 
 def _erased_by_heirs(
-    archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery]
+    archive: Archive, timelines: LogLineages, layout: Layout, recoveries: Sequence[Recovery]
 ) -> Iterator[tuple[Shard, dict[ErasureMarkerName, bytes]]]:
     """Yield shards with the erasures of later timelines, which took over their ranges if a recovery abandoned those shards.
 
     A marker alone does not show its document's range. To keep the plan's count exact in ordinary restores, it is used only if
     its recovery is unrecorded, so that the map may list an abandoned shard. Raises ArchiveDamaged.
     """
-    logged = _logged(lines)
+    logged = _logged(timelines)
     recorded_ms = max([each.at_ms for each in recoveries], default=0)
     forks = {row.last_index + 1 for each in recoveries for row in each.shards}
 
     def is_kept(number: int, note: ErasureMarkerName) -> bool:
-        if (shipped := lines.get((note.shard, note.line))) is None:
+        if (shipped := timelines.get((note.shard, note.timeline))) is None:
             return True  # no source is in that timeline
         ran = shipped.lineage.until(note.entry)  # a survivor ships older erasures again
-        return ran.line <= number or (note not in logged and (ran.fork in forks or ran.line * 1000 <= recorded_ms))
+        return ran.timeline <= number or (note not in logged and (ran.fork in forks or ran.timeline * 1000 <= recorded_ms))
 
-    numbers = {layout.pasts[each.shard].lineage.line for each in layout.shards}
+    numbers = {layout.sources[each.shard].lineage.timeline for each in layout.shards}
     for number in sorted(numbers)[:-1]:
-        lost = lost_erasures(archive, lines, partial(is_kept, number))
-        yield from [(each, lost) for each in layout.shards if layout.pasts[each.shard].lineage.line == number]
+        lost = lost_erasures(archive, timelines, partial(is_kept, number))
+        yield from [(each, lost) for each in layout.shards if layout.sources[each.shard].lineage.timeline == number]
 
 
 def _erased_in_stale_ranges(
-    archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery], mapped: Sequence[Shard]
+    archive: Archive, timelines: LogLineages, layout: Layout, recoveries: Sequence[Recovery], mapped: Sequence[Shard]
 ) -> Iterator[tuple[Shard, dict[ErasureMarkerName, bytes]]]:
     """Yield recovered shards with the erasures of earlier timelines that their stale ranges lack
     (`cluster.node.restore.catalog.overlaps`).
 
     The recovery has not lost such an erasure if a child outlived it. Raises ArchiveDamaged.
     """
-    logged, starts = _logged(lines), {each.shard: each.start for each in mapped}
+    logged, starts = _logged(timelines), {each.shard: each.start for each in mapped}
     recorded_ms = max([each.at_ms for each in recoveries], default=0)
 
     @cache
-    def is_stale(shard: ShardId, start: int, line: int) -> bool:
-        other = dataclasses.replace(layout.sources[shard], start=start, line=line)
-        return not has_taken_over(archive, layout.pasts[shard], other)
+    def is_stale(shard: ShardId, start: int, timeline: int) -> bool:
+        other = dataclasses.replace(layout.histories[shard], start=start, timeline=timeline)
+        return not has_taken_over(archive, layout.sources[shard], other)
 
     def is_kept(shard: Shard, note: ErasureMarkerName) -> bool:
-        source, lineage = layout.sources[shard.shard], layout.pasts[shard.shard].lineage
-        shipped = lines.get((note.shard, note.line))
-        line = note.line if shipped is None else shipped.lineage.until(note.entry).line
+        history, lineage = layout.histories[shard.shard], layout.sources[shard.shard].lineage
+        shipped = timelines.get((note.shard, note.timeline))
+        timeline = note.timeline if shipped is None else shipped.lineage.until(note.entry).timeline
         at = key_hash(*logged[note].document) if note in logged else starts.get(note.shard, 0)
-        if not source.start < at < shard.end or line >= lineage.until(note.entry).line:
+        if not history.start < at < shard.end or timeline >= lineage.until(note.entry).timeline:
             return True
-        children = [start for start in starts.values() if source.start < start <= at]
-        if note.shard not in (*starts, source.shard) and shipped is not None and shipped.newest_ms > recorded_ms:
+        children = [start for start in starts.values() if history.start < start <= at]
+        if note.shard not in (*starts, history.shard) and shipped is not None and shipped.newest_ms > recorded_ms:
             children.append(at)  # the map may predate this shard
-        return not (children and is_stale(shard.shard, max(children), line))
+        return not (children and is_stale(shard.shard, max(children), timeline))
 
-    has_unmapped = any(shard not in starts and line.newest_ms > recorded_ms for (shard, _), line in lines.items())
+    has_unmapped = any(shard not in starts and timeline.newest_ms > recorded_ms for (shard, _), timeline in timelines.items())
     ends = {each.start: each.end for each in mapped}
     for each in layout.shards:
-        past, start = layout.pasts[each.shard], layout.sources[each.shard].start
-        if past.point < past.lineage.fork and (has_unmapped or ends.get(start, 0) < each.end):
-            yield each, lost_erasures(archive, lines, partial(is_kept, each))
+        source, start = layout.sources[each.shard], layout.histories[each.shard].start
+        if source.point < source.lineage.fork and (has_unmapped or ends.get(start, 0) < each.end):
+            yield each, lost_erasures(archive, timelines, partial(is_kept, each))
 
 
-def _pasts_by_source(layout: Layout) -> dict[ShardId, RestoreSource]:
+def _sources_by_archived_shard(layout: Layout) -> dict[ShardId, RestoreSource]:
     """Return, by archived shard, the source of the first range that it supplies. That range may get another ID."""
-    return {layout.sources[each.shard].shard: layout.pasts[each.shard] for each in reversed(layout.shards)}
+    return {layout.histories[each.shard].shard: layout.sources[each.shard] for each in reversed(layout.shards)}
 
 
-def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, child: Shard) -> dict[ErasureMarkerName, bytes]:
+def _erased_before_split(
+    archive: Archive, timelines: LogLineages, layout: Layout, child: Shard
+) -> dict[ErasureMarkerName, bytes]:
     """Return the erasures of a child's possible ancestors after the state from which the child is restored.
 
     An ancestor's own source may include such an erasure, but no longer the document's range. Raises ArchiveDamaged.
     """
-    source, past = layout.sources[child.shard], layout.pasts[child.shard]
-    ancestors = {each.shard for each in layout.shards if source.start <= each.start < child.start}
-    ancestors |= {layout.sources[each].shard for each in ancestors}
-    end = past.lineage.line, past.last
-    return lost_erasures(archive, lines, lambda note: (note.line, note.entry) <= end, ancestors)
+    history, source = layout.histories[child.shard], layout.sources[child.shard]
+    ancestors = {each.shard for each in layout.shards if history.start <= each.start < child.start}
+    ancestors |= {layout.histories[each].shard for each in ancestors}
+    end = source.lineage.timeline, source.last
+    return lost_erasures(archive, timelines, lambda note: (note.timeline, note.entry) <= end, ancestors)
 
 
-def inherited_erasures(lines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]) -> dict[ErasureMarkerName, Erasure]:
+def inherited_erasures(
+    timelines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]
+) -> dict[ErasureMarkerName, Erasure]:
     """Return the logged erasures whose documents are restored from a later base of a shard that was split off afterward.
 
     restored: shards in hash order.
     """
     found = {}
-    for note, erasure in _logged(lines).items():
-        past = _owner_of(restored, erasure.document)
-        if past is not None and past.base is not None:
-            name, end = past.base
-            if name.shard > note.shard and name.point >= note.entry and end.lineage.includes(note.line, note.entry):
+    for note, erasure in _logged(timelines).items():
+        source = _owner_of(restored, erasure.document)
+        if source is not None and source.base is not None:
+            name, end = source.base
+            if name.shard > note.shard and name.point >= note.entry and end.lineage.includes(note.timeline, note.entry):
                 found[note] = erasure
     return found
 
@@ -301,7 +308,7 @@ def last_history_erasure(entries: Iterable[LogSegment]) -> LogIndex | None:
 
 
 def lost_erasures(
-    archive: Archive, lines: LogLineages, is_kept: Callable[[ErasureMarkerName], bool], shards: Set[ShardId] | None = None
+    archive: Archive, timelines: LogLineages, is_kept: Callable[[ErasureMarkerName], bool], shards: Set[ShardId] | None = None
 ) -> dict[ErasureMarkerName, bytes]:
     """Return the archived erasures that are not kept, each with the hash of its document. Raises ArchiveDamaged.
 
@@ -311,9 +318,9 @@ def lost_erasures(
 
     shards: if given, only the erasures of these shards are returned.
     """
-    hashes = {note: hash_of(archive.cluster, erasure.document) for note, erasure in _logged(lines).items()}
+    hashes = {note: hash_of(archive.cluster, erasure.document) for note, erasure in _logged(timelines).items()}
     named = {name: note for name in archive.names(ERASED) if (note := parse_erased_name(name)) and note not in hashes}
-    lost = {note for note in (*hashes, *named.values()) if not any(map(is_kept, {note, _original(lines, note)}))}
+    lost = {note for note in (*hashes, *named.values()) if not any(map(is_kept, {note, _original(timelines, note)}))}
     selected = {note for note in lost if shards is None or note.shard in shards}
     places = {(note.entry, note.offset) for note in selected}
     wanted = [name for name, note in named.items() if (note.entry, note.offset) in places]
@@ -325,36 +332,39 @@ def lost_erasures(
     }
 
 
-def _original(lines: LogLineages, note: ErasureMarkerName) -> ErasureMarkerName:
+def _original(timelines: LogLineages, note: ErasureMarkerName) -> ErasureMarkerName:
     """Return an erasure's name in the timeline that committed it. Unlike `_includes`, this needs only the marker."""
-    return note._replace(line=lines.committed_in(note.shard, note.line, note.entry))
+    return note._replace(timeline=timelines.committed_in(note.shard, note.timeline, note.entry))
 
 
-def erased_key_hashes(lines: LogLineages) -> dict[ErasureMarkerName, int]:
+def erased_key_hashes(timelines: LogLineages) -> dict[ErasureMarkerName, int]:
     """Return the key hash of the document of each erasure in the archived log."""
-    return {note: key_hash(*erasure.document) for note, erasure in _logged(lines).items()}
+    return {note: key_hash(*erasure.document) for note, erasure in _logged(timelines).items()}
 
 
-def _logged(lines: LogLineages) -> dict[ErasureMarkerName, Erasure]:
+def _logged(timelines: LogLineages) -> dict[ErasureMarkerName, Erasure]:
     """Return the erasures in the archived log, keyed by the names of their markers."""
-    segments = [segment for line in lines.values() for segment in line.segments]
+    segments = [segment for timeline in timelines.values() for segment in timeline.segments]
     return {
-        ErasureMarkerName(part.shard, part.line, each.entry, each.offset): each for part in segments for each in part.erasures
+        ErasureMarkerName(part.shard, part.timeline, each.entry, each.offset): each
+        for part in segments
+        for each in part.erasures
     }
 
 
-def _is_restored(erased: ErasureMarkerName, past: RestoreSource | None) -> bool:
+def _is_restored(erased: ErasureMarkerName, source: RestoreSource | None) -> bool:
     """Whether the entry that erased a document is included in its shard's restore source, as an entry or in the base.
 
     A base or entry of a later timeline counts, because it includes the shard's state at the recovery. An older entry that a
     later timeline merely shipped again does not.
     """
-    if past is None:
+    if source is None:
         return False
-    (shard, line, entry, _), base = erased, None if past.base is None else past.base.name
-    if base is not None and base.shard == shard and (base.line, base.point) >= (line, entry):
+    (shard, timeline, entry, _), base = erased, None if source.base is None else source.base.name
+    if base is not None and base.shard == shard and (base.timeline, base.point) >= (timeline, entry):
         return True
-    ends = [(each.line, each.last) for each in past.entries if each.shard == shard]
+    ends = [(each.timeline, each.last) for each in source.entries if each.shard == shard]
     return any(
-        (shipped == line and last >= entry) or (past.lineage.until(last).line, last) >= (line, entry) for shipped, last in ends
+        (shipped == timeline and last >= entry) or (source.lineage.until(last).timeline, last) >= (timeline, entry)
+        for shipped, last in ends
     )

@@ -17,7 +17,15 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.node.restore.catalog.catalog import Catalog
 from cluster.node.restore.catalog.overlaps import Overlaps
-from cluster.node.restore.catalog.source import Base, Cuts, RestoreSource, SourceMissing, earlier_pasts, older_pasts, past_of
+from cluster.node.restore.catalog.source import (
+    Base,
+    Cuts,
+    RestoreSource,
+    SourceMissing,
+    earlier_sources,
+    older_sources,
+    source_of,
+)
 from cluster.node.restore.planning.layout import choose_sources, starts_of
 from cluster.node.restore.planning.metadata import SystemDocument
 from cluster.node.restore.planning.sources import ArchivedRanges
@@ -26,10 +34,10 @@ from cluster.shard.recovery.planner import plan_without_survivors
 
 def end_system_before_gap(catalog: Catalog) -> None:
     """If the system shard has a gap, lower its cuts to its newest complete restore source."""
-    if SYSTEM_SHARD not in catalog.pasts()[0]:
-        pasts = _earlier(catalog, SYSTEM_SHARD)
-        if (past := max(pasts, key=lambda each: each.place, default=None)) is not None:
-            _end_with(catalog, SYSTEM_SHARD, past)
+    if SYSTEM_SHARD not in catalog.sources()[0]:
+        sources = _earlier(catalog, SYSTEM_SHARD)
+        if (source := max(sources, key=lambda each: each.place, default=None)) is not None:
+            _end_with(catalog, SYSTEM_SHARD, source)
 
 
 def end_before_lone_bases(catalog: Catalog, system: SystemDocument) -> None:
@@ -40,22 +48,24 @@ def end_before_lone_bases(catalog: Catalog, system: SystemDocument) -> None:
     """
     cuts = dict(catalog.cuts)
     ended: list[tuple[ShardId, int]] = []
-    lone = {key for key, line in catalog.lines.items() if line.lineage.fork and not line.segments}
+    lone = {key for key, timeline in catalog.timelines.items() if timeline.lineage.fork and not timeline.segments}
     with suppress(ArchiveDamaged):
         while lone or ended:
-            ranges, _ = choose_sources(catalog, system, catalog.pasts()[0])
+            ranges, _ = choose_sources(catalog, system, catalog.sources()[0])
             if all(each.archived is not None for each in ranges):
                 # The search passes over the shards between a range and the ancestor that covers it.
                 needed = {key[0] for key in reversed(ended) if not _try_undo_cut(catalog, system, key, cuts)}
-                newest = catalog.pasts()[0]
-                catalog.before_gaps |= {shard: past.time_ms for shard, past in newest.items() if shard in needed and past.last}
+                newest = catalog.sources()[0]
+                catalog.before_gaps |= {
+                    shard: source.time_ms for shard, source in newest.items() if shard in needed and source.last
+                }
                 return
             left = next((one.archived for one, other in pairwise(ranges) if other.archived is None), None)
-            if left is None or (left.shard, left.line) not in lone:
+            if left is None or (left.shard, left.timeline) not in lone:
                 break
-            lone.remove((left.shard, left.line))
-            ended.append((left.shard, left.line))
-            catalog.cuts[left.shard, left.line] = LogIndex(0)
+            lone.remove((left.shard, left.timeline))
+            ended.append((left.shard, left.timeline))
+            catalog.cuts[left.shard, left.timeline] = LogIndex(0)
     catalog.cuts = cuts
 
 
@@ -64,7 +74,7 @@ def _try_undo_cut(catalog: Catalog, system: SystemDocument, timeline: tuple[Shar
     lowered = catalog.cuts
     catalog.cuts = dict(original) | {key: cut for key, cut in lowered.items() if key != timeline}
     with suppress(ArchiveDamaged):
-        if all(each.archived is not None for each in choose_sources(catalog, system, catalog.pasts()[0])[0]):
+        if all(each.archived is not None for each in choose_sources(catalog, system, catalog.sources()[0])[0]):
             return True
     catalog.cuts = lowered
     return False
@@ -72,11 +82,11 @@ def _try_undo_cut(catalog: Catalog, system: SystemDocument, timeline: tuple[Shar
 
 def refuse_gaps(catalog: Catalog, system: SystemDocument) -> None:
     """Raise ArchiveDamaged if a gap follows a shard's base. An ancestor's older copy must not replace that base."""
-    newest, missing = catalog.pasts()
+    newest, missing = catalog.sources()
     based = {
-        shard: past
-        for shard, past in based_before_gaps(catalog, missing).items()
-        if past.base and past.base.name.shard == shard
+        shard: source
+        for shard, source in based_before_gaps(catalog, missing).items()
+        if source.base and source.base.name.shard == shard
     }
     for shard in sorted(based.keys() & starts_of(catalog, system.metadata, based | newest).keys()):
         raise SourceMissing.of(shard, missing[shard])
@@ -95,82 +105,84 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: 
     cuts = None
     children: dict[ShardId, tuple[ShardId, RestoreSource]] = {}
     while cuts != catalog.cuts:
-        cuts, newest = dict(catalog.cuts), catalog.pasts()[0]
+        cuts, newest = dict(catalog.cuts), catalog.sources()[0]
         # If a split lies in a gap, only a base reveals the child. That base may precede a gap too.
         gapped = [shard for shard in map(ShardId, catalog.shards) if shard not in newest and shard not in catalog.divisions]
         based = based_before_gaps(catalog, gapped)
         starts, ranges = starts_of(catalog, system.metadata, based | newest), ArchivedRanges(catalog, system.ranges)
-        pasts = {
-            history: past
+        sources = {
+            history: source
             for shard in map(ShardId, catalog.shards)
             if shard in starts or shard not in catalog.divisions
-            for past in [*_earlier(catalog, shard), newest.get(shard)]
-            if past is not None and (history := ranges.history(shard, past)) is not None
+            for source in [*_earlier(catalog, shard), newest.get(shard)]
+            if source is not None and (history := ranges.history(shard, source)) is not None
         }
-        overlaps = Overlaps(each for each in pasts if each.shard in starts)
-        orders = plan_without_survivors(starts, list(pasts))
-        own = {each.shard: pasts[each.archived] for each in orders if each.archived and each.archived.shard == each.shard}
-        ends = {(each.shard, each.line): pasts[each] for each in sorted(pasts, key=lambda each: pasts[each].last)}
+        overlaps = Overlaps(each for each in sources if each.shard in starts)
+        orders = plan_without_survivors(starts, list(sources))
+        own = {each.shard: sources[each.archived] for each in orders if each.archived and each.archived.shard == each.shard}
+        ends = {(each.shard, each.timeline): sources[each] for each in sorted(sources, key=lambda each: sources[each].last)}
         children.clear()
         for order in orders:
-            source = overlaps.nearest_source(order)
-            if source is None or pasts[source] is newest.get(source.shard):
+            nearest = overlaps.nearest_source(order)
+            if nearest is None or sources[nearest] is newest.get(nearest.shard):
                 continue
-            if bases := _narrow_bases(catalog, ranges, source.shard, own.get(source.shard), order.end):
+            if bases := _narrow_bases(catalog, ranges, nearest.shard, own.get(nearest.shard), order.end):
                 catalog.set_aside(bases)
-                catalog.before_gaps.setdefault(order.shard, _time_before_forks(pasts[source]))
-            elif not latest or source.shard == order.shard:
-                _end_with(catalog, source.shard, pasts[source])
+                catalog.before_gaps.setdefault(order.shard, _time_before_forks(sources[nearest]))
+            elif not latest or nearest.shard == order.shard:
+                _end_with(catalog, nearest.shard, sources[nearest])
             else:
-                children[order.shard] = source.shard, pasts[source]
-                end = ends[source.shard, source.line]
-                if source.shard not in newest or end.place != newest[source.shard].place:
-                    _end_with(catalog, source.shard, end)
+                children[order.shard] = nearest.shard, sources[nearest]
+                end = ends[nearest.shard, nearest.timeline]
+                if nearest.shard not in newest or end.place != newest[nearest.shard].place:
+                    _end_with(catalog, nearest.shard, end)
     catalog.before_splits = list(children.values())
-    catalog.before_gaps |= {child: past.time_ms for child, (_, past) in children.items()}
+    catalog.before_gaps |= {child: source.time_ms for child, (_, source) in children.items()}
 
 
 def based_before_gaps(catalog: Catalog, shards: Iterable[ShardId]) -> dict[ShardId, RestoreSource]:
     """Return, for these shards, the newest source at a lower cut that starts at a base."""
     return {
-        shard: past
+        shard: source
         for shard in shards
-        for past in sorted(_earlier(catalog, shard), key=lambda each: each.place)
-        if past.base is not None
+        for source in sorted(_earlier(catalog, shard), key=lambda each: each.place)
+        if source.base is not None
     }
 
 
-def _narrow_bases(catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, past: RestoreSource | None, end: int) -> list[Base]:
+def _narrow_bases(
+    catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, source: RestoreSource | None, end: int
+) -> list[Base]:
     """Return the bases without which a source would cover the hashes up to `end`, and still reach the same entry.
 
     A recovery that loads a parent without its child's range logs no split, so only the next base narrows the source.
     """
     bases: list[Base] = []
-    for each in () if past is None else chain([past], older_pasts(catalog.lines, catalog.divisions, past)):
+    for each in () if source is None else chain([source], older_sources(catalog.timelines, catalog.divisions, source)):
         if (history := ranges.history(shard, each)) is not None and history.end >= end:
             return bases
         bases += [] if each.base is None else [each.base]
     return []
 
 
-def _time_before_forks(past: RestoreSource) -> int:
+def _time_before_forks(source: RestoreSource) -> int:
     """Return a time up to which a source has the commands of all its hashes. A recovery may have narrowed it afterward."""
-    lineage = past.lineage.until(past.point)
-    return past._replace(entries=[each for each in past.entries if past.lineage.until(each.last) == lineage]).time_ms
+    lineage = source.lineage.until(source.point)
+    return source._replace(entries=[each for each in source.entries if source.lineage.until(each.last) == lineage]).time_ms
 
 
 def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[RestoreSource]:
     """Yield the restore sources that a shard has at lower cuts."""
-    for past in earlier_pasts(catalog.lines, catalog.divisions, shard):
-        cuts = ChainMap(catalog.cuts_to_end(shard, past.lineage, past.last), catalog.cuts)
+    for source in earlier_sources(catalog.timelines, catalog.divisions, shard):
+        cuts = ChainMap(catalog.cuts_to_end(shard, source.lineage, source.last), catalog.cuts)
         with suppress(ArchiveDamaged):
-            yield past_of(catalog.lines, catalog.divisions, shard, cuts, catalog.at_ms)
+            yield source_of(catalog.timelines, catalog.divisions, shard, cuts, catalog.at_ms)
 
 
-def _end_with(catalog: Catalog, shard: ShardId, past: RestoreSource) -> None:
+def _end_with(catalog: Catalog, shard: ShardId, source: RestoreSource) -> None:
     children = sorted(catalog.splits)
-    catalog.cuts |= catalog.cuts_to_end(shard, past.lineage, past.last)
+    catalog.cuts |= catalog.cuts_to_end(shard, source.lineage, source.last)
     for child in children:  # a parent sorts before its children
-        if any(line.sources for line in catalog.lines.of(child).values()):
+        if any(timeline.usable_bases for timeline in catalog.timelines.of(child).values()):
             catalog.disregard_cut_splits(child)
-    catalog.before_gaps[shard] = min(past.time_ms, catalog.before_gaps.get(shard, past.time_ms))
+    catalog.before_gaps[shard] = min(source.time_ms, catalog.before_gaps.get(shard, source.time_ms))

@@ -43,27 +43,27 @@ class LatestSource(NamedTuple):
     """
 
     history: ArchivedHistory
-    past: RestoreSource
+    source: RestoreSource
     end: int
     has_gap: bool
 
 
 def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: bool) -> list[LatestSource]:
     """Return the newest source of each shard in hash order. Call this before any fallback has lowered the cuts."""
-    pasts, missing = catalog.pasts()
-    pasts |= based_before_gaps(catalog, missing) if before_gaps else {}
-    starts = starts_of(catalog, system.metadata, pasts, rivals=True)
+    sources, missing = catalog.sources()
+    sources |= based_before_gaps(catalog, missing) if before_gaps else {}
+    starts = starts_of(catalog, system.metadata, sources, rivals=True)
     ranges, ends = ArchivedRanges(catalog, system.ranges), dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
     found = []
-    youngest = {start: pasts.get(shard) for shard, start in sorted(starts.items())}
-    for shard in sorted((starts.keys() & pasts.keys()) - {SYSTEM_SHARD}, key=starts.__getitem__):
-        past = pasts[shard]
-        if (history := ranges.history(shard, past)) is not None:
-            may_be_stale = past.point < past.lineage.fork
+    youngest = {start: sources.get(shard) for shard, start in sorted(starts.items())}
+    for shard in sorted((starts.keys() & sources.keys()) - {SYSTEM_SHARD}, key=starts.__getitem__):
+        source = sources[shard]
+        if (history := ranges.history(shard, source)) is not None:
+            may_be_stale = source.point < source.lineage.fork
             end = ends[starts[shard]] if may_be_stale else history.end
-            while end < history.end and youngest[end] is not None and supersedes(past, youngest[end]):
+            while end < history.end and youngest[end] is not None and supersedes(source, youngest[end]):
                 end = ends[end]
-            found.append(LatestSource(history, past, min(end, history.end), shard in missing))
+            found.append(LatestSource(history, source, min(end, history.end), shard in missing))
     return found
 
 
@@ -77,47 +77,47 @@ def with_newest(
     decided = system.metadata.shard_map
     assert decided is not None, "the layout is derived from it"
     mapped = {each.start: each.shard for each in decided.shards} | {each.history.start: each.history.shard for each in newest}
-    unused = map(ShardId, count(max([*catalog.shards, *mapped.values(), *layout.sources]) + 1))
-    shards, pasts, sources = layout.shards, dict(layout.pasts), dict(layout.sources)
+    unused = map(ShardId, count(max([*catalog.shards, *mapped.values(), *layout.histories]) + 1))
+    shards, sources, histories = layout.shards, dict(layout.sources), dict(layout.histories)
 
     def divide(place: int, at: int) -> None:
-        owner, child = shards[place], mapped[at] if at in mapped and mapped[at] not in sources else next(unused)
+        owner, child = shards[place], mapped[at] if at in mapped and mapped[at] not in histories else next(unused)
         shards[place : place + 1] = replace(owner, end=at), replace(owner, shard=child, start=at)
-        pasts[child], sources[child] = pasts[owner.shard], sources[owner.shard]
+        sources[child], histories[child] = sources[owner.shard], histories[owner.shard]
 
-    for history, past, end, _ in newest:
+    for history, source, end, _ in newest:
         place = bisect_right(shards, history.start, key=lambda each: each.start) - 1
         while place < len(shards) and (owner := shards[place]).start < end:
             # A descendant's own source is not a fallback.
-            is_fallback = sources[owner.shard].start <= history.start and pasts[owner.shard].place < past.place
-            if is_fallback or supersedes(past, pasts[owner.shard]):
+            is_fallback = histories[owner.shard].start <= history.start and sources[owner.shard].place < source.place
+            if is_fallback or supersedes(source, sources[owner.shard]):
                 if owner.start < history.start:
                     divide(place, history.start)
                 else:
                     if end < owner.end:
                         divide(place, end)
-                    pasts[owner.shard], sources[owner.shard] = past, history
+                    sources[owner.shard], histories[owner.shard] = source, history
             place += 1
     for start, end in pairwise(sorted({*mapped, *[each.end for each in newest], *[each.end for each in shards]})):
         place = bisect_right(shards, start, key=lambda each: each.start) - 1
         owner = shards[place]
-        source = sources[owner.shard], pasts[owner.shard]
-        replacement = stale.replacement(*source, start, end)
-        if found := stale.extension(*(replacement or source), start, end) or replacement:
+        current = histories[owner.shard], sources[owner.shard]
+        replacement = stale.replacement(*current, start, end)
+        if found := stale.extension(*(replacement or current), start, end) or replacement:
             if end < owner.end:
                 divide(place, end)
             if owner.start < start:
                 divide(place, start)
                 owner = shards[place + 1]
-            sources[owner.shard], pasts[owner.shard] = found
-    return Layout(map_of(decided, shards), pasts, sources)
+            histories[owner.shard], sources[owner.shard] = found
+    return Layout(map_of(decided, shards), sources, histories)
 
 
 def update_gaps(catalog: Catalog, layout: Layout, newest: Sequence[LatestSource]) -> None:
     """Correct `before_gaps` for the shards to which `with_newest` has given their sources back."""
     by_shard = {each.history.shard: each for each in newest}
-    for shard, source in layout.sources.items():
-        if (given := by_shard.get(source.shard)) is not None and layout.pasts[shard] is given.past:
+    for shard, history in layout.histories.items():
+        if (given := by_shard.get(history.shard)) is not None and layout.sources[shard] is given.source:
             catalog.before_gaps.pop(shard, None)
             if given.has_gap:
-                catalog.before_gaps[shard] = given.past.time_ms
+                catalog.before_gaps[shard] = given.source.time_ms

@@ -23,7 +23,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.node.restore.catalog.catalog import Archive, Catalog
 from cluster.node.restore.catalog.overlaps import Overlaps, has_taken_over, supersedes
-from cluster.node.restore.catalog.source import RestoreSource, SourceMissing, lineage_at, older_pasts, past_of
+from cluster.node.restore.catalog.source import RestoreSource, SourceMissing, lineage_at, older_sources, source_of
 from cluster.node.restore.planning.metadata import SystemDocument
 from cluster.node.restore.planning.sources import ArchivedRanges
 from cluster.raft.lineage import UNFORKED
@@ -37,16 +37,16 @@ from cluster.shard.recovery.surveys import ArchivedHistory
 class Layout(NamedTuple):
     """The shards of a restored cluster and their sources.
 
-    pasts: for each shard, the base and log entries from which it is restored.
-    sources: for each shard, the archived timeline to which that data belongs. The timeline may belong to an ancestor, from
+    sources: for each shard, the base and log entries from which it is restored.
+    histories: for each shard, the archived timeline to which that data belongs. The timeline may belong to an ancestor, from
     which the shard was split off.
     salvaged: in a layout of `cluster.node.restore.planning.salvage`, the timeline and index up to which each shard has its
         range's commands.
     """
 
     shard_map: MapState
-    pasts: dict[ShardId, RestoreSource]
-    sources: dict[ShardId, ArchivedHistory]
+    sources: dict[ShardId, RestoreSource]
+    histories: dict[ShardId, ArchivedHistory]
     salvaged: Mapping[ShardId, tuple[int, int]] = MappingProxyType({})
 
     @property
@@ -62,23 +62,23 @@ def arrange(catalog: Catalog, system: SystemDocument, *undone: Container[ShardId
     """
     decided = system.metadata.shard_map
     assert decided is not None, "replay_metadata has found one"
-    newest, missing = catalog.pasts()
-    newest = {shard: past for shard, past in newest.items() if not any(shard in each for each in undone)}
-    ranges, pasts = choose_sources(catalog, system, newest)
-    sources: dict[ShardId, ArchivedHistory] = {}
+    newest, missing = catalog.sources()
+    newest = {shard: source for shard, source in newest.items() if not any(shard in each for each in undone)}
+    ranges, sources = choose_sources(catalog, system, newest)
+    histories: dict[ShardId, ArchivedHistory] = {}
     shards: list[Shard] = []
     for each in ranges:
         if each.archived is None:
             why = missing.get(each.shard, f"the archive has no source for the hashes {each.start:08x}-{each.end - 1:08x}")
             raise SourceMissing.of(each.shard, why)
-        left = sources[shards[-1].shard] if shards else None
+        left = histories[shards[-1].shard] if shards else None
         if left is not None and left.shard == each.archived.shard and (left == each.archived or not latest):
             shards[-1] = replace(shards[-1], end=each.end)
         else:
             shards.append(Shard(each.shard, each.start, each.end, 1, decided.shards[0].replicas))
-        sources[shards[-1].shard] = each.archived
-    chosen = {SYSTEM_SHARD: newest[SYSTEM_SHARD]} | {shard: pasts[history] for shard, history in sources.items()}
-    return Layout(map_of(decided, shards), newest | chosen, sources)
+        histories[shards[-1].shard] = each.archived
+    chosen = {SYSTEM_SHARD: newest[SYSTEM_SHARD]} | {shard: sources[history] for shard, history in histories.items()}
+    return Layout(map_of(decided, shards), newest | chosen, histories)
 
 
 def choose_sources(
@@ -93,17 +93,17 @@ def choose_sources(
     starts = starts_of(catalog, system.metadata, newest)
     abandoned = catalog.divisions.keys() - starts.keys()  # a recovery lost their splits
     ranges = ArchivedRanges(catalog, system.ranges)
-    pasts = dict(
+    sources = dict(
         each for shard in newest if shard not in abandoned for each in _without_gap(catalog, ranges, shard, newest[shard])
     )
-    for shard, past in catalog.before_splits:
+    for shard, source in catalog.before_splits:
         if shard in newest and shard not in abandoned:
-            pasts = dict(ranges.histories(shard, past, earlier=False)) | pasts
-    orders = plan_without_survivors(starts, list(pasts))
-    if any(each.archived and each.archived.line and each.archived.shard != each.shard for each in orders):
+            sources = dict(ranges.histories(shard, source, earlier=False)) | sources
+    orders = plan_without_survivors(starts, list(sources))
+    if any(each.archived and each.archived.timeline and each.archived.shard != each.shard for each in orders):
         # A stale copy (`cluster.node.restore.catalog.overlaps`) must not replace a better one, even one that requires an
         # earlier cut.
-        living = [each for each in pasts if each.shard in starts]
+        living = [each for each in sources if each.shard in starts]
         earlier = [
             history for each in living for history, _ in ranges.histories(each.shard, None, earlier=True, reshipped=False)
         ]
@@ -112,7 +112,7 @@ def choose_sources(
         orders = [
             each if known.nearest_source(each) is each.archived else dataclasses.replace(each, archived=None) for each in orders
         ]
-    return orders, pasts
+    return orders, sources
 
 
 def superseded_shards(archive: Archive, catalog: Catalog, system: SystemDocument) -> set[ShardId]:
@@ -122,18 +122,18 @@ def superseded_shards(archive: Archive, catalog: Catalog, system: SystemDocument
     later recovery does not rule this out, because that recovery may have continued from the outdated map. Bases that hide
     those commands are excluded from the catalog.
     """
-    if not catalog.highest_line:
+    if not catalog.highest_timeline:
         return set()
     layout = arrange(catalog, system)
     if _skip_narrowed_bases(archive, catalog, system, layout):
         layout = arrange(catalog, system)
-    overlaps = Overlaps(layout.sources.values())
+    overlaps = Overlaps(layout.histories.values())
     found = {
         other.shard
-        for shard, source in layout.sources.items()
-        if layout.pasts[shard].lineage.lines or not system.metadata.recoveries  # counted timelines are not comparable
-        for other in overlaps.within(source)
-        if has_taken_over(archive, layout.pasts[shard], other)
+        for shard, history in layout.histories.items()
+        if layout.sources[shard].lineage.timelines or not system.metadata.recoveries  # counted timelines are not comparable
+        for other in overlaps.within(history)
+        if has_taken_over(archive, layout.sources[shard], other)
     }
     try:
         arrange(catalog, system, found)
@@ -148,39 +148,39 @@ def _skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocum
     Until that shard's new timeline is archived, only an older source has the range's later commands. Returns whether any base
     was skipped.
     """
-    ranges, overlaps = ArchivedRanges(catalog, system.ranges), Overlaps(layout.sources.values())
+    ranges, overlaps = ArchivedRanges(catalog, system.ranges), Overlaps(layout.histories.values())
 
-    def shows_takeover(source: ArchivedHistory, older: RestoreSource) -> bool:
-        history = ranges.history(source.shard, older)
-        within = [] if history is None else overlaps.within(history)
-        return any(each.start >= source.end and has_taken_over(archive, older, each) for each in within)
+    def shows_takeover(history: ArchivedHistory, older: RestoreSource) -> bool:
+        wider = ranges.history(history.shard, older)
+        within = [] if wider is None else overlaps.within(wider)
+        return any(each.start >= history.end and has_taken_over(archive, older, each) for each in within)
 
     skipped = False
-    for shard, source in layout.sources.items():
-        past, line = layout.pasts[shard], catalog.lines.get((source.shard, source.line))
-        if line is None or not past.lineage.parent.forks:
+    for shard, history in layout.histories.items():
+        source, timeline = layout.sources[shard], catalog.timelines.get((history.shard, history.timeline))
+        if timeline is None or not source.lineage.parent.forks:
             continue
-        if line.segments:
-            pasts = [past, *older_pasts(catalog.lines, catalog.divisions, past)]
-            first = next((place for place, each in enumerate(pasts) if shows_takeover(source, each)), 0)
-            for base in filter(None, [each.base for each in pasts[:first]]):
+        if timeline.segments:
+            sources = [source, *older_sources(catalog.timelines, catalog.divisions, source)]
+            first = next((place for place, each in enumerate(sources) if shows_takeover(history, each)), 0)
+            for base in filter(None, [each.base for each in sources[:first]]):
                 catalog.set_aside([base])
                 skipped = True
             continue
-        cuts = catalog.cuts | {(source.shard, source.line): LogIndex(0)}
+        cuts = catalog.cuts | {(history.shard, history.timeline): LogIndex(0)}
         with suppress(ArchiveDamaged):
-            previous = past_of(catalog.lines, catalog.divisions, source.shard, cuts, catalog.at_ms)
-            if previous.lineage == past.lineage.parent and shows_takeover(source, previous):
-                catalog.cuts, catalog.before_gaps[source.shard], skipped = cuts, previous.time_ms, True
+            previous = source_of(catalog.timelines, catalog.divisions, history.shard, cuts, catalog.at_ms)
+            if previous.lineage == source.lineage.parent and shows_takeover(history, previous):
+                catalog.cuts, catalog.before_gaps[history.shard], skipped = cuts, previous.time_ms, True
     return skipped
 
 
 def starts_of(
-    catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardId, RestoreSource], *, rivals: bool = False
+    catalog: Catalog, metadata: ClusterMetadata, sources: Mapping[ShardId, RestoreSource], *, rivals: bool = False
 ) -> dict[ShardId, int]:
     """Return the first hash of each shard that is known from the map, from a logged split or from its own base.
 
-    pasts: the restore sources of the usable shards.
+    sources: the restore sources of the usable shards.
     rivals: also include a child whose base supersedes the shard at the same hash, although its split is not archived. Both
     remain, because the child may cover only part of the other's range, and forms no consistent cut with the other's parent.
     Also include a child that may have outlived its parent's recovery.
@@ -192,24 +192,24 @@ def starts_of(
     starts = {each.shard: each.start for each in metadata.shard_map.shards}
     owners = {each.start: each.shard for each in metadata.shard_map.shards}
     splits = catalog.splits
-    for child in sorted({*splits, *pasts} - starts.keys()):
+    for child in sorted({*splits, *sources} - starts.keys()):
         if child in splits and splits[child].shard in starts:
             at = splits[child].split.at
             if at in owners:
-                if owners[at] == max(owners[at], child, key=lambda each: (each in pasts, each)):
+                if owners[at] == max(owners[at], child, key=lambda each: (each in sources, each)):
                     continue
                 del starts[owners[at]]
             starts[child], owners[at] = at, child
             continue
-        base = pasts[child].base if child in pasts else None
+        base = sources[child].base if child in sources else None
         is_orphan = child not in catalog.divisions or (child in splits and base is not None and base.name.shard == child)
         if not is_orphan or base is None:
             continue
         owner = owners.get(base.end.start)
-        if owner is None or (rivals and base.end.start > 0 and supersedes(pasts[child], pasts.get(owner))):
+        if owner is None or (rivals and base.end.start > 0 and supersedes(sources[child], sources.get(owner))):
             parent = owners[max(start for start in owners if start < base.end.start)]
-            may_live = rivals and _may_have_survived(metadata, pasts[child], pasts.get(parent))
-            if may_live or not _may_be_abandoned(catalog, metadata, pasts[child], parent):
+            may_live = rivals and _may_have_survived(metadata, sources[child], sources.get(parent))
+            if may_live or not _may_be_abandoned(catalog, metadata, sources[child], parent):
                 starts[child], owners[base.end.start] = base.end.start, child
     return starts
 
@@ -227,10 +227,10 @@ def _may_be_abandoned(catalog: Catalog, metadata: ClusterMetadata, child: Restor
     A recovery counts only if the parent is restored in its timeline. In an earlier timeline, the parent may end before entries
     that the recovery kept and that only the child's base contains.
     """
-    lineage = lineage_at(catalog.lines, catalog.divisions, parent, catalog.cuts) or UNFORKED
+    lineage = lineage_at(catalog.timelines, catalog.divisions, parent, catalog.cuts) or UNFORKED
     # Releases up to 0.3 number timelines consecutively per shard, so the numbers of two shards may not show which is later.
     later = [row for each in metadata.recoveries if child.time_ms <= each.at_ms for row in each.shards]
-    return child.lineage.line < lineage.line or any(row.last_index + 1 in lineage.forks for row in later)
+    return child.lineage.timeline < lineage.timeline or any(row.last_index + 1 in lineage.forks for row in later)
 
 
 def _without_gap(
@@ -240,11 +240,11 @@ def _without_gap(
 
     A base that was archived ahead of its entries may follow a split, in which case an older base covers more hashes.
     """
-    line = catalog.lines.get((shard, newest.lineage.line))
-    logged = max([each.last for each in line.segments], default=0) if line is not None else newest.last
-    for history, past in ranges.histories(shard, newest, earlier=logged < newest.last, reshipped=False):
-        if past is newest or (past.lineage == newest.lineage and logged <= past.last < newest.last):
-            yield history, past
+    timeline = catalog.timelines.get((shard, newest.lineage.timeline))
+    logged = max([each.last for each in timeline.segments], default=0) if timeline is not None else newest.last
+    for history, source in ranges.histories(shard, newest, earlier=logged < newest.last, reshipped=False):
+        if source is newest or (source.lineage == newest.lineage and logged <= source.last < newest.last):
+            yield history, source
 
 
 def map_of(decided: MapState, shards: list[Shard]) -> MapState:

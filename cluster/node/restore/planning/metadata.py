@@ -18,7 +18,7 @@ from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId
 from cluster.node.restore.catalog.catalog import Archive, Catalog, sound
 from cluster.node.restore.catalog.forks import forks_by_shard
 from cluster.node.restore.catalog.source import NO_CUTS, RestoreSource, SourceMissing, lineage_at
-from cluster.raft.lineage import LINES_PROTOCOL_VERSION, Lineage
+from cluster.raft.lineage import TIMELINES_PROTOCOL_VERSION, Lineage
 from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.apply.applier import Applier, ApplierDependencies
@@ -117,12 +117,12 @@ class SystemDocument:
         return b"" if isinstance(stored, ArchiveDamaged) else stored
 
 
-def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
+def replay_metadata(archive: Archive, source: RestoreSource) -> SystemDocument:
     """Replay the system shard. Raises ArchiveDamaged if it is unreadable or ends before the cluster had a shard map."""
     engine, loader, turn = MemoryEngine(), BundleLoader(), ReadyBuilder()
     records = CheckpointStore(engine, SYSTEM_SHARD)
-    if past.base is not None:
-        for _, pieces in sound(archive.records(past.base)):
+    if source.base is not None:
+        for _, pieces in sound(archive.records(source.base)):
             for name, body in pieces:
                 records.put_named(turn.batch, 0, name, body)
     engine.write(turn.take().batch)
@@ -133,12 +133,12 @@ def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
         metadata, programs, usage, RecentWork(), Scheduler(), Traces(NodeId("")), _NoopMarker(), b"", {}
     )
     cache = DocumentCache(records, programs, Files(engine), 0, budget=CacheBudget(MEMORY_BYTES), checkpoints=True)
-    cache.lineage = past.lineage.until(past.point)
+    cache.lineage = source.lineage.until(source.point)
     history = HistoryStore(engine, SYSTEM_SHARD)
-    applier = Applier(SYSTEM_SHARD, cache, history, shared, lambda failure: None, AppliedDigest(past.point))
+    applier = Applier(SYSTEM_SHARD, cache, history, shared, lambda failure: None, AppliedDigest(source.point))
     found = SystemDocument(cache.get(SYSTEM_SPACE, SYSTEM_KEY))
     found.note(archive, None)
-    for segment in past.entries:
+    for segment in source.entries:
         for run in archive.entries(segment):
             for place, payload in enumerate(run.payloads):
                 index = LogIndex(run.first_index + place)
@@ -147,9 +147,9 @@ def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
                     applier.apply(index, payload, None, turn, 0.0)
                     found.note(archive, before)
                 else:
-                    cache.pass_recoveries(past.lineage.until(index))
+                    cache.pass_recoveries(source.lineage.until(index))
             engine.write(turn.take().batch)
-    found.time_ms = max(applier.now_ms, past.base.end.now_ms if past.base is not None else 0)
+    found.time_ms = max(applier.now_ms, source.base.end.now_ms if source.base is not None else 0)
     if found.metadata.shard_map is None:
         raise SourceMissing.of(SYSTEM_SHARD, "the archive ends before the cluster had a shard map")
     return found
@@ -158,7 +158,7 @@ def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
 def restored_metadata(
     now: ClusterMetadata,
     shard_map: MapState,
-    pasts: Mapping[ShardId, RestoreSource],
+    sources: Mapping[ShardId, RestoreSource],
     node: RegisteredNode,
     cluster: str,
     now_ms: int,
@@ -171,7 +171,7 @@ def restored_metadata(
 
     Old nodes are not even recorded as removed, so their names can be reused. They cannot join, because the cluster id differs.
     """
-    ends = {each.shard: pasts[each.shard].last for each in shard_map.shards}
+    ends = {each.shard: sources[each.shard].last for each in shard_map.shards}
     rows = tuple([Row(shard, node.node, REPLICA, end, end) for shard, end in ends.items()])
     origins = (*now.origins, cluster) if has_files else now.origins
     after = decide(
@@ -185,7 +185,7 @@ def restored_metadata(
         placement=PlacementSettings(replication_factor=now.placement.replication_factor),
         access=replace(now.access, nodes=(), invitations=(), secrets=CurrentSecrets()),
         held_alarms=EVERYTHING_HELD,
-        protocol=max(now.protocol, LINES_PROTOCOL_VERSION),
+        protocol=max(now.protocol, TIMELINES_PROTOCOL_VERSION),
         origins=origins,
     )
 
@@ -196,7 +196,7 @@ def restored_from(record: Recovery) -> str:
 
 
 def restored_isolations(
-    catalog: Catalog, pasts: Mapping[ShardId, RestoreSource], then: ClusterMetadata, newest: ClusterMetadata | None
+    catalog: Catalog, sources: Mapping[ShardId, RestoreSource], then: ClusterMetadata, newest: ClusterMetadata | None
 ) -> tuple[IsolatedCommand, ...]:
     """Return the isolated commands that the restored shards contain, under the IDs of those shards.
 
@@ -205,28 +205,28 @@ def restored_isolations(
     The metadata names a command only by shard, index and offset. In another timeline, or in another log that gets the same
     shard ID, those denote an unrelated command.
     """
-    found = [replace(each, shard=shard) for shard, each in _isolated_in(catalog, pasts, then)]
-    for shard, each in () if newest is None else _isolated_in(catalog, pasts, newest):
-        lineage = lineage_at(catalog.lines, catalog.divisions, ShardId(each.shard), NO_CUTS)
-        if lineage is not None and lineage.until(each.index) == pasts[shard].lineage.until(each.index):
+    found = [replace(each, shard=shard) for shard, each in _isolated_in(catalog, sources, then)]
+    for shard, each in () if newest is None else _isolated_in(catalog, sources, newest):
+        lineage = lineage_at(catalog.timelines, catalog.divisions, ShardId(each.shard), NO_CUTS)
+        if lineage is not None and lineage.until(each.index) == sources[shard].lineage.until(each.index):
             found.append(replace(each, shard=shard))
     return tuple(dict.fromkeys(found))
 
 
 def _isolated_in(
-    catalog: Catalog, pasts: Mapping[ShardId, RestoreSource], metadata: ClusterMetadata
+    catalog: Catalog, sources: Mapping[ShardId, RestoreSource], metadata: ClusterMetadata
 ) -> Iterator[tuple[ShardId, IsolatedCommand]]:
     """Yield each isolation with the shards whose sources have its entry, in the timeline that the recorded recoveries imply."""
-    forks = forks_by_shard(catalog.lines, metadata.recoveries)
+    forks = forks_by_shard(catalog.timelines, metadata.recoveries)
     inheritable = {0}.union(*forks.values())
     for each in metadata.isolated:
         own = [fork for fork in forks.get(ShardId(each.shard), ()) if fork <= each.index]
-        for shard, past in pasts.items():
-            if (segment := past.segment_at(each.index)) is None:
-                is_in_log = shard == each.shard and each.index <= past.point
+        for shard, source in sources.items():
+            if (segment := source.segment_at(each.index)) is None:
+                is_in_log = shard == each.shard and each.index <= source.point
             else:
                 is_in_log = segment.shard == each.shard
-            lineage = past.lineage.until(each.index)
+            lineage = source.lineage.until(each.index)
             # The metadata records isolations only while release 0.3 is admitted, which ends once a timeline's number is stored.
-            if is_in_log and not lineage.lines and lineage.fork in (own[-1:] or inheritable):
+            if is_in_log and not lineage.timelines and lineage.fork in (own[-1:] or inheritable):
                 yield shard, each

@@ -44,10 +44,10 @@ def audited(archive: Archive, catalog: Catalog, ending: RestorePoint, metadata: 
     """Return the omissions that a plan reports, together with those that the audit finds. Raises ArchiveDamaged."""
     audit, latest = [_Audit(archive, catalog, layout, metadata) for layout in (ending.layout, ending.latest)]
     rows = [*ending.left_out, *_unreported_commands(audit, catalog, ending)]
-    if renamed := {each.shard for each in ending.latest.sources.values()} - ending.latest.sources.keys():
+    if renamed := {each.shard for each in ending.latest.histories.values()} - ending.latest.histories.keys():
         complete = renamed - latest.omitted().keys()
         rows = [row._replace(in_latest=True) if row.shard in complete else row for row in rows]
-    for base in sorted([base for line in catalog.lines.values() for base in line.bases]):
+    for base in sorted([base for timeline in catalog.timelines.values() for base in timeline.bases]):
         if found := list(audit.only_in(base)):
             in_latest = not any(latest.only_in(base))
             for row in found:
@@ -68,21 +68,23 @@ def early_ends(archive: Archive, catalog: Catalog, ending: RestorePoint, metadat
     def lower(shard: ShardId, end_ms: int) -> None:
         ends[shard] = min(end_ms, ends.get(shard, end_ms))
 
-    inheritors = {shard for shard, source in latest.sources.items() if source.shard != shard}
-    for shard in sorted(inheritors | short_of_records(catalog, latest, metadata).keys() | (ends.keys() & latest.pasts.keys())):
-        lower(shard, newest_restored_ms(archive, latest.pasts[shard]))
+    inheritors = {shard for shard, history in latest.histories.items() if history.shard != shard}
+    for shard in sorted(
+        inheritors | short_of_records(catalog, latest, metadata).keys() | (ends.keys() & latest.sources.keys())
+    ):
+        lower(shard, newest_restored_ms(archive, latest.sources[shard]))
     assert metadata.shard_map is not None, "the layout is derived from it"
     for shard, end_ms in stale_ends(archive, catalog, latest, metadata.shard_map):
         lower(shard, end_ms)
     audit = _Audit(archive, catalog, latest, metadata)
-    for base in [base for line in catalog.lines.values() for base in line.bases if base.end.now_ms > catalog.at_ms]:
+    for base in [base for timeline in catalog.timelines.values() for base in timeline.bases if base.end.now_ms > catalog.at_ms]:
         for shard, end_ms in audit.short_of(base):
             lower(shard, end_ms)
     shards = layout.shards
     for each in latest.shards:
         if each.shard in ends:
             owner = shards[bisect_right(shards, each.start, key=lambda shard: shard.start) - 1].shard
-            lower(owner, min(ends[each.shard], newest_restored_ms(archive, layout.pasts[owner])))
+            lower(owner, min(ends[each.shard], newest_restored_ms(archive, layout.sources[owner])))
     return ends
 
 
@@ -115,15 +117,15 @@ class _Range(NamedTuple):
     """Hashes that are restored from one source.
 
     shard: the restored shard.
-    source, source_start: the archived shard to which the source belongs, and its first hash.
+    source_shard, source_start: the archived shard to which the source belongs, and its first hash.
     """
 
     shard: ShardId
     start: int
     end: int
-    source: ShardId
+    source_shard: ShardId
     source_start: int
-    past: RestoreSource
+    source: RestoreSource
 
 
 class _Audit:
@@ -133,14 +135,14 @@ class _Audit:
         self._archive = archive
         self._catalog = catalog
         self._proven = ProvenRanges(catalog)
-        self._abandoned_until_ms = cache(partial(abandoned_until_ms, catalog.lines))
+        self._abandoned_until_ms = cache(partial(abandoned_until_ms, catalog.timelines))
         self._starts = [each.start for each in layout.shards]
         self._ranges = [
-            _Range(each.shard, each.start, each.end, source.shard, source.start, layout.pasts[each.shard])
+            _Range(each.shard, each.start, each.end, history.shard, history.start, layout.sources[each.shard])
             for each in layout.shards
-            for source in [layout.sources[each.shard]]
+            for history in [layout.histories[each.shard]]
         ]
-        self._system = _Range(SYSTEM_SHARD, 0, 0, SYSTEM_SHARD, 0, layout.pasts[SYSTEM_SHARD])
+        self._system = _Range(SYSTEM_SHARD, 0, 0, SYSTEM_SHARD, 0, layout.sources[SYSTEM_SHARD])
         self._recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
         self._recorded_ms = {row.last_index + 1: each.at_ms for each in metadata.recoveries for row in each.shards}
         """By fork, the time of the last recorded recovery."""
@@ -151,7 +153,7 @@ class _Audit:
             return
         for each in self._ranges_of(base):
             if (shared := self._lacks_after(base, each)) is not None:
-                since_ms = newest_restored_ms(self._archive, each.past) if shared == each.past.last else 0
+                since_ms = newest_restored_ms(self._archive, each.source) if shared == each.source.last else 0
                 yield OmittedEntries(base.name.shard, base.end.through - shared, 0, since_ms, more_in_base=True)
 
     def short_of(self, base: Base) -> Iterator[tuple[ShardId, int]]:
@@ -162,22 +164,26 @@ class _Audit:
         branches, catalog = _branches(base.end.lineage), self._catalog
         for hashes in self._ranges_of(base):
             # One recovery gives all its timelines the same number. Only the fork shows whether the base descends from this one.
-            lines = [line for line in catalog.lines.of(hashes.source).values() if _branches(line.lineage) <= branches]
-            later = [line.later_than(catalog.at_ms) for line in lines]
-            continues = any(each is not None and each.first <= hashes.past.last + 1 for each in later)
-            _, end = self._proven.widest(hashes.source, hashes.past.lineage.line, LogIndex(hashes.past.last + 1))
+            timelines = [
+                timeline
+                for timeline in catalog.timelines.of(hashes.source_shard).values()
+                if _branches(timeline.lineage) <= branches
+            ]
+            later = [timeline.later_than(catalog.at_ms) for timeline in timelines]
+            continues = any(each is not None and each.first <= hashes.source.last + 1 for each in later)
+            _, end = self._proven.widest(hashes.source_shard, hashes.source.lineage.timeline, LogIndex(hashes.source.last + 1))
             if (not continues or end < hashes.end) and (shared := self._lacks_after(base, hashes)) is not None:
-                yield hashes.shard, restored_ms_at(self._archive, hashes.past, shared)
+                yield hashes.shard, restored_ms_at(self._archive, hashes.source, shared)
 
     def _lacks_after(self, base: Base, hashes: _Range) -> int | None:
         """Return the last index that a source shares with a base, or None if it lacks no unlogged entry of that base."""
-        (name, end), past = base, hashes.past
-        shared = _last_shared(past, end.lineage)
+        (name, end), source = base, hashes.source
+        shared = _last_shared(source, end.lineage)
         if hashes.source_start < end.start:  # the logs part at a split, or at a recovery that loaded both shards from one log
-            shared = min(shared, name.point - 1, *[fork for fork in past.lineage.forks if fork > past.point])
-        if end.through <= shared or self._is_abandoned(name.shard, name.line, end.now_ms, hashes):
+            shared = min(shared, name.point - 1, *[fork for fork in source.lineage.forks if fork > source.point])
+        if end.through <= shared or self._is_abandoned(name.shard, name.timeline, end.now_ms, hashes):
             return None
-        unlogged = last_unlogged(self._catalog.lines, self._catalog.divisions, base)
+        unlogged = last_unlogged(self._catalog.timelines, self._catalog.divisions, base)
         while unlogged in end.lineage.forks:  # the entry of a recovery has no commands
             unlogged -= 1
         return shared if unlogged > shared else None
@@ -203,7 +209,7 @@ class _Audit:
                 if entry.now_ms <= self._catalog.at_ms:
                     hashes = tuple([key_hash(each.space, each.key) for each in entry.commands if each.key])
                     if count := sum([self._is_omitted(segment, index, payload, at) for at in hashes]):
-                        copies.setdefault((entry.now_ms, index, hashes), []).append((segment.line, segment.shard, count))
+                        copies.setdefault((entry.now_ms, index, hashes), []).append((segment.timeline, segment.shard, count))
         found: dict[ShardId, list[tuple[int, int]]] = {}
         for (time_ms, *_), shipped in copies.items():
             _, shard, count = min(shipped)
@@ -212,8 +218,8 @@ class _Audit:
 
     def _doubtful(self) -> Iterator[LogSegment]:
         """Yield the segments that must be read, because some range that they may affect is not proven to contain them."""
-        for line in self._catalog.lines.values():
-            for segment in [each for chain in line.chains() for each in chain if each.time_ms]:
+        for timeline in self._catalog.timelines.values():
+            for segment in [each for chain in timeline.chains() for each in chain if each.time_ms]:
                 if self._is_doubtful(segment):
                     yield segment
                 if segment.time_ms > self._catalog.at_ms:
@@ -221,48 +227,48 @@ class _Audit:
 
     def _is_doubtful(self, segment: LogSegment) -> bool:
         if segment.shard == SYSTEM_SHARD:
-            return self._outlives(segment.line, segment.time_ms, self._system)
-        ranges = self._within(*self._proven.widest(segment.shard, segment.line, segment.first))
-        return not all(self._contains(each.past, segment, segment.last) for each in ranges)
+            return self._outlives(segment.timeline, segment.time_ms, self._system)
+        ranges = self._within(*self._proven.widest(segment.shard, segment.timeline, segment.first))
+        return not all(self._contains(each.source, segment, segment.last) for each in ranges)
 
-    def _outlives(self, line: int, time_ms: int, hashes: _Range) -> bool:
+    def _outlives(self, timeline: int, time_ms: int, hashes: _Range) -> bool:
         """Whether a timeline's state at `time_ms` is newer than the source of these hashes, despite its lower number."""
-        return time_ms > self._abandoned_until_ms(hashes.source, hashes.past.lineage, line)
+        return time_ms > self._abandoned_until_ms(hashes.source_shard, hashes.source.lineage, timeline)
 
-    def _contains(self, past: RestoreSource, segment: LogSegment, index: LogIndex) -> bool:
+    def _contains(self, source: RestoreSource, segment: LogSegment, index: LogIndex) -> bool:
         """Whether a source replays a segment's log at an index, or starts at a later base of the same history."""
-        if (replayed := past.segment_at(index)) is not None:
-            return (replayed.shard, replayed.line) == (segment.shard, segment.line)
-        return index <= past.point and past.lineage.until(index) == self._lineage_at(segment, index)
+        if (replayed := source.segment_at(index)) is not None:
+            return (replayed.shard, replayed.timeline) == (segment.shard, segment.timeline)
+        return index <= source.point and source.lineage.until(index) == self._lineage_at(segment, index)
 
-    def _replays_copy(self, past: RestoreSource, index: LogIndex, payload: bytes) -> bool:
+    def _replays_copy(self, source: RestoreSource, index: LogIndex, payload: bytes) -> bool:
         """Whether a source replays an equal entry. An index alone does not identify an entry across shards or timelines."""
-        replayed = past.segment_at(index)
+        replayed = source.segment_at(index)
         copies = () if replayed is None else commands_of(self._archive, replayed._replace(first=index, last=index))
         return any(is_same_entry(payload, copy) for _, copy in copies)
 
     def _lineage_at(self, segment: LogSegment, index: LogIndex) -> Lineage:
-        return self._catalog.lines[segment.shard, segment.line].lineage.until(index)
+        return self._catalog.timelines[segment.shard, segment.timeline].lineage.until(index)
 
     def _is_omitted(self, segment: LogSegment, index: LogIndex, payload: bytes, at: int) -> bool:
         """Whether an entry's command for the hash `at` may have run, and is neither restored nor abandoned."""
         if segment.shard == SYSTEM_SHARD:
-            return self._outlives(segment.line, entry_time_ms(payload), self._system)
-        start, end = self._proven.widest(segment.shard, segment.line, index)
+            return self._outlives(segment.timeline, entry_time_ms(payload), self._system)
+        start, end = self._proven.widest(segment.shard, segment.timeline, index)
         (hashes,) = self._within(at, at + 1)
         return start <= at < end and not (
-            self._contains(hashes.past, segment, index)
-            or self._is_abandoned(segment.shard, self._lineage_at(segment, index).line, entry_time_ms(payload), hashes)
-            or self._replays_copy(hashes.past, index, payload)
+            self._contains(hashes.source, segment, index)
+            or self._is_abandoned(segment.shard, self._lineage_at(segment, index).timeline, entry_time_ms(payload), hashes)
+            or self._replays_copy(hashes.source, index, payload)
         )
 
-    def _is_abandoned(self, shard: ShardId, line: int, time_ms: int, hashes: _Range) -> bool:
+    def _is_abandoned(self, shard: ShardId, timeline: int, time_ms: int, hashes: _Range) -> bool:
         """Whether a recovery before the target time replaced a shard's state at `time_ms` with the source of these hashes."""
-        if hashes.source != shard and time_ms > self._recovered_ms:
+        if hashes.source_shard != shard and time_ms > self._recovered_ms:
             return False  # the shard may have outlived the recovery
-        lineage = hashes.past.lineage
-        return not self._outlives(line, time_ms, hashes) and any(
-            number > line
+        lineage = hashes.source.lineage
+        return not self._outlives(timeline, time_ms, hashes) and any(
+            number > timeline
             and ((number + 1) * 1000 <= self._catalog.at_ms or max(time_ms, number * 1000) <= self._recorded_ms.get(fork, -1))
             and (shard == SYSTEM_SHARD or self._proven.has_owned(lineage.until(fork), hashes.start, hashes.end))
             for fork, number in _branches(lineage)
@@ -273,6 +279,6 @@ def _branches(lineage: Lineage) -> set[tuple[LogIndex, int]]:
     return set(zip(lineage.forks, lineage.numbers, strict=True))
 
 
-def _last_shared(past: RestoreSource, lineage: Lineage) -> int:
+def _last_shared(source: RestoreSource, lineage: Lineage) -> int:
     """Return the last index of a restore source before it diverges from a lineage."""
-    return min([past.last, *[fork - 1 for fork, _ in _branches(past.lineage) ^ _branches(lineage)]])
+    return min([source.last, *[fork - 1 for fork, _ in _branches(source.lineage) ^ _branches(lineage)]])

@@ -35,21 +35,21 @@ def orphans_of(catalog: Catalog, layout: Layout, forks: Forks) -> tuple[set[Shar
     undone: set[ShardId] = set()
     needed: set[ShardId] = set()
     for parent, child in pairwise(layout.shards):
-        if layout.sources[parent.shard].end < child.end or child.shard in catalog.divisions or parent.shard in undone:
+        if layout.histories[parent.shard].end < child.end or child.shard in catalog.divisions or parent.shard in undone:
             continue
-        lineages = layout.pasts[parent.shard].lineage, layout.pasts[child.shard].lineage
+        lineages = layout.sources[parent.shard].lineage, layout.sources[child.shard].lineage
         if (parent.shard, lineages[0].fork) in forks and _existed_at_recovery(child.shard, *lineages, forks):
             continue
         has_erased = last_history_erasure(_entries_since_split(catalog, layout, child.shard)) is not None
-        inherited = inherited_erasures(catalog.lines, [(child, layout.pasts[child.shard])]).values()
-        has_erased |= any(each.history and each.entry > layout.pasts[parent.shard].last for each in inherited)
+        inherited = inherited_erasures(catalog.timelines, [(child, layout.sources[child.shard])]).values()
+        has_erased |= any(each.history and each.entry > layout.sources[parent.shard].last for each in inherited)
         (needed if has_erased else undone).add(child.shard)
     return undone, needed
 
 
 def _existed_at_recovery(child: ShardId, parent: Lineage, own: Lineage, forks: Forks) -> bool:
     """Whether a child is older than its parent's current timeline. A younger child inherited that timeline."""
-    fork = dict(zip(own.numbers, own.forks, strict=True)).get(parent.line)
+    fork = dict(zip(own.numbers, own.forks, strict=True)).get(parent.timeline)
     return fork is None or (child, fork) in forks
 
 
@@ -59,8 +59,8 @@ def _entries_since_split(catalog: Catalog, layout: Layout, orphan: ShardId) -> I
     for each in layout.shards:  # a parent has lower hashes than its children
         if each.shard == orphan or any(division.shard in family for division in catalog.divisions.get(each.shard, ())):
             family.add(each.shard)
-            past = layout.pasts[each.shard]
-            for number, line in catalog.lines.of(each.shard).items():
-                for segment in line.segments:
-                    if segment.first <= past.last and past.lineage.includes(number, segment.first):
-                        yield segment._replace(last=min(segment.last, past.last))
+            source = layout.sources[each.shard]
+            for number, timeline in catalog.timelines.of(each.shard).items():
+                for segment in timeline.segments:
+                    if segment.first <= source.last and source.lineage.includes(number, segment.first):
+                        yield segment._replace(last=min(segment.last, source.last))

@@ -25,20 +25,20 @@ class ProvenRanges:
         """By shard and timeline, the ranges to which the shard was confined after an index."""
         self._ends: dict[tuple[ShardId, int], list[int]] = defaultdict(list)
         """By shard and timeline, the ends of the ranges that the shard itself has owned."""
-        for key, line in catalog.lines.items():
-            for name, end in line.bases:
+        for key, timeline in catalog.timelines.items():
+            for name, end in timeline.bases:
                 self._limits[key].append((name.point, (end.start, end.end)))
                 if name.point > end.lineage.fork:
                     owned[end.lineage].append((end.start, end.end))
                     self._ends[key].append(end.end)
         for child, divisions in (catalog.divisions | catalog.disregarded).items():
             for each in divisions:
-                self._limits[each.shard, each.line].append((each.at, (0, each.split.at)))
+                self._limits[each.shard, each.timeline].append((each.at, (0, each.split.at)))
                 if each.born is not None:
-                    self._limits[child, each.born.line].append((each.at, each.interval))
+                    self._limits[child, each.born.timeline].append((each.at, each.interval))
                     owned[each.born].append(each.interval)
                     for shard in (each.shard, child):
-                        self._ends[shard, each.born.line].append(each.interval[1])
+                        self._ends[shard, each.born.timeline].append(each.interval[1])
         self._owned = {lineage: _union(intervals) for lineage, intervals in owned.items()}
 
     def has_owned(self, lineage: Lineage, start: int, end: int) -> bool:
@@ -47,16 +47,16 @@ class ProvenRanges:
         place = bisect_right(owned, (start, HASH_SPACE))
         return place > 0 and end <= owned[place - 1][1]
 
-    def owned_end(self, shard: ShardId, line: int) -> int:
+    def owned_end(self, shard: ShardId, timeline: int) -> int:
         """Return the hash up to which one shard's range certainly extended in a timeline, or 0.
 
         `has_owned` cannot show this, because the shards that a recovery loads from one log have the same lineage.
         """
-        return max(self._ends.get((shard, line), ()), default=0)
+        return max(self._ends.get((shard, timeline), ()), default=0)
 
-    def widest(self, shard: ShardId, line: int, index: LogIndex) -> Interval:
+    def widest(self, shard: ShardId, timeline: int, index: LogIndex) -> Interval:
         """Return a range outside of which a timeline's entries from `index` onward affect no document."""
-        limits = [(0, HASH_SPACE), *[interval for after, interval in self._limits.get((shard, line), ()) if after < index]]
+        limits = [(0, HASH_SPACE), *[interval for after, interval in self._limits.get((shard, timeline), ()) if after < index]]
         return max([start for start, _ in limits]), min([end for _, end in limits])
 
 

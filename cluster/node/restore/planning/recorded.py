@@ -29,33 +29,35 @@ def short_of_records(catalog: Catalog, layout: Layout, metadata: ClusterMetadata
     assert metadata.shard_map is not None, "the layout is derived from it"
     found = {}
     for shard in layout.shards if metadata.recoveries else ():
-        past = layout.pasts[shard.shard]
-        if _reaches_target(catalog, layout.sources[shard.shard].shard, past):
+        source = layout.sources[shard.shard]
+        if _reaches_target(catalog, layout.histories[shard.shard].shard, source):
             continue
         owners = {each.shard for each in metadata.shard_map.shards if each.start < shard.end and shard.start < each.end}
-        records = [each for owner in sorted({shard.shard, *owners}) for each in _beyond(metadata.recoveries, owner, past)]
+        records = [each for owner in sorted({shard.shard, *owners}) for each in _beyond(metadata.recoveries, owner, source)]
         if records:
             found[shard.shard] = next(filter(None, map(restored_from, records)), "")
     return found
 
 
-def _reaches_target(catalog: Catalog, shard: ShardId, past: RestoreSource) -> bool:
+def _reaches_target(catalog: Catalog, shard: ShardId, source: RestoreSource) -> bool:
     """Whether the entry after a source is archived, and is later than the target time."""
-    lines = [line for line in catalog.lines.of(shard).values() if line.lineage.until(past.last) == past.lineage]
-    later = [line.later_than(catalog.at_ms) for line in lines]
-    return any(each is not None and each.first <= past.last + 1 for each in later)
+    timelines = [
+        timeline for timeline in catalog.timelines.of(shard).values() if timeline.lineage.until(source.last) == source.lineage
+    ]
+    later = [timeline.later_than(catalog.at_ms) for timeline in timelines]
+    return any(each is not None and each.first <= source.last + 1 for each in later)
 
 
-def _beyond(recoveries: Sequence[Recovery], shard: ShardId, past: RestoreSource) -> Iterator[Recovery]:
+def _beyond(recoveries: Sequence[Recovery], shard: ShardId, source: RestoreSource) -> Iterator[Recovery]:
     """Yield a shard's records, newest first, until one has kept no more than the source, or precedes the source's timeline."""
     for place, recovery in reversed(list(enumerate(recoveries))):
         for row in [each for each in recovery.shards if each.shard == shard]:
-            if row.last_index <= past.last or _began_after(past, recoveries[: place + 1]):
+            if row.last_index <= source.last or _began_after(source, recoveries[: place + 1]):
                 return
             yield recovery
 
 
-def _began_after(past: RestoreSource, recoveries: Sequence[Recovery]) -> bool:
+def _began_after(source: RestoreSource, recoveries: Sequence[Recovery]) -> bool:
     """Whether a source's timeline began after all these recoveries. Its number alone may be ahead of the clock."""
-    is_recorded = any(row.last_index + 1 == past.lineage.fork for each in recoveries for row in each.shards)
-    return not is_recorded and past.lineage.line >= max(1, recoveries[-1].at_ms // 1000)
+    is_recorded = any(row.last_index + 1 == source.lineage.fork for each in recoveries for row in each.shards)
+    return not is_recorded and source.lineage.timeline >= max(1, recoveries[-1].at_ms // 1000)

@@ -35,16 +35,16 @@ class _Candidate(NamedTuple):
     end: int
     last: int
     history: ArchivedHistory
-    past: RestoreSource
+    source: RestoreSource
 
     @property
-    def line(self) -> int:
-        return self.past.lineage.until(self.last).line
+    def timeline(self) -> int:
+        return self.source.lineage.until(self.last).timeline
 
     @property
     def rank(self) -> tuple[int, ...]:
         """Higher is newer. Within a timeline, a descendant has everything that its ancestors had of its range."""
-        return self.line, self.history.start, self.last, -self.history.line, self.past.point
+        return self.timeline, self.history.start, self.last, -self.history.timeline, self.source.point
 
 
 def salvage(archive: Archive, catalog: Catalog, system: SystemDocument) -> Layout | None:
@@ -56,19 +56,19 @@ def salvage(archive: Archive, catalog: Catalog, system: SystemDocument) -> Layou
     chosen = _newest_by_start(list(_candidates(archive, ProvenRanges(catalog), complete)))
     if chosen is None:
         return None
-    decided, newest = system.metadata.shard_map, catalog.pasts()[0]
+    decided, newest = system.metadata.shard_map, catalog.sources()[0]
     assert decided is not None, "replay_metadata has found one"
     unused = map(ShardId, count(max([*catalog.shards, *system.ranges]) + 1))
-    highest_line = max([each.history.line for each in chosen.values()])
-    shards, pasts, sources, places = [], {SYSTEM_SHARD: newest[SYSTEM_SHARD]}, {}, {}
+    highest_timeline = max([each.history.timeline for each in chosen.values()])
+    shards, sources, histories, places = [], {SYSTEM_SHARD: newest[SYSTEM_SHARD]}, {}, {}
     for start, end in pairwise([*chosen, HASH_SPACE]):
         each = chosen[start]
-        shard = each.history.shard if each.history.start == start and each.history.shard not in pasts else next(unused)
+        shard = each.history.shard if each.history.start == start and each.history.shard not in sources else next(unused)
         shards.append(Shard(shard, start, end, 1, decided.shards[0].replicas))
-        pasts[shard], sources[shard], places[shard] = each.past, each.history, (each.line, each.last)
-        if shard not in newest or newest[shard].place != places[shard] or each.line < highest_line:
-            catalog.before_gaps[shard] = restored_ms_at(archive, each.past, each.last)
-    return Layout(map_of(decided, shards), pasts, sources, places)
+        sources[shard], histories[shard], places[shard] = each.source, each.history, (each.timeline, each.last)
+        if shard not in newest or newest[shard].place != places[shard] or each.timeline < highest_timeline:
+            catalog.before_gaps[shard] = restored_ms_at(archive, each.source, each.last)
+    return Layout(map_of(decided, shards), sources, histories, places)
 
 
 def _candidates(archive: Archive, proven: ProvenRanges, sources: dict[ArchivedHistory, RestoreSource]) -> Iterator[_Candidate]:
@@ -76,14 +76,14 @@ def _candidates(archive: Archive, proven: ProvenRanges, sources: dict[ArchivedHi
 
     A part that may be stale (`cluster.node.restore.catalog.overlaps`) counts only up to the fork.
     """
-    overlaps = Overlaps({(each.start, each.line): each for each in sources}.values())
-    for history, past in sources.items():
+    overlaps = Overlaps({(each.start, each.timeline): each for each in sources}.values())
+    for history, source in sources.items():
         end = history.end
-        if forks := [fork for fork in past.lineage.forks if fork >= past.point]:
-            _, widest = proven.widest(history.shard, history.line, LogIndex(past.last + 1))
-            end = min(widest, overlaps.without_stale_range(archive, history, past).end)
-            yield _Candidate(end, history.end, forks[0] - 1, history, past)
-        yield _Candidate(history.start, end, past.last, history, past)
+        if forks := [fork for fork in source.lineage.forks if fork >= source.point]:
+            _, widest = proven.widest(history.shard, history.timeline, LogIndex(source.last + 1))
+            end = min(widest, overlaps.without_stale_range(archive, history, source).end)
+            yield _Candidate(end, history.end, forks[0] - 1, history, source)
+        yield _Candidate(history.start, end, source.last, history, source)
 
 
 def _newest_by_start(candidates: list[_Candidate]) -> dict[int, _Candidate] | None:

@@ -16,10 +16,10 @@ from cluster.node.restore.catalog.source import (
     Cuts,
     LogSegment,
     RestoreSource,
-    complete_pasts,
-    earlier_pasts,
+    complete_sources,
+    earlier_sources,
     origins,
-    reshipped_pasts,
+    reshipped_sources,
 )
 from cluster.shard.map.hashing import HASH_SPACE, Interval, key_hash
 from cluster.shard.recovery.surveys import ArchivedHistory, DocumentEntry, LoggedSplit, UnsafeIsolation
@@ -40,14 +40,14 @@ class ArchivedRanges:
         self.newest = _newest_ranges(catalog, known)
         self._splits: dict[tuple[ShardId, int], list[ArchivedSplit]] = {}
         ends = [(shard, end) for shard, (_, end) in known.items()]
-        ends += [(shard, base.end.end) for (shard, _), line in catalog.lines.items() for base in line.bases]
+        ends += [(shard, base.end.end) for (shard, _), timeline in catalog.timelines.items() for base in timeline.bases]
         for division in [each for divisions in catalog.divisions.values() for each in divisions]:
-            self._splits.setdefault((division.shard, division.line), []).append(division)
+            self._splits.setdefault((division.shard, division.timeline), []).append(division)
             ends.append((division.shard, division.interval[1]))
         self._widest = dict(sorted(ends))
         """Each shard's highest known upper bound. A log that starts at index 1 has all documents below that bound."""
 
-    def history(self, shard: ShardId, past: RestoreSource, start: int | None = None) -> ArchivedHistory | None:
+    def history(self, shard: ShardId, source: RestoreSource, start: int | None = None) -> ArchivedHistory | None:
         """Describe a restore source for the planner, without its last term. Returns None if it covers none of the shard's
         range.
 
@@ -57,27 +57,27 @@ class ArchivedRanges:
             if shard not in self.newest:
                 return None
             start = self.newest[shard][0]
-        end = 0 if shard == SYSTEM_SHARD else self._end(start, past)
+        end = 0 if shard == SYSTEM_SHARD else self._end(start, source)
         if end <= start and shard != SYSTEM_SHARD:
             return None
-        last = past.entries[-1].last if past.entries else past.point
-        line = past.lineage.line
-        heals = self.heals_in([LogSegment(LogIndex(1), past.point, "", shard, line), *past.entries])
-        history = ArchivedHistory(shard, start, end, line, NEVER, Term(0), last, past.time_ms, True, point=past.point)
-        return replace(history, heals=heals, isolations=self.isolations_of(shard, line))
+        last = source.entries[-1].last if source.entries else source.point
+        timeline = source.lineage.timeline
+        heals = self.heals_in([LogSegment(LogIndex(1), source.point, "", shard, timeline), *source.entries])
+        history = ArchivedHistory(shard, start, end, timeline, NEVER, Term(0), last, source.time_ms, True, point=source.point)
+        return replace(history, heals=heals, isolations=self.isolations_of(shard, timeline))
 
-    def _end(self, start: int, past: RestoreSource) -> int:
+    def _end(self, start: int, source: RestoreSource) -> int:
         """Return the upper bound of the hash range from `start` that a restore source covers."""
-        if past.base is not None:
-            end = past.base.end.end if past.base.end.start <= start else start
+        if source.base is not None:
+            end = source.base.end.end if source.base.end.start <= start else start
         else:
-            end = self._widest.get(past.entries[0].shard, start) if past.entries else start
-        return min([end, *[each.at for each in self.splits_in(past.entries) if each.at > start]])
+            end = self._widest.get(source.entries[0].shard, start) if source.entries else start
+        return min([end, *[each.at for each in self.splits_in(source.entries) if each.at > start]])
 
     def splits_in(self, entries: Iterable[LogSegment]) -> Iterator[LoggedSplit]:
         """Yield the splits in these segments."""
         for segment in entries:
-            for each in self._splits.get((segment.shard, segment.line), ()):
+            for each in self._splits.get((segment.shard, segment.timeline), ()):
                 if segment.first <= each.at <= segment.last:
                     yield LoggedSplit(each.split.at, each.at)
 
@@ -86,15 +86,15 @@ class ArchivedRanges:
         return tuple(
             DocumentEntry(str(heal.document), heal.entry)
             for segment in entries
-            for heal in sorted(self._catalog.heals.get((segment.shard, segment.line), ()))
+            for heal in sorted(self._catalog.heals.get((segment.shard, segment.timeline), ()))
             if segment.first <= heal.entry <= segment.last
         )
 
-    def isolations_of(self, shard: ShardId, line: int) -> tuple[UnsafeIsolation, ...]:
+    def isolations_of(self, shard: ShardId, timeline: int) -> tuple[UnsafeIsolation, ...]:
         """Return the unsafe isolations in one timeline of a shard."""
         found = []
         for run in self._catalog.abandoned.get(shard, ()):
-            if run.line == line:
+            if run.timeline == timeline:
                 name = run.isolation.space, run.isolation.key
                 command = DocumentEntry(str(DocumentId(*name)), run.isolation.index)
                 found.append(UnsafeIsolation(command, key_hash(*name), run.until))
@@ -105,45 +105,47 @@ class ArchivedRanges:
     ) -> Iterator[tuple[ArchivedHistory, RestoreSource]]:
         """Yield a shard's complete histories, the newest first. `earlier` includes those that end before the newest.
 
-        reshipped: whether `earlier` includes `reshipped_pasts`, which have the ranges that the shard gave up in a recovery.
+        reshipped: whether `earlier` includes `reshipped_sources`, which have the ranges that the shard gave up in a recovery.
         """
-        pasts = [] if newest is None else [newest]
-        pasts += earlier_pasts(self._catalog.lines, self._catalog.divisions, shard) if earlier else ()
+        sources = [] if newest is None else [newest]
+        sources += earlier_sources(self._catalog.timelines, self._catalog.divisions, shard) if earlier else ()
         seen = set()
-        for past in pasts:
-            history = self.history(shard, past)
+        for source in sources:
+            history = self.history(shard, source)
             if history is not None and history not in seen:
                 seen.add(history)
-                yield history, past
-        for past in reshipped_pasts(self._catalog.lines, self._catalog.divisions, shard) if earlier and reshipped else ():
-            history = self.history(shard, past)
+                yield history, source
+        for source in (
+            reshipped_sources(self._catalog.timelines, self._catalog.divisions, shard) if earlier and reshipped else ()
+        ):
+            history = self.history(shard, source)
             if history is not None and not any(_includes(each, history) for each in seen):
                 seen.add(history)
                 # The time of the last segment may be that of a command after the fork.
-                yield replace(history, time_ms=past._replace(entries=past.entries[:-1]).time_ms), past
+                yield replace(history, time_ms=source._replace(entries=source.entries[:-1]).time_ms), source
 
     def complete(self, cuts: Cuts) -> Iterator[tuple[ArchivedHistory, RestoreSource]]:
         """Yield the complete sources of all shards within the cuts. An ID can have different ranges in different timelines."""
         catalog = self._catalog
-        for shard, past in complete_pasts(catalog.lines, catalog.divisions, cuts, catalog.at_ms):
-            start = next((each.split.at for each in origins(catalog.divisions, shard, past.lineage)), None)
-            if past.base is not None and past.base.name.shard == shard:
-                start = past.base.end.start
-            if shard != SYSTEM_SHARD and (history := self.history(shard, past, start)) is not None:
-                yield history, past
+        for shard, source in complete_sources(catalog.timelines, catalog.divisions, cuts, catalog.at_ms):
+            start = next((each.split.at for each in origins(catalog.divisions, shard, source.lineage)), None)
+            if source.base is not None and source.base.name.shard == shard:
+                start = source.base.end.start
+            if shard != SYSTEM_SHARD and (history := self.history(shard, source, start)) is not None:
+                yield history, source
 
 
 def _includes(history: ArchivedHistory, other: ArchivedHistory) -> bool:
-    return history.line == other.line and history.last_index >= other.last_index and history.end >= other.end
+    return history.timeline == other.timeline and history.last_index >= other.last_index and history.end >= other.end
 
 
 def _newest_ranges(catalog: Catalog, known: Mapping[ShardId, Interval]) -> dict[ShardId, Interval]:
     found = {shard: (start, 0 if shard == SYSTEM_SHARD else HASH_SPACE) for shard, (start, _) in known.items()}
     splits = catalog.splits
     found |= {child: division.interval for child, division in splits.items()}
-    for (shard, _), line in sorted(catalog.lines.items()):
-        if line.bases and shard not in found:
-            found[shard] = max(line.bases).end.start, max(line.bases).end.end
+    for (shard, _), timeline in sorted(catalog.timelines.items()):
+        if timeline.bases and shard not in found:
+            found[shard] = max(timeline.bases).end.start, max(timeline.bases).end.end
     for division in splits.values():
         if division.shard in found and found[division.shard][0] < division.split.at < found[division.shard][1]:
             found[division.shard] = found[division.shard][0], division.split.at

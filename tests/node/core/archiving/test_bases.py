@@ -320,10 +320,10 @@ def test_a_recovered_shard_gets_a_base_in_its_new_timeline() -> None:
     survivor = world.nodes[NodeId("n1")]
     assert survivor.core.archiver.without_base == []
     for shard in SHARDS:
-        line = survivor.core.replicas[shard].raft.configuration.lineage.line
-        assert sorted({base.line for base, _, _ in store.bases(shard)}) == [0, line]
+        timeline = survivor.core.replicas[shard].raft.configuration.lineage.timeline
+        assert sorted({base.timeline for base, _, _ in store.bases(shard)}) == [0, timeline]
         base, end, _ = store.bases(shard)[-1]
-        assert (base.line, len(end.recovered)) == (line, 1)
+        assert (base.timeline, len(end.recovered)) == (timeline, 1)
 
 
 def test_bases_continue_after_a_leader_whose_clock_was_ahead() -> None:

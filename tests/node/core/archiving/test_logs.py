@@ -237,7 +237,7 @@ def test_an_idle_shard_whose_whole_log_was_truncated_gets_a_base_when_the_store_
     store.run(5_000)
     assert leader.core.archiver.lag_ms(world.now_ms) == 0
     assert replica.archive.archived.base == replica.applied
-    assert read_catalog(Archive(store, leader.core.context.cluster_id.hex())).pasts()[0][shard].last == replica.applied
+    assert read_catalog(Archive(store, leader.core.context.cluster_id.hex())).sources()[0][shard].last == replica.applied
 
 
 def rot_newest(node: SimulatedNode, shard: ShardId) -> None:
@@ -406,7 +406,7 @@ def test_entries_that_overflow_an_object_go_into_the_next(object_bytes: int) -> 
 
 
 def test_a_new_cluster_with_the_settings_of_an_old_one_stays_out_of_its_archive() -> None:
-    """Both have the same id. Their entries under one name would be a past that never was."""
+    """Both have the same id. Their entries under one name would be a history that never was."""
     _, store, client = started()
     add(client, store, 20)
     before = dict(store.objects)

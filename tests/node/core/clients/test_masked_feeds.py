@@ -8,7 +8,7 @@ from chaos.sim.watchers import newer
 from chaos.sim.widening import wider
 from cluster.errors import HistoryTrimmed
 from cluster.foundation.session.operations import Kind
-from cluster.raft.lineage import LINE_MAX
+from cluster.raft.lineage import TIMELINE_MAX
 from cluster.shard.reads import totals
 from cluster.shard.reads.changes import Cursor
 from tests.node.core.clients.feed_cluster import CODE, KEYS, SCORE, Follower, put, started
@@ -49,8 +49,8 @@ def test_a_deployment_that_masks_nothing_repeats_nothing() -> None:
 
 
 def test_a_rewound_cursor_remembers_which_purges_it_has_passed() -> None:
-    masked = LINE_MAX + (1 << 62)
-    cursor = Cursor(LINE_MAX, 50)
+    masked = TIMELINE_MAX + (1 << 62)
+    cursor = Cursor(TIMELINE_MAX, 50)
     assert cursor.resumed(masked, last=60, purged=49) == Cursor(masked, since=49)
     with pytest.raises(HistoryTrimmed):
         cursor.resumed(masked, last=60, purged=50)

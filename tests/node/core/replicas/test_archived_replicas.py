@@ -47,7 +47,7 @@ def test_staged_entries_and_their_fork_are_installed_with_the_base() -> None:
     world.run_until(lambda: SHARD in node.core.replicas)
     raft = node.core.replicas[SHARD].raft
     assert (raft.snapshot.index, raft.last_index, raft.term_of(raft.last_index)) == (20, 24, FROM_FORK.term)
-    assert (raft.configuration.lineage.fork, raft.configuration.lineage.line) == (23, 77)
+    assert (raft.configuration.lineage.fork, raft.configuration.lineage.timeline) == (23, 77)
 
 
 @pytest.mark.parametrize("runs", [[], [BEFORE_FORK], [FROM_FORK]])

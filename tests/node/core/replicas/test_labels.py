@@ -27,10 +27,10 @@ GONE = None
 """The term of an entry that has been truncated from the start of a log."""
 
 
-def replica(terms=(1, 1, 2, 2, 2), committed=0, owns=(0, 100), fork=0, line=7, gap=None, names=(), partial=None):
+def replica(terms=(1, 1, 2, 2, 2), committed=0, owns=(0, 100), fork=0, timeline=7, gap=None, names=(), partial=None):
     """A running replica whose entries have these terms."""
     known = {index: term for index, term in enumerate(terms, 1) if term is not GONE}
-    lineage = Lineage((fork,), (line,)) if fork else UNFORKED
+    lineage = Lineage((fork,), (timeline,)) if fork else UNFORKED
     raft = Stub(term_of=known.__getitem__, commit_index=committed, configuration=Stub(lineage=lineage, voters=(1,)))
     stored = Stub(lacking=gap and MissingHistory(*gap, b""), names_file=names.__contains__, partial=partial)
     stored.named_files = lambda after, limit: (names, b"")
@@ -57,7 +57,7 @@ ENTRIES = {
     "a fork after the label": (replica((1, 1, 2, 2, 2, RECOVERY), 6, fork=6), LABEL, True),
     "a fork within the label": (replica((GONE,) * 5 + (RECOVERY,), 6, fork=5), LABEL, False),
     "a label from a later timeline": (replica(committed=5), replace(LABEL, line=7), False),
-    "a label from a sibling timeline": (replica(committed=5, fork=3, line=8), replace(LABEL, line=7), False),
+    "a label from a sibling timeline": (replica(committed=5, fork=3, timeline=8), replace(LABEL, line=7), False),
     "a label from the same later timeline": (replica(fork=3), replace(LABEL, line=7), True),
     "a recovery from a stale tail": (replica((1, 1, 1, 1, 1, RECOVERY), 6, fork=6), LABEL, False),
     "a recovery from a newer tail": (replica((1, 1, 2, 3, 3, RECOVERY), 6, fork=6), LABEL, True),

@@ -144,14 +144,14 @@ def test_a_corrupt_retired_copy_with_more_of_a_child_than_the_archive_is_reporte
 
 
 def test_entries_after_a_corrupt_fork_entry_are_named():
-    source = survey(reserve(20, line=1))
+    source = survey(reserve(20, timeline=1))
     other = replace(source, node="n4", replicas=(reserve(9, damaged_through=30),))
     assert "n4 is corrupt: its entries 10 to 30 are deleted" in plan_recovery([source, other], LOST).shards[0].caution
 
 
 def test_each_copy_with_more_than_the_source_is_named_once():
     source = survey(reserve(20))
-    halted, corrupt = reserve(21, unwell="halted", halted_at=15), reserve(900, unwell="bad checksum", line=1)
+    halted, corrupt = reserve(21, unwell="halted", halted_at=15), reserve(900, unwell="bad checksum", timeline=1)
     other = replace(source, node="n4", replicas=(halted,), other_copies=(corrupt,))
     caution = plan_recovery([source, other], LOST).shards[0].caution
     assert [caution.count(f"n4 has entries up to {last},") for last in (21, 900)] == [1, 1]

@@ -27,7 +27,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.shards import recovery as admin_recovery
 from cluster.node.core.config import CoreConfig
-from cluster.raft.lineage import LINE_MAX
+from cluster.raft.lineage import TIMELINE_MAX
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
@@ -221,21 +221,21 @@ def test_a_second_run_waits_for_a_shard_that_the_first_has_just_recovered(reopen
 
 
 def test_all_shards_of_one_run_continue_in_the_timeline_of_its_plan() -> None:
-    """A restore in the same second takes the next line."""
+    """A restore in the same second takes the next timeline."""
     world = bereft()
-    line = recover(world, "n2", "n3").shards[0].line
-    assert {each.raft.configuration.lineage.line for each in world.nodes[NodeId("n1")].core.replicas.values()} == {line}
+    timeline = recover(world, "n2", "n3").shards[0].timeline
+    assert {each.raft.configuration.lineage.timeline for each in world.nodes[NodeId("n1")].core.replicas.values()} == {timeline}
 
 
 def test_a_resumed_recovery_exceeds_the_highest_timeline_that_a_survivor_has_accepted() -> None:
     world = bereft()
     core = world.nodes[NodeId("n1")].core
-    core.replica_set.recovery.bar(names("n2"), line=70)
-    core.replica_set.recovery.bar(names("n2", "n3"), line=50)
+    core.replica_set.recovery.bar(names("n2"), timeline=70)
+    core.replica_set.recovery.bar(names("n2", "n3"), timeline=50)
     with pytest.raises(InvalidRequest, match="timeline number"):
-        run_command(admin_recovery.bar_nodes(SimpleNamespace(core=core), {"lost": ["n2"], "line": LINE_MAX}), world.run)
+        run_command(admin_recovery.bar_nodes(SimpleNamespace(core=core), {"lost": ["n2"], "line": TIMELINE_MAX}), world.run)
     recover(world, "n2", "n3")
-    assert {each.raft.configuration.lineage.line for each in core.replicas.values()} == {71}
+    assert {each.raft.configuration.lineage.timeline for each in core.replicas.values()} == {71}
 
 
 def test_a_survivor_that_restarts_in_the_middle_continues_alone() -> None:

@@ -66,7 +66,7 @@ def recovered(nodes: int = 5) -> World:
 
 def test_a_second_recovery_uses_a_retired_copy_in_a_new_timeline_and_reports_the_loss() -> None:
     world = recovered()
-    lost_line = replica_at(world, "n2").raft.configuration.lineage.line
+    lost_timeline = replica_at(world, "n2").raft.configuration.lineage.timeline
     node = world.nodes[NodeId("n1")]
     node.crash(lose_unsynced=False)
     node.boot()
@@ -77,7 +77,7 @@ def test_a_second_recovery_uses_a_retired_copy_in_a_new_timeline_and_reports_the
     assert all("from before an earlier recovery" in each.caution for each in plan.shards)
     add(world, "n1", 3)
     assert numbers(world, "n1") == [0, 1, 3]
-    assert replica_at(world, "n1").raft.configuration.lineage.line > lost_line
+    assert replica_at(world, "n1").raft.configuration.lineage.timeline > lost_timeline
 
 
 def test_a_retired_copy_is_destroyed_when_the_recovered_shard_is_fully_replicated_elsewhere() -> None:
@@ -152,7 +152,7 @@ def test_a_newer_replica_that_is_corrupt_does_not_hide_a_retired_copy(monkeypatc
     world = recovered()
     step_of(world, None, "n1")
     core = world.nodes[NodeId("n1")].core
-    world.run_until(lambda: SHARD in core.replicas and core.replicas[SHARD].raft.configuration.lineage.line > 0)
+    world.run_until(lambda: SHARD in core.replicas and core.replicas[SHARD].raft.configuration.lineage.timeline > 0)
     lose(world, "n2")
     core.replicas[SHARD].found_unreadable("bad checksum", core._turn)
     plan = recover(world, "n2", *LOST, dated=True)
@@ -237,7 +237,7 @@ def test_a_retired_copy_beside_a_newer_replica_is_evidence_about_an_archive(monk
     monkeypatch.setattr(Custody, "is_covered", lambda *_, **__: False)
     world = recovered()
     move(world, None, "n1")
-    assert world.nodes[NodeId("n1")].core.replica_set.recovery.salvages()[SHARD].configuration.lineage.line == 0
+    assert world.nodes[NodeId("n1")].core.replica_set.recovery.salvages()[SHARD].configuration.lineage.timeline == 0
 
 
 def test_a_log_is_not_truncated_at_an_entry_that_was_intact_when_the_plan_was_made() -> None:

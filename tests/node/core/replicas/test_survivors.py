@@ -232,10 +232,10 @@ def test_the_survey_reads_the_splits_behind_a_long_or_damaged_log(monkeypatch):
     entries = AppendEntries(term, last, survivor.log.term(last), 0, [Run(last + 1, term, payloads)])
     survivor.handle(Receive(survivor.replica % 3 + 1, entries), world.now_ms, node.core._turn)
     world.run(20)
-    assert planned(world, *LOST).shards[1].splits == (LoggedSplit(HALF, last + 10, line=0),)
+    assert planned(world, *LOST).shards[1].splits == (LoggedSplit(HALF, last + 10, timeline=0),)
     restart(world, node, lambda: None)
     rot_entry(node, last + 4)
-    assert planned(world, *LOST).shards[1].splits == (LoggedSplit(HALF, last + 10, line=0),)
+    assert planned(world, *LOST).shards[1].splits == (LoggedSplit(HALF, last + 10, timeline=0),)
 
 
 # -- older releases ------------------------------------------------------------------------------------------------------

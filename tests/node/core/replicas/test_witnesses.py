@@ -109,6 +109,6 @@ def test_a_replica_is_a_witness_again_after_an_abandoned_recovery(has_leader, mo
     replica.raft.leader = 1 if has_leader else None
     context = Mock(replicas={1: replica})
     witnesses = Witnesses(context, Mock(), Mock(narrowing={}), Mock())
-    witnesses.is_ending = lambda shard, line: True
+    witnesses.is_ending = lambda shard, timeline: True
     witnesses.on_query("n1", CopyQuery(1, 1, HASH_SPACE), 0)
     assert context.turn.send_when_durable.called == has_leader

@@ -42,11 +42,13 @@ class Bucket:
         return self.objects[name]
 
     def log(self, first: int, last: int, shard: int = 1, recovered: tuple[int, ...] = (), day: int = 0, **more: object) -> str:
-        """Add an object with some entries of a shard. more: `payload` of all of them, `cluster`, `node`, `lines`, `term`."""
+        """Add an object with entries of a shard. more: `payload` of all of them, `cluster`, `node`, `timelines`, `term`."""
         now_ms = NOON_MS + day * DAY_MS
         payload = more.get("payload", encode_entry(Entry(1, now_ms, bytes(32), [])))
         runs = [Run(LogIndex(first), Term(more.get("term", 1)), [payload] * (last - first + 1))] if last >= first else []  # type: ignore[list-item]
-        part = LogPart(ShardId(shard), tuple(map(LogIndex, recovered)), LogIndex(first), LogIndex(last), more.get("lines", ()))
+        part = LogPart(
+            ShardId(shard), tuple(map(LogIndex, recovered)), LogIndex(first), LogIndex(last), more.get("timelines", ())
+        )
         node = str(more.get("node", "n1"))
         self._logs[node] += 1
         name = log_name(now_ms, NodeId(node), 1, self._logs[node])
@@ -61,13 +63,15 @@ class Bucket:
         recovered: tuple[int, ...] = (),
         day: int = 0,
         ends: int = HASH_SPACE,
-        lines: tuple[int, ...] = (),
+        timelines: tuple[int, ...] = (),
     ) -> BaseName:
         """Add a base with one object."""
         self._bases += 1
-        name = BaseName(ShardId(shard), lines[-1] if lines else len(recovered), LogIndex(point), NodeId("n1"), 1, self._bases)
+        name = BaseName(
+            ShardId(shard), timelines[-1] if timelines else len(recovered), LogIndex(point), NodeId("n1"), 1, self._bases
+        )
         now_ms = NOON_MS + day * DAY_MS
-        end = BaseEnd(1, Term(1), LogIndex(through), now_ms, 0, ends, tuple(map(LogIndex, recovered)), lines=lines)
+        end = BaseEnd(1, Term(1), LogIndex(through), now_ms, 0, ends, tuple(map(LogIndex, recovered)), lines=timelines)
         self.objects[name.records(0)] = encode_records(CLUSTER, 1, name, 0, [(b"space\0a", RECORD)])
         self.objects[name.end] = encode_end(CLUSTER, 1, name, end)
         return name
@@ -75,10 +79,10 @@ class Bucket:
     def catalog(self) -> Catalog:
         return read_catalog(Archive(self, CLUSTER))
 
-    def past(self, shard: int = 1) -> RestoreSource:
-        found, missing = self.catalog().pasts()
+    def source(self, shard: int = 1) -> RestoreSource:
+        found, missing = self.catalog().sources()
         assert ShardId(shard) in found, missing
         return found[ShardId(shard)]
 
     def missing(self, shard: int = 1) -> str:
-        return self.catalog().pasts()[1][ShardId(shard)]
+        return self.catalog().sources()[1][ShardId(shard)]

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.ids import LogIndex, ShardId, Term
 from cluster.node.restore.catalog.catalog import Archive, read_catalog
-from cluster.node.restore.catalog.source import RestoreSource, earlier_pasts
+from cluster.node.restore.catalog.source import RestoreSource, earlier_sources
 from cluster.node.restore.catalog.unreadable import hiding_objects
 from cluster.node.restore.verify import verify
 from cluster.raft.lineage import Lineage
@@ -21,9 +21,9 @@ from tests.node.restore.catalog.buckets import CLUSTER, DAY_MS, NOON_MS, Bucket
 CODE_NAME = "code/" + "0" * 64
 
 
-def entries(past: RestoreSource) -> list[tuple[int, int, int]]:
+def entries(source: RestoreSource) -> list[tuple[int, int, int]]:
     """Shard, first and last entry of each stretch."""
-    return [(each.shard, each.first, each.last) for each in past.entries]
+    return [(each.shard, each.first, each.last) for each in source.entries]
 
 
 def test_a_shard_whose_entries_begin_with_the_first_needs_no_base() -> None:
@@ -31,10 +31,10 @@ def test_a_shard_whose_entries_begin_with_the_first_needs_no_base() -> None:
     bucket.log(1, 5)
     bucket.log(4, 9, node="n2")
     bucket.log(10, 12)
-    past = bucket.past()
-    assert past.base is None
-    assert entries(past) == [(1, 1, 5), (1, 6, 9), (1, 10, 12)]
-    assert past.last == 12
+    source = bucket.source()
+    assert source.base is None
+    assert entries(source) == [(1, 1, 5), (1, 6, 9), (1, 10, 12)]
+    assert source.last == 12
 
 
 def test_the_newest_complete_base_is_used_and_the_entries_after_it() -> None:
@@ -45,10 +45,10 @@ def test_the_newest_complete_base_is_used_and_the_entries_after_it() -> None:
     newest = bucket.base(40, 55)
     unfinished = bucket.base(58, 60)
     del bucket.objects[unfinished.end]
-    past = bucket.past()
-    assert past.base is not None
-    assert past.base.name == newest
-    assert entries(past) == [(1, 41, 50), (1, 51, 60)]
+    source = bucket.source()
+    assert source.base is not None
+    assert source.base.name == newest
+    assert entries(source) == [(1, 41, 50), (1, 51, 60)]
 
 
 def test_a_gap_is_reported_unless_a_base_follows_it() -> None:
@@ -59,16 +59,16 @@ def test_a_gap_is_reported_unless_a_base_follows_it() -> None:
     bucket.base(19, 19)
     assert bucket.missing() == "shard 1 is missing entries 20 to 20"
     bucket.base(20, 22)
-    assert entries(bucket.past()) == [(1, 21, 30)]
+    assert entries(bucket.source()) == [(1, 21, 30)]
 
 
 def test_a_recovered_shard_continues_from_the_previous_timeline() -> None:
     bucket = Bucket()
     bucket.log(1, 30)
     bucket.log(21, 40, recovered=(25,))
-    past = bucket.past()
-    assert [(each.line, each.first, each.last) for each in past.entries] == [(0, 1, 20), (1, 21, 40)]
-    assert past.lineage == Lineage((25,))
+    source = bucket.source()
+    assert [(each.timeline, each.first, each.last) for each in source.entries] == [(0, 1, 20), (1, 21, 40)]
+    assert source.lineage == Lineage((25,))
 
 
 def test_a_base_of_the_previous_timeline_counts_only_if_it_has_no_lost_entries() -> None:
@@ -77,9 +77,9 @@ def test_a_base_of_the_previous_timeline_counts_only_if_it_has_no_lost_entries()
     bucket.log(21, 40, recovered=(25,))
     usable = bucket.base(15, 20)
     bucket.base(18, 26)
-    past = bucket.past()
-    assert past.base is not None
-    assert past.base.name == usable
+    source = bucket.source()
+    assert source.base is not None
+    assert source.base.name == usable
 
 
 def divided(bucket: Bucket, index: int, child: int, at: int, shard: int = 1) -> None:
@@ -91,18 +91,18 @@ def test_a_child_shard_begins_in_the_log_of_its_parent() -> None:
     bucket = Bucket()
     bucket.log(1, 10)
     divided(bucket, 11, 2, HASH_SPACE // 2)
-    assert entries(bucket.past(2)) == [(1, 1, 10), (1, 11, 11)], "nothing of its own is there yet"
+    assert entries(bucket.source(2)) == [(1, 1, 10), (1, 11, 11)], "nothing of its own is there yet"
     bucket.log(12, 15)
     bucket.log(12, 13, shard=2)
     divided(bucket, 14, 3, HASH_SPACE // 4 * 3, shard=2)
-    assert entries(bucket.past(2)) == [(1, 1, 10), (1, 11, 11), (2, 12, 13), (2, 14, 14)]
-    assert entries(bucket.past(3)) == [(1, 1, 10), (1, 11, 11), (2, 12, 13), (2, 14, 14)]
+    assert entries(bucket.source(2)) == [(1, 1, 10), (1, 11, 11), (2, 12, 13), (2, 14, 14)]
+    assert entries(bucket.source(3)) == [(1, 1, 10), (1, 11, 11), (2, 12, 13), (2, 14, 14)]
     bucket.base(11, 11, ends=HASH_SPACE // 2)
-    assert bucket.past(2).base is None, "at the split, the documents had left already"
+    assert bucket.source(2).base is None, "at the split, the documents had left already"
     own = bucket.base(13, 13, shard=2)
-    past = bucket.past(3)
-    assert past.base is not None
-    assert past.base.name == own
+    source = bucket.source(3)
+    assert source.base is not None
+    assert source.base.name == own
 
 
 def test_a_split_that_a_recovery_has_lost_did_not_happen() -> None:
@@ -134,7 +134,7 @@ def test_a_shard_that_is_not_yet_split_off_has_no_splits_of_its_own() -> None:
     divided(bucket, 11, 2, HASH_SPACE // 2)
     divided(bucket, 12, 3, HASH_SPACE // 4 * 3, shard=2)
     catalog = read_catalog(Archive(bucket, CLUSTER), at_ms=NOON_MS)
-    assert (catalog.splits, set(catalog.pasts()[0])) == ({}, {1})
+    assert (catalog.splits, set(catalog.sources()[0])) == ({}, {1})
 
 
 def test_only_days_since_the_newest_bases_are_read() -> None:
@@ -142,7 +142,7 @@ def test_only_days_since_the_newest_bases_are_read() -> None:
     names = [bucket.log(10 * day + 1, 10 * day + 10, shard, day=day) for day in range(6) for shard in (0, 1)]
     bucket.base(45, 47, shard=0, day=4)
     bucket.base(45, 47, day=4)
-    assert entries(bucket.past()) == [(1, 46, 50), (1, 51, 60)]
+    assert entries(bucket.source()) == [(1, 46, 50), (1, 51, 60)]
     assert not set(bucket.was_read) & set(names[:5]), "one extra day and one object, because clocks differ"
 
 
@@ -154,7 +154,7 @@ def test_the_newest_entries_are_found_whatever_the_clock_of_their_node_showed(da
             bucket.log(10 * number + 1, 10 * number + 10, shard, day=day)
     for shard in (0, 1):
         bucket.base(25, 25, shard, day=days[2])
-    assert bucket.past().last == 40
+    assert bucket.source().last == 40
 
 
 def test_the_log_of_the_newest_timeline_is_searched_for_in_older_days() -> None:
@@ -166,7 +166,7 @@ def test_the_log_of_the_newest_timeline_is_searched_for_in_older_days() -> None:
     bucket.base(12, 12, recovered=(11,), day=5)
     bucket.log(11, 20, recovered=(11,), node="n2")
     bucket.log(11, 12, shard=0, day=5, node="n2")
-    assert bucket.past().last == 20
+    assert bucket.source().last == 20
 
 
 def test_a_young_shard_does_not_prove_that_an_unread_day_is_older() -> None:
@@ -180,14 +180,14 @@ def test_a_young_shard_does_not_prove_that_an_unread_day_is_older() -> None:
     bucket.log(21, 22, shard=2, recovered=(11,), node="n2")
     bucket.log(23, 24, shard=2, recovered=(11,), day=5, node="n2")
     bucket.base(24, 24, shard=2, recovered=(11,), day=5)
-    assert bucket.past().last == 20
+    assert bucket.source().last == 20
 
 
 @pytest.mark.parametrize(("recovery_day", "reads_all"), [(5, True), (0, False)])
 def test_every_day_is_read_only_soon_after_a_recovery(recovery_day: int, reads_all: bool) -> None:
     """The survivor stops shipping shard 1, but ships its child on every later day."""
     bucket = Bucket()
-    timeline = {"recovered": (11,), "lines": ((NOON_MS + recovery_day * DAY_MS) // 1000,)}
+    timeline = {"recovered": (11,), "timelines": ((NOON_MS + recovery_day * DAY_MS) // 1000,)}
     for day, first in ((4, 1), (5, 6)):
         for shard in (0, 1):
             bucket.log(first, first + 4, shard, day=day)
@@ -236,11 +236,11 @@ def test_entries_after_the_base_of_an_idle_shard_are_searched_for_in_older_days(
     bucket.log(8, 9, day=1, node="n2")
     for day in (4, 5):
         bucket.log(10, 9, day=day)  # its leader says daily that there is nothing behind entry 9
-    assert entries(bucket.past()) == [(1, 8, 9)]
+    assert entries(bucket.source()) == [(1, 8, 9)]
     assert names[1] in bucket.was_read
     bucket.base(9, 9, day=2)
     bucket.was_read.clear()
-    assert entries(bucket.past()) == []
+    assert entries(bucket.source()) == []
     assert names[1] not in bucket.was_read
 
 
@@ -256,7 +256,7 @@ def test_damaged_foreign_and_missing_objects_are_named_and_not_used() -> None:
     assert set(catalog.problems) == {damaged, foreign, "log/notes.txt", base.end}
     assert f"{foreign} belongs to cluster aa" in catalog.problems[foreign]
     assert f"{base.records(0)} is missing" in catalog.problems[base.end]
-    assert entries(bucket.past()) == [(1, 1, 10)]
+    assert entries(bucket.source()) == [(1, 1, 10)]
 
 
 def test_a_missing_object_is_noticed_even_if_nothing_follows_its_entries() -> None:
@@ -267,7 +267,7 @@ def test_a_missing_object_is_noticed_even_if_nothing_follows_its_entries() -> No
     del bucket.objects[lost]
     catalog = bucket.catalog()
     assert catalog.problems == {next_one: f"{next_one} follows sequence number 1: the log objects in between are missing"}
-    assert catalog.pasts()[1] == {}, "it does not stand in the way of what is there"
+    assert catalog.sources()[1] == {}, "it does not stand in the way of what is there"
 
 
 def test_objects_deleted_before_the_oldest_base_are_not_reported_missing() -> None:
@@ -285,12 +285,12 @@ def test_objects_deleted_before_the_oldest_base_are_not_reported_missing() -> No
 
 
 def test_entries_that_differ_are_not_used() -> None:
-    """A copy of a node that was started writes a second past."""
+    """A copy of a node that was started writes a second history."""
     bucket = Bucket()
     one, other = bucket.log(1, 10), bucket.log(5, 12, payload=encode_entry(Entry(1, 7, bytes(32), [])))
     catalog = bucket.catalog()
     assert f"{one} and {other} disagree on entries 5 to 10 of shard 1" in catalog.problems[one]
-    assert catalog.pasts()[1][ShardId(1)] == "the archive has no usable data for shard 1"
+    assert catalog.sources()[1][ShardId(1)] == "the archive has no usable data for shard 1"
 
 
 def test_verify_reads_what_restoring_would_not_need() -> None:
@@ -321,7 +321,7 @@ def test_the_histories_of_all_shards_take_linear_time() -> None:
             bucket.base(5, 5, shard=shard)
         catalog = read_catalog(Archive(bucket, CLUSTER))
         return count_lines(
-            lambda: [list(earlier_pasts(catalog.lines, catalog.divisions, shard)) for shard in catalog.pasts()[0]]
+            lambda: [list(earlier_sources(catalog.timelines, catalog.divisions, shard)) for shard in catalog.sources()[0]]
         )
 
     assert steps(80) < 4.5 * steps(20)

@@ -106,7 +106,7 @@ def test_a_pack_without_a_digest_counts_only_if_it_has_the_records_of_its_stubs(
     store.run(5_000)
     assert is_cold(world, "a")
     archive = Archive(store, "")
-    base = plan_restore(archive).pasts[shard_of(world)].base
+    base = plan_restore(archive).sources[shard_of(world)].base
     assert base is not None
     (name,) = base.end.packs
     assert not any(damage for _, damage in BaseVerifier(archive).read(*base))
@@ -115,7 +115,7 @@ def test_a_pack_without_a_digest_counts_only_if_it_has_the_records_of_its_stubs(
     assert [each for each, damage in BaseVerifier(archive).read(*base) if damage] == [name]
     plan = plan_restore(archive)
     assert "different history" in plan.catalog.problems[name]
-    assert plan.pasts[shard_of(world)].base != base
+    assert plan.sources[shard_of(world)].base != base
 
 
 def test_a_later_round_of_a_recovery_checks_what_the_agreed_plan_did_not_load(offloaded: Store) -> None:
@@ -124,7 +124,7 @@ def test_a_later_round_of_a_recovery_checks_what_the_agreed_plan_did_not_load(of
     damage(offloaded, PACKS)
     work = command(offloaded.world, *LOST, store=offloaded)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Recovery, "_planned", lambda work, surveys, line: plan_recovery(surveys, work._lost))
+        patch.setattr(Recovery, "_planned", lambda work, surveys, timeline: plan_recovery(surveys, work._lost))
         agreed = run_command(work.plan(), offloaded.world.run)
     with pytest.raises(RecoveryInterrupted, match="tally/a"):
         run_command(work.carry_out(agreed, "a test", lambda step: None), offloaded.world.run)

@@ -74,7 +74,7 @@ def test_a_survivor_that_starts_alone_from_an_old_copy_continues_with_the_archiv
 
 
 def test_an_archive_without_evidence_of_provenance_is_rejected() -> None:
-    """The address is that of another cluster with the same id. Its logs are in a later line, so no entry can be compared."""
+    """The address is that of a cluster with the same id. Its logs are in a later timeline, so no entry can be compared."""
     other, _, _ = started(seed=2)
     recover(other, *lose_majority(other))
     store = Store(other)

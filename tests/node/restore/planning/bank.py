@@ -51,7 +51,7 @@ class Bank(Purses):
         for name in self.store.names(LOGS):
             pieces = []
             for part, runs in decode_log(name, self.store.objects[name], ""):
-                kept = LogSegment(max(first, part.first), min(last, part.last), name, part.shard, part.line)
+                kept = LogSegment(max(first, part.first), min(last, part.last), name, part.shard, part.timeline)
                 if part.shard != shard:
                     pieces.append((part, runs))
                 elif kept.first <= kept.last:

@@ -26,7 +26,7 @@ from tests.seeds import share, tiered
 
 def naive_ends(bank, plan, at_ms):
     """The ends of the plan's shards, found by removing one entry at a time from the archived logs."""
-    logs = {shard: bank.store.entries(shard) for shard, _ in plan.catalog.lines}
+    logs = {shard: bank.store.entries(shard) for shard, _ in plan.catalog.timelines}
     for child, (division,) in plan.catalog.divisions.items():
         logs[child] = {n: entry for n, entry in logs[division.shard].items() if n <= division.at} | logs.get(child, {})
     kept = {each.shard: [payload for _, (_, payload) in sorted(logs[each.shard].items())] for each in plan.others}
@@ -63,7 +63,7 @@ def test_the_sum_of_all_coins_is_constant_at_every_moment(seed: int) -> None:
         for at_ms in (math.inf, chance.uniform(began_ms + 200, world.wall_ms)):
             plan = bank.plan(at_ms)
             assert plan.unverified == []
-            assert {each.shard: plan.pasts[each.shard].last for each in plan.others} == naive_ends(bank, plan, at_ms)
+            assert {each.shard: plan.sources[each.shard].last for each in plan.others} == naive_ends(bank, plan, at_ms)
             shortened += bool(plan.left_out)
             if plan.left_out and shortened % 3 == 0:
                 assert sum(bank.restored(at_ms).coins(*keys)) == len(keys) * FULL
@@ -108,7 +108,7 @@ def first_left_out(bank, key, last):
     bank.lose_after(bank.shard_of(key), last)
     plan = bank.plan()
     (row,) = plan.left_out
-    _, payload = bank.store.entries(row.shard)[plan.pasts[row.shard].last + 1]
+    _, payload = bank.store.entries(row.shard)[plan.sources[row.shard].last + 1]
     return {command.kind for command in decode_entry(payload).commands}
 
 

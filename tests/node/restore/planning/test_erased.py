@@ -35,10 +35,10 @@ ORDER = {"reason": "she asked for it", "history": False}
 WHOLE = Shard(ShardId(1), 0, HASH_SPACE, 1, ())
 
 
-def layout_of(past: RestoreSource) -> Layout:
+def layout_of(source: RestoreSource) -> Layout:
     """One shard that is restored from its own source."""
-    source = ArchivedHistory(WHOLE.shard, WHOLE.start, WHOLE.end, past.lineage.line, 1, 1, past.last, 0, True)
-    return Layout(MapState(version=1, next_replica=1, shards=(WHOLE,)), {WHOLE.shard: past}, {WHOLE.shard: source})
+    history = ArchivedHistory(WHOLE.shard, WHOLE.start, WHOLE.end, source.lineage.timeline, 1, 1, source.last, 0, True)
+    return Layout(MapState(version=1, next_replica=1, shards=(WHOLE,)), {WHOLE.shard: source}, {WHOLE.shard: history})
 
 
 def told(config: ArchiveConfig) -> tuple[World, Store, Client]:
@@ -99,23 +99,23 @@ def test_a_refused_erasure_leaves_no_note() -> None:
 
 @pytest.mark.parametrize(("ends", "is_left_out"), [((0, 4), True), ((0, 5), False), ((1, 7), False)])
 def test_what_was_erased_before_a_recovery_can_be_used_again(ends: tuple[int, int], *, is_left_out: bool) -> None:
-    """The survivor ships again what it does not know to be in the archive, so the erasure is an entry of the new line, too."""
-    line, last = ends
+    """The survivor ships again what it does not know to be archived, so the erasure is an entry of the new timeline, too."""
+    timeline, last = ends
     bucket, a = Bucket(), DocumentId("tally", "a")
     bucket.objects[str(ErasureMarkerName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
     entries = [
         LogSegment(LogIndex(1), LogIndex(3), "", ShardId(1), 0),
-        LogSegment(LogIndex(4), LogIndex(last), "", ShardId(1), line),
+        LogSegment(LogIndex(4), LogIndex(last), "", ShardId(1), timeline),
     ]
-    past = RestoreSource(None, entries, Lineage((LogIndex(6),) * line), LogIndex(last))
-    assert (a in erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(past))) == is_left_out
+    source = RestoreSource(None, entries, Lineage((LogIndex(6),) * timeline), LogIndex(last))
+    assert (a in erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(source))) == is_left_out
 
 
 def test_entries_that_were_shipped_again_do_not_count_as_a_later_erasure() -> None:
     bucket, a = Bucket(), DocumentId("tally", "a")
     bucket.objects[str(ErasureMarkerName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
-    past = RestoreSource(None, [LogSegment(LogIndex(1), LogIndex(3), "", ShardId(1), 1)], Lineage(), LogIndex(3))
-    assert a in erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(past))
+    source = RestoreSource(None, [LogSegment(LogIndex(1), LogIndex(3), "", ShardId(1), 1)], Lineage(), LogIndex(3))
+    assert a in erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(source))
 
 
 @pytest.mark.slow
@@ -136,13 +136,13 @@ def test_an_erasure_that_a_survivor_ships_again_does_not_count_as_later() -> Non
 @pytest.mark.parametrize(("first_logged", "is_left_out"), [(1, True), (6, False)])
 def test_the_earlier_log_decides_about_an_erasure_that_a_survivor_could_not_confirm(first_logged, is_left_out) -> None:
     """If that log has another entry 5, only the recovery has committed the erasure."""
-    document, lines = DocumentId("tally", "a"), LogLineages()
+    document, timelines = DocumentId("tally", "a"), LogLineages()
     earlier = LogSegment(first_logged, 9, "", ShardId(1), 0)
-    lines.add(ShardId(1), Lineage()).segments.append(earlier)
+    timelines.add(ShardId(1), Lineage()).segments.append(earlier)
     again = LogSegment(1, 7, "", ShardId(1), 1, erasures=(Erasure(5, 0, document, history=True),))
-    lines.add(ShardId(1), Lineage((7,))).segments.append(again)
-    assert lines[1, 1].has_unconfirmed_erasure
-    erased = erased_later(Archive(Bucket(), CLUSTER), lines, layout_of(RestoreSource(None, [earlier], Lineage(), 9)))
+    timelines.add(ShardId(1), Lineage((7,))).segments.append(again)
+    assert timelines[1, 1].has_unconfirmed_erasure
+    erased = erased_later(Archive(Bucket(), CLUSTER), timelines, layout_of(RestoreSource(None, [earlier], Lineage(), 9)))
     assert (document in erased) == is_left_out
 
 
@@ -155,16 +155,16 @@ def test_the_earlier_log_decides_about_an_erasure_that_a_survivor_could_not_conf
 def test_the_source_of_a_document_decides_about_an_erasure_that_a_child_ships_again(
     point, first_logged, forks, is_left_out, stranded
 ) -> None:
-    document, lines, bucket, parent, child = DocumentId("tally", "a"), LogLineages(), Bucket(), ShardId(1), ShardId(2)
-    lines.add(parent, Lineage()).segments.append(LogSegment(first_logged, 9, "", parent, 0))
-    again = lines.add(child, Lineage((7,), (20,)))
+    document, timelines, bucket, parent, child = DocumentId("tally", "a"), LogLineages(), Bucket(), ShardId(1), ShardId(2)
+    timelines.add(parent, Lineage()).segments.append(LogSegment(first_logged, 9, "", parent, 0))
+    again = timelines.add(child, Lineage((7,), (20,)))
     segment = LogSegment(1, 6, "", child, 20, erasures=(Erasure(5, 0, document, history=True),))
     (again.stranded if stranded else again.segments).append(segment)
     bucket.objects[str(ErasureMarkerName(child, 20, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
     lineage = Lineage(forks)
-    name = SimpleNamespace(shard=parent, line=lineage.line, point=point)
+    name = SimpleNamespace(shard=parent, timeline=lineage.timeline, point=point)
     base = Base(name, SimpleNamespace(start=0, end=HASH_SPACE, lineage=lineage))
-    erased = erased_later(Archive(bucket, CLUSTER), lines, layout_of(RestoreSource(base, [], lineage, point)))
+    erased = erased_later(Archive(bucket, CLUSTER), timelines, layout_of(RestoreSource(base, [], lineage, point)))
     assert (document in erased) == is_left_out
 
 
@@ -189,10 +189,10 @@ def test_a_plan_names_only_the_omitted_documents_that_still_exist() -> None:
 
 def test_another_erasure_at_the_same_index_of_a_later_timeline_counts() -> None:
     bucket, documents = Bucket(), [DocumentId("tally", key) for key in "ab"]
-    for line, document in enumerate(documents):
-        bucket.objects[str(ErasureMarkerName(ShardId(1), line, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
-    past = RestoreSource(None, [LogSegment(LogIndex(1), LogIndex(9), "", ShardId(1), 0)], Lineage(), LogIndex(9))
-    erased = erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(past))
+    for timeline, document in enumerate(documents):
+        bucket.objects[str(ErasureMarkerName(ShardId(1), timeline, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
+    source = RestoreSource(None, [LogSegment(LogIndex(1), LogIndex(9), "", ShardId(1), 0)], Lineage(), LogIndex(9))
+    erased = erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(source))
     assert [document in erased for document in documents] == [False, True]
 
 

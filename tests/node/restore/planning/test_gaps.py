@@ -90,7 +90,7 @@ def test_a_parent_gives_up_its_newest_base_if_only_an_older_one_has_the_document
     cluster.store.run(500)
     gap_after(cluster.store, PARENT, last)
     forget_bases(cluster.store, CHILD)
-    assert PARENT in read_catalog(Archive(cluster.store, "")).pasts()[0]
+    assert PARENT in read_catalog(Archive(cluster.store, "")).sources()[0]
     assert cluster.restored(before_gaps=True) == [[7], [7]]
     assert list(cluster.plan(before_gaps=True).catalog.before_gaps) == [PARENT]
 
@@ -151,7 +151,7 @@ def test_a_child_from_an_older_base_omits_what_its_parent_has_erased_since() -> 
     lose(cluster.store, PARENT, last)
     forget_bases(cluster.store, CHILD)
     plan = cluster.plan(latest=True)
-    assert plan.pasts[CHILD].last == last < plan.pasts[PARENT].last
+    assert plan.sources[CHILD].last == last < plan.sources[PARENT].last
     assert [plan.omits(DocumentId("tally", key)) for key in (LOW, HIGH)] == [False, True]
 
 
@@ -169,7 +169,7 @@ def test_a_lone_base_stays_if_an_ancestor_covers_the_range_after_it() -> None:
     cluster.store.run(10_000)
     _, _, last = cluster.plan().others
     forget_bases(cluster.store, last.shard)
-    cluster.drop(lambda part: part.line and part.shard != SYSTEM_SHARD)
+    cluster.drop(lambda part: part.timeline and part.shard != SYSTEM_SHARD)
     assert cluster.restored(latest=True) == [[7, 9, 9, 9, 9], [7, 8]]
 
 

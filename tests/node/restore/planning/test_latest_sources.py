@@ -52,9 +52,9 @@ def repeated_split(*, is_mapped: bool = True, is_nested: bool = False) -> Cluste
 
 def forget_recovery(cluster: Cluster) -> None:
     """Remove the new timelines of the parent and the system shard from the archive."""
-    cluster.drop(lambda part: part.line and part.shard <= PARENT)
+    cluster.drop(lambda part: part.timeline and part.shard <= PARENT)
     for name in list(cluster.store.objects):
-        if (base := parse_base_name(name)) and base.line and base.shard <= PARENT:
+        if (base := parse_base_name(name)) and base.timeline and base.shard <= PARENT:
             del cluster.store.objects[name]
 
 
@@ -89,11 +89,11 @@ def test_an_abandoned_grandchild_does_not_limit_a_child_that_was_recovered_after
     forget_recovery(cluster)
     archive, child = Archive(cluster.store, ""), youngest(cluster)
     catalog = read_catalog(archive)
-    past = catalog.pasts()[0][child]
-    fork = LogIndex(past.last + 1)
-    recovered = Lineage((*past.lineage.forks, fork), (*past.lineage.lines, past.lineage.line + 1))
+    source = catalog.sources()[0][child]
+    fork = LogIndex(source.last + 1)
+    recovered = Lineage((*source.lineage.forks, fork), (*source.lineage.timelines, source.lineage.timeline + 1))
     name = max(cluster.store.names(LOGS))
     piece = part_of(child, recovered, fork, fork), [Run(term=Term(1 << 40), first_index=fork, payloads=[b""])]
     cluster.store.objects[name] = encode_log("", 1, [*decode_log(name, cluster.store.objects[name], ""), piece])
     plan = cluster.plan(latest=True)
-    assert plan.pasts[plan.others[-1].shard].lineage == recovered
+    assert plan.sources[plan.others[-1].shard].lineage == recovered

@@ -28,19 +28,19 @@ def segment(first: int, last: int, shard: int) -> LogSegment:
     return LogSegment(LogIndex(first), LogIndex(last), "log/x", ShardId(shard), 0)
 
 
-def past(last: int, *entries: LogSegment) -> RestoreSource:
+def source(last: int, *entries: LogSegment) -> RestoreSource:
     return RestoreSource(None, list(entries), Lineage(), LogIndex(last))
 
 
-PASTS = {
-    ShardId(0): past(9),
-    ShardId(1): past(50, segment(1, 50, 1)),
-    ShardId(2): past(40, segment(1, 30, 1), segment(31, 40, 2)),
+SOURCES = {
+    ShardId(0): source(9),
+    ShardId(1): source(50, segment(1, 50, 1)),
+    ShardId(2): source(40, segment(1, 30, 1), segment(31, 40, 2)),
 }
 
 
 def decided(before: ClusterMetadata, shard_map: MapState) -> ClusterMetadata:
-    return restored_metadata(before, shard_map, PASTS, node(NodeId("n1")), "00ff", 1_000, has_files=False)
+    return restored_metadata(before, shard_map, SOURCES, node(NodeId("n1")), "00ff", 1_000, has_files=False)
 
 
 def test_a_restore_puts_every_shard_on_one_node_and_resets_placement() -> None:
@@ -78,8 +78,8 @@ def isolating(*places: tuple[int, int], recovered_at: int = 0) -> ClusterMetadat
 
 def isolated(then: ClusterMetadata, newest: ClusterMetadata | None = None) -> set[tuple[int, int]]:
     catalog = Catalog()
-    catalog.lines.add(ShardId(1), Lineage())
-    return {(each.shard, each.index) for each in restored_isolations(catalog, PASTS, then, newest)}
+    catalog.timelines.add(ShardId(1), Lineage())
+    return {(each.shard, each.index) for each in restored_isolations(catalog, SOURCES, then, newest)}
 
 
 def test_an_isolated_command_stays_isolated_in_every_log_that_has_it() -> None:
@@ -107,8 +107,8 @@ def test_an_isolation_applies_only_in_its_own_timeline() -> None:
     ],
 )
 def test_a_recovery_is_matched_with_its_own_fork(ends: list[int], timelines: list[tuple[int, int]], forks: list[int]) -> None:
-    lines = Catalog().lines
+    archived = Catalog().timelines
     for fork, number in timelines:
-        lines.add(ShardId(1), Lineage().forked(LogIndex(fork), number))
+        archived.add(ShardId(1), Lineage().forked(LogIndex(fork), number))
     recoveries = [replace(isolating(recovered_at=end).recoveries[0], at_ms=1_000_000) for end in ends]
-    assert forks_by_shard(lines, recoveries) == {1: forks}
+    assert forks_by_shard(archived, recoveries) == {1: forks}

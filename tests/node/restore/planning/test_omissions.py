@@ -29,7 +29,7 @@ def test_a_recovery_excuses_commands_only_for_hashes_that_it_provably_owned() ->
     cluster.store.run(3_000)
     assert not cluster.plan().left_out
     for base, _, _ in cluster.store.bases(PARENT):
-        if base.line:
+        if base.timeline:
             del cluster.store.objects[base.end]
     assert [(row.shard, row.commands) for row in cluster.plan().left_out] == [(CHILD, 1)]
 

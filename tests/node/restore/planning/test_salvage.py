@@ -42,18 +42,18 @@ def only_in_abandoned_child(*erased: str) -> Cluster:
         cluster.erase(key)
     cluster.split(at=key_hash("tally", HIGH))
     plan = cluster.plan()
-    lost, last = plan.others[-1].shard, plan.pasts[PARENT].last
+    lost, last = plan.others[-1].shard, plan.sources[PARENT].last
     cluster.add(8, *[LOW] * 8)
     cluster.store.run(1_500)
     cluster.split()
     cluster.erase(MIDDLE)
     for base, end, _ in cluster.store.bases(PARENT):
-        if base.line and end.end != key_hash("tally", HIGH):
+        if base.timeline and end.end != key_hash("tally", HIGH):
             del cluster.store.objects[base.end]
     forget_bases(cluster.store, lost)
     cluster.lose_after(SYSTEM_SHARD, system)
-    cluster.drop(lambda part: part.shard == lost or (part.line and part.shard == SYSTEM_SHARD))
-    cluster.drop(lambda part: part.line and part.shard == PARENT and part.last <= last)
+    cluster.drop(lambda part: part.shard == lost or (part.timeline and part.shard == SYSTEM_SHARD))
+    cluster.drop(lambda part: part.timeline and part.shard == PARENT and part.last <= last)
     return cluster
 
 
@@ -64,7 +64,7 @@ def test_an_abandoned_child_supplies_a_range_that_has_no_other_source() -> None:
     plan = cluster.plan(latest=True, before_gaps=True)
     assert plan.unverified[0].startswith("as a last resort")
     assert list(plan.catalog.before_gaps) == [plan.others[-1].shard]
-    assert plan.pasts[plan.others[-1].shard].base.name.shard == CHILD
+    assert plan.sources[plan.others[-1].shard].base.name.shard == CHILD
     assert not plan.erased
     assert cluster.restored(before_gaps=True)[1] == [7]
     world = restored(cluster.store, latest=True, before_gaps=True, core=CoreConfig(archive=ArchiveConfig(every_ms=100)))
@@ -76,7 +76,7 @@ def test_an_abandoned_child_supplies_a_range_that_has_no_other_source() -> None:
 
 def test_a_shard_with_a_new_id_is_not_reported_as_missing() -> None:
     plan = only_in_abandoned_child().plan(latest=True, before_gaps=True)
-    assert not plan.catalog.lines.of(plan.others[-1].shard), "the archive does not know the ID"
+    assert not plan.catalog.timelines.of(plan.others[-1].shard), "the archive does not know the ID"
     row = _row("", plan.catalog, plan)
     assert (row["shards"], row["missing"]) == (len(plan.shard_map.shards), [])
 
@@ -92,9 +92,9 @@ def test_an_abandoned_child_does_not_bring_back_what_another_shard_has_erased() 
 def test_a_range_that_no_source_covers_is_rejected_without_advice() -> None:
     cluster = only_in_abandoned_child()
     for base, _, _ in [*cluster.store.bases(PARENT), *cluster.store.bases(CHILD)]:
-        if not base.line:
+        if not base.timeline:
             del cluster.store.objects[base.end]
-    cluster.drop(lambda part: part.shard != SYSTEM_SHARD and not part.line)
+    cluster.drop(lambda part: part.shard != SYSTEM_SHARD and not part.timeline)
     for before_gaps in (False, True):
         with pytest.raises(ArchiveDamaged, match=r"no source for the hashes \S+$"):
             cluster.plan(before_gaps=before_gaps)

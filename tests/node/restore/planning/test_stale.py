@@ -58,9 +58,9 @@ def test_abandoned_commands_stay_out_of_a_range_that_the_recovered_shard_has_own
         cluster.add(9, HIGH)
     else:
         cluster.split(at=key_hash("tally", HIGH) + 1)
-    last = cluster.plan().pasts[PARENT].last
+    last = cluster.plan().sources[PARENT].last
     cluster.split()
-    cluster.drop(lambda part: part.shard >= PARENT and part.line and part.last > last)
+    cluster.drop(lambda part: part.shard >= PARENT and part.timeline and part.last > last)
     assert cluster.restored(latest=True, before_gaps=True) == [[7], numbers]
 
 
@@ -78,7 +78,7 @@ def test_the_name_of_a_base_is_enough_to_report_a_stale_range() -> None:
     cluster.add(9, LOW, at="n1")
     store.run(2_000)
     assert not cluster.plan().catalog.before_gaps
-    cluster.drop(lambda part: part.shard == CHILD or (part.shard == SYSTEM_SHARD and (part.line or part.last > system)))
+    cluster.drop(lambda part: part.shard == CHILD or (part.shard == SYSTEM_SHARD and (part.timeline or part.last > system)))
     forget_bases(store, CHILD)  # deletes only `end`
     assert 0 < cluster.plan().catalog.before_gaps[PARENT] <= split_ms
     for name in store.names(f"{BASES}{CHILD:05d}"):
@@ -107,12 +107,12 @@ def test_a_base_of_a_child_that_was_loaded_from_the_same_log_does_not_prove_the_
     store.run(3_000)
     cluster.drop(lambda part: part.shard == CHILD)
     for base, _, _ in store.bases(PARENT):
-        if base.line:
+        if base.timeline:
             del store.objects[base.end]
     for base, _, _ in sorted(store.bases(CHILD))[:-1]:
         del store.objects[base.end]
     plans = [cluster.plan(at_ms=at_ms)]
-    cluster.drop(lambda part: part.shard == SYSTEM_SHARD and (part.line or part.last > system))
+    cluster.drop(lambda part: part.shard == SYSTEM_SHARD and (part.timeline or part.last > system))
     forget_bases(store, SYSTEM_SHARD, system)
     forget_bases(store, CHILD)  # only its name still shows the child
     plans.append(cluster.plan())

@@ -26,12 +26,12 @@ ReadRuns = Callable[[LogIndex, LogIndex, int], list[Run]]
 class LogEvidence(NamedTuple):
     """Fingerprints of selected entries in one replica's log, for comparison with an archive.
 
-    line: the replica's timeline.
+    timeline: the replica's timeline.
     committed: the highest index that is known to be committed.
     """
 
     shard: ShardId
-    line: int
+    timeline: int
     committed: LogIndex
     entries: Mapping[LogIndex, Fingerprint]
 
@@ -84,7 +84,7 @@ def _log_evidence(replica: ShardReplica, archived: LogIndex) -> LogEvidence:
     saved = max(replica.cache.written_through, replica.cache.newest_saved)
     committed = min(raft.last_index, max(raft.commit_index, replica.applied, saved))
     entries = _samples(raft.entries, raft.snapshot.index, committed, raft.last_index, archived)
-    return LogEvidence(replica.id, raft.configuration.lineage.line, committed, entries)
+    return LogEvidence(replica.id, raft.configuration.lineage.timeline, committed, entries)
 
 
 def _stopped_evidence(shard: ShardId, salvage: Salvage, archived: LogIndex) -> LogEvidence:
@@ -92,7 +92,7 @@ def _stopped_evidence(shard: ShardId, salvage: Salvage, archived: LogIndex) -> L
     last = min(salvage.last_index, log.last_index)
     committed = min(last, max(salvage.applied, salvage.saved))
     entries = _samples(log.runs, log.snapshot.index, committed, last, archived)
-    return LogEvidence(shard, salvage.configuration.lineage.line, committed, entries)
+    return LogEvidence(shard, salvage.configuration.lineage.timeline, committed, entries)
 
 
 def _samples(

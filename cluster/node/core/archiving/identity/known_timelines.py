@@ -18,15 +18,15 @@ class KnownHistory(NamedTuple):
     """The bounds on the shard ids and timelines that this cluster can have written to its archive.
 
     highest_shard: the highest shard id that the cluster has allocated.
-    lines: the current timeline of each shard in the shard map. Empty unless every shard's leader has confirmed that the archive
-    can restore the shard. Records of recoveries cannot replace this, because a later recovery may lose them.
+    timelines: the current timeline of each shard in the shard map. Empty unless every shard's leader has confirmed that the
+    archive can restore the shard. Records of recoveries cannot replace this, because a later recovery may lose them.
     recovered_ms: the time of the last quorum recovery, or 0 if there was none.
     ids_lost_until: the day of the last recovery, if that recovery may have lost track of shard ids above `highest_shard`.
     Otherwise empty. Only recoveries before release 0.4 could lose track of ids.
     """
 
     highest_shard: int
-    lines: Mapping[ShardId, int]
+    timelines: Mapping[ShardId, int]
     recovered_ms: int = 0
     ids_lost_until: str = ""
 
@@ -40,18 +40,18 @@ class KnownHistory(NamedTuple):
         highest = max(*mapped, *[each.child for each in shard_map.splits], metadata.next_shard - 1)
         recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
         ids_lost_until = day_of(recovered_ms) if recovered_ms and not metadata.next_shard else ""
-        return cls(highest, _confirmed_lines(mapped, restorable), recovered_ms, ids_lost_until)
+        return cls(highest, _confirmed_timelines(mapped, restorable), recovered_ms, ids_lost_until)
 
     def has_shard(self, shard: ShardId, day: str) -> bool:
         """Whether a shard that was archived on `day` is in the map, is being split off, or was abandoned by a recovery."""
         return shard <= self.highest_shard or day <= self.ids_lost_until
 
-    def has_line(self, line: int) -> bool:
+    def has_timeline(self, timeline: int) -> bool:
         """Whether a recorded recovery may have begun a timeline. Its number is a timestamp from the operator's machine."""
-        return not line or (self.recovered_ms > 0 and line * 1000 <= self.recovered_ms + DAY_MS)
+        return not timeline or (self.recovered_ms > 0 and timeline * 1000 <= self.recovered_ms + DAY_MS)
 
 
-def _confirmed_lines(mapped: Set[ShardId], restorable: Iterable[tuple[ShardId, int]]) -> dict[ShardId, int]:
-    confirmed = {(shard, line) for shard, line in restorable if shard in mapped}
-    lines = dict(confirmed)
-    return lines if len(confirmed) == len(lines) == len(mapped) else {}
+def _confirmed_timelines(mapped: Set[ShardId], restorable: Iterable[tuple[ShardId, int]]) -> dict[ShardId, int]:
+    confirmed = {(shard, timeline) for shard, timeline in restorable if shard in mapped}
+    timelines = dict(confirmed)
+    return timelines if len(confirmed) == len(timelines) == len(mapped) else {}

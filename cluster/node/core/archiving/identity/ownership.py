@@ -109,7 +109,7 @@ class OwnershipCheck:
     def ends_before_log(self, replica: ShardReplica) -> bool:
         """Whether the archive has a shard, and the replica may have truncated entries that follow the archived ones."""
         newest, cut = self._newest.get(replica.id), replica.raft.snapshot.index
-        return newest is not None and cut > 0 and newest < (replica.raft.configuration.lineage.line, cut)
+        return newest is not None and cut > 0 and newest < (replica.raft.configuration.lineage.timeline, cut)
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """Compare a replica that was opened or has changed with the samples."""
@@ -189,8 +189,8 @@ class OwnershipCheck:
         raft, archived = replica.raft, replica.archive.archived
         lineage = raft.configuration.lineage
         if lineage != sample.lineage:
-            return lineage.line < sample.lineage.line  # a later timeline abandoned the entry or has its own objects
-        if (archived.archive, archived.line) == (self._archive, lineage.line) and sample.entry <= archived.through:
+            return lineage.timeline < sample.lineage.timeline  # a later timeline abandoned the entry or has its own objects
+        if (archived.archive, archived.line) == (self._archive, lineage.timeline) and sample.entry <= archived.through:
             return False
         if sample.entry > raft.last_index:
             return True

@@ -67,8 +67,8 @@ class Survey(NamedTuple):
     @property
     def ends(self) -> dict[ShardId, tuple[int, LogIndex]]:
         """For each archived shard, the timeline and index that its archived log is known to reach."""
-        sampled = [(each.shard, (each.lineage.line, each.entry)) for each in self.samples]
-        return dict(sorted([*sampled, *[(shard, (line, LogIndex(0))) for shard, line in self.timelines]]))
+        sampled = [(each.shard, (each.lineage.timeline, each.entry)) for each in self.samples]
+        return dict(sorted([*sampled, *[(shard, (timeline, LogIndex(0))) for shard, timeline in self.timelines]]))
 
 
 def fingerprint_of(term: Term, payload: bytes) -> Fingerprint:

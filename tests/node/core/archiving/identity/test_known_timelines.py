@@ -31,14 +31,14 @@ def test_a_recovery_that_skipped_no_ids_explains_only_earlier_objects() -> None:
 
 
 def test_a_timeline_needs_a_recovery_from_the_same_time() -> None:
-    lines = (0, 1, NOW_MS // 1000 + 60, (NOW_MS + 2 * DAY_MS) // 1000)
-    assert list(map(KnownHistory.of(MAP, ClusterMetadata()).has_line, lines)) == [True, False, False, False]
-    assert list(map(KnownHistory.of(MAP, RECOVERED).has_line, lines)) == [True, True, True, False]
+    timelines = (0, 1, NOW_MS // 1000 + 60, (NOW_MS + 2 * DAY_MS) // 1000)
+    assert list(map(KnownHistory.of(MAP, ClusterMetadata()).has_timeline, timelines)) == [True, False, False, False]
+    assert list(map(KnownHistory.of(MAP, RECOVERED).has_timeline, timelines)) == [True, True, True, False]
 
 
 def test_timelines_are_known_only_once_every_leader_has_confirmed_one() -> None:
-    def lines(*restorable):
-        return KnownHistory.of(MAP, RECOVERED, restorable).lines
+    def timelines(*restorable):
+        return KnownHistory.of(MAP, RECOVERED, restorable).timelines
 
-    assert lines((0, 0), (1, 7), (9, 0)) == {0: 0, 1: 7}
-    assert lines((0, 0), (9, 0)) == lines((1, 7)) == lines((0, 0), (1, 0), (1, 7)) == {}
+    assert timelines((0, 0), (1, 7), (9, 0)) == {0: 0, 1: 7}
+    assert timelines((0, 0), (9, 0)) == timelines((1, 7)) == timelines((0, 0), (1, 0), (1, 7)) == {}
