@@ -270,5 +270,5 @@ def _following(base: BasePoint, staged: _Staged, configuration: Configuration) -
 def _forked(before: Configuration, run: Run, timeline: int) -> tuple[Configuration, Run]:
     """Return the configuration that begins a timeline at the first index of `run`, and the run with it at that index."""
     lineage = before.lineage.forked(run.first_index, timeline)
-    after = replace(before, recovered=lineage.forks, timelines=lineage.timelines)
+    after = replace(before, recovered=lineage.forks, lines=lineage.timelines)
     return after, replace(run, payloads=[encode(after), *run.payloads[1:]])
