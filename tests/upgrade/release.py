@@ -46,9 +46,14 @@ class Release(NamedTuple):
 
 
 def packed() -> list[Release]:
-    """The releases from which a cluster can be upgraded to today's code."""
+    """All releases. The current code reads the data of each."""
     archives = sorted(RELEASES.iterdir())
     return [Release(*path.name.removesuffix(".tar.bz2").rsplit("-", 1), path) for path in archives]
+
+
+def peer_releases() -> list[Release]:
+    """The releases whose nodes can run in one cluster with the current code."""
+    return packed()[-2:]
 
 
 def released(commit: str, omitted: Sequence[str] = NOT_NEEDED) -> bytes:

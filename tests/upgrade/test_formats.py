@@ -31,7 +31,7 @@ from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.memory import MemoryEngine
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.v1 import admin_pb2
-from tests.upgrade.formats import ENUMERATIONS, FAMILIES, INTERNAL, PEER, WIDENED, Format, formats, is_added
+from tests.upgrade.formats import ENUMERATIONS, FAMILIES, GOSSIP, INTERNAL, PEER, WIDENED, Format, formats, is_added
 from tests.upgrade.old_names import RENAMED, at
 from tests.upgrade.record import (
     DOCUMENT,
@@ -46,12 +46,14 @@ from tests.upgrade.record import (
     samples_of,
     write_files,
 )
+from tests.upgrade.release import peer_releases
 from tests.upgrade.schema import Descriptions, shown
 from tests.upgrade.showcase import Showcase
 from tests.upgrade.voyage import Voyage
 
 RELEASES = sorted(path.name for path in SAMPLES.iterdir())
-ANSWERS_OF = {"0.2.0": 1, "0.3.0": 2, "0.4.0": 3, "0.5.0": 4}
+PEERS = [release.version for release in peer_releases()]
+ANSWERS_OF = {"0.4.0": 3, "0.5.0": 4}
 """The `NodeCall.answers` that the nodes of each release send."""
 FORMATS = formats()
 PAGE = Path(__file__).parents[2] / "docs" / "internals" / "formats.md"
@@ -59,18 +61,15 @@ PAGE = Path(__file__).parents[2] / "docs" / "internals" / "formats.md"
 every_release = pytest.mark.parametrize("release", RELEASES)
 
 
-def still_read(release: str, known: Sequence[Format]) -> list[Format]:
-    """The formats of which today's code reads the version that a release writes. While it does, it writes that version too."""
-    versions = samples_of(release)["versions"]
-    return [each for each in known if versions.get(each.family.name, each.family.written) >= each.family.read_from]
-
-
 def changes(release: str, known: Sequence[Format]) -> list[str]:
-    """What is encoded in another way than in a release, although its version is still read."""
+    """What is encoded in another way than in a release.
+
+    Peer formats count for every release: an older node must understand its rejection, and clients keep feed tokens.
+    """
     recorded = read_paragraphs((SAMPLES / release / "types.txt").read_text())
     for title, (old, new) in WIDENED.get(release, {}).items():
         recorded[title] = [line.replace(old, new) for line in recorded[title]]
-    today = described(still_read(release, known), RENAMED.get(release, {}), functools.partial(is_added, release))
+    today = described(known, RENAMED.get(release, {}), functools.partial(is_added, release))
     found = [f"{title}: {release} has no such format" for title in today if title not in recorded]
     for title, lines in today.items():
         if recorded.get(title, lines) != lines:
@@ -84,6 +83,11 @@ def changes(release: str, known: Sequence[Format]) -> list[str]:
 
 def test_there_are_samples_of_a_release() -> None:
     assert "0.1.0" in RELEASES
+
+
+def test_a_node_talks_to_two_previous_releases_and_reads_the_data_of_all() -> None:
+    assert PEER.read_from == samples_of(PEERS[0])["versions"][PEER.name]
+    assert {family.read_from for family in FAMILIES if family not in (PEER, GOSSIP)} == {1}
 
 
 @every_release
@@ -161,7 +165,7 @@ def test_samples_are_read_and_written_as_by_a_release(each: Format, release: str
     recorded = samples_of(release)
     if is_added(release, each.name):
         assert each.name not in recorded
-    elif still_read(release, [each]):  # else nodes and data directories of this release are refused
+    else:
         check(each, recorded[each.name], Descriptions(RENAMED.get(release, {}), functools.partial(is_added, release)))
 
 
@@ -287,7 +291,7 @@ def struct(name: str, fields: Sequence[Any], tag: int | None = None) -> type:
 def planted(kind: Any) -> list[str]:
     """What is noticed when the raft frames carry this instead."""
     changed = Format("raft frames", PEER, list[kind], bytes, bytes)
-    return [change for change in changes("0.1.0", [changed]) if "format raft frames" not in change]
+    return [change for change in changes(PEERS[0], [changed]) if "format raft frames" not in change]
 
 
 ABSENT = [("shard", int), ("replica", int)]
@@ -321,7 +325,7 @@ def gained(answer: Any, known: frozenset[str], path: tuple[str, ...] = ()) -> It
             yield from gained(field.message_type, known, (*path, field.name))
 
 
-@pytest.mark.parametrize("release", [each for each in RELEASES if each != "0.1.0"])  # 0.1.0 relays no calls
+@pytest.mark.parametrize("release", PEERS)
 def test_answers_to_nodes_of_a_release_lack_what_their_gateways_would_refuse(release: str) -> None:
     """A call that names a node is passed on to it, and its answer goes through the gateway that was asked."""
     lines = (SAMPLES / release / "proto.txt").read_text().splitlines()

@@ -18,13 +18,14 @@ from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.rocks import RocksEngine
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, releases_of
 from tests.upgrade.record import samples_of
-from tests.upgrade.release import Release
+from tests.upgrade.release import Release, peer_releases
 
 pytestmark = pytest.mark.slow
 
 SHARD = ShardId(1)
 
 
+@pytest.mark.parametrize("release", peer_releases(), indirect=True, ids=lambda release: release.version)
 async def test_an_earlier_release_opens_a_store_with_named_code_and_truncated_histories(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -12,16 +12,13 @@ from cluster.tools.rpc.calls import ask_one
 from cluster.tools.status.status import overview_data
 from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster
-from tests.upgrade.release import Release, packed
+from tests.upgrade.release import Release, peer_releases
 
 pytestmark = pytest.mark.slow
 
-WITHOUT_PYTHON_VERSION = [release for release in packed() if release.version in ("0.2.0", "0.3.0")]
-"""The releases that relay calls, and whose gateways would reject `GetStatusResponse.python_version`."""
 
-
-@pytest.mark.parametrize("release", share(WITHOUT_PYTHON_VERSION[::-1], 1), indirect=True, ids=lambda release: release.version)
-async def test_the_python_version_is_reported_only_between_nodes_that_know_it(
+@pytest.mark.parametrize("release", share(peer_releases(), 1), indirect=True, ids=lambda release: release.version)
+async def test_calls_are_relayed_between_releases(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     live = MixedCluster(tmp_path / "cluster", shards=1)
@@ -36,11 +33,11 @@ async def test_the_python_version_is_reported_only_between_nodes_that_know_it(
             live.local.start(node)
             await live.healthy()
 
-        for gateway, target, expected in ((old, new, ""), (new, old, ""), (new, other, python)):
+        for gateway, target in ((old, new), (new, old), (new, other)):
             status = await ask_one(live.place(gateway).passed_on(target.node_id), "GetStatus")
-            assert (status.node_id, status.python_version) == (target.node_id, expected)
+            assert (status.node_id, status.python_version) == (target.node_id, python)
 
         rows = (await overview_data([live.place(node) for node in live.nodes]))["nodes"]
         current = (cluster.__version__, python)
-        assert [(row["version"], row["python_version"]) for row in rows] == [(release.version, None), current, current]
+        assert [(row["version"], row["python_version"]) for row in rows] == [(release.version, python), current, current]
     assert [error for node in live.nodes for error in live.errors(node)] == []

@@ -19,7 +19,7 @@ from tests.end_to_end.clusters import soon
 from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, releases_of, same_record
 from tests.upgrade.record import samples_of
-from tests.upgrade.release import Release, packed
+from tests.upgrade.release import Release, peer_releases
 
 pytestmark = pytest.mark.slow
 
@@ -39,7 +39,7 @@ async def remind(client: Client, key: str, promised: list[int]) -> None:
         await asyncio.sleep(0.1)
 
 
-@pytest.mark.parametrize("release", share(packed()[::-1], 1), indirect=True, ids=lambda release: release.version)
+@pytest.mark.parametrize("release", share(peer_releases()[::-1], 1), indirect=True, ids=lambda release: release.version)
 def test_a_cluster_is_upgraded_and_rolled_back_under_load(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

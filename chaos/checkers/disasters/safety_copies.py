@@ -23,15 +23,12 @@ class SafetyCopyChecker:
     """A checker that compares a survivor's copies with the logs that the planned shards had when the recovery began.
 
     It ignores checkpoints and other shards, which may have advanced since the copy that a retry reuses.
-
-    exempt: the nodes that have answered a survey like a release before 0.4.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
         self._world = world
         self._expected: dict[NodeId, dict[bytes, bytes]] = {}
         self._checked = CHANGES
-        self.exempt: set[NodeId] = set()
 
     def began(self, plan: RecoveryPlan) -> None:
         """Record the logs at the time when the operator confirms a plan."""
@@ -49,7 +46,7 @@ class SafetyCopyChecker:
 
     def called(self, node: NodeId, method: str) -> None:
         """Check an admin call before the node executes it."""
-        if method not in self._checked or node in self.exempt:
+        if method not in self._checked:
             return
         expected = self._expected.pop(node, {})
         stores = self._world.machines.safety_copies[node].stores.values()

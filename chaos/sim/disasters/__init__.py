@@ -29,7 +29,7 @@ history_episodes.py    episodes in which a recovery leaves one copy of some comm
 refill_episodes.py     episodes in which a node uploads objects again that the store has lost or corrupted
 identity_episodes.py   episodes in which the archive does not belong to the running cluster
 isolation_episodes.py  episodes in which a command is isolated after the leader has run it
-upgrade_episodes.py    episodes in which a command is isolated during an upgrade from release 0.3
+upgrade_episodes.py    episodes that restore the data of release 0.3 after an isolation
 lagging_episodes.py    episodes in which a lagging copy of a parent is the last copy of its child
 timeline_episodes.py   episodes in which nodes are lost while a timeline is only partly archived
 load_episodes.py       episodes in which a node could install a base without all of its checkpoints

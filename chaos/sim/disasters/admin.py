@@ -131,6 +131,4 @@ class SimulatedClusterAccess(ClusterAccess):
             serving.cancel()
         if isinstance(outcome, ClusterError):
             raise outcome
-        if method.name == "SurveyReplicas" and outcome["ceilings"] is None:
-            self.world.safety_copies.exempt.add(target)
         return from_dict(GetMessageClass(method.output_type), outcome)

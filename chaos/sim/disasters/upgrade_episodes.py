@@ -1,13 +1,17 @@
-"""Episodes in which a command is isolated during an upgrade from release 0.3. `episodes.py` registers them.
+"""Episodes that restore the data of release 0.3 after an isolation. `episodes.py` registers them.
 
-Only then is an isolation recorded in the cluster metadata instead of the shard's log. The old node runs the current code, and
-differs only in the version that it reports and in its survey for a recovery.
+That release recorded an isolation in the cluster metadata instead of the shard's log, and its recoveries stored no timeline
+number. The episodes write such data with the current code.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
 from chaos.plans.journal import SPACE
@@ -16,12 +20,15 @@ from chaos.sim.disasters.isolation_episodes import check_isolated
 from chaos.sim.disasters.split_episodes import elect_and_archive
 from chaos.sim.disasters.survivor_episodes import recover_with_padding
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.node.admin.context import Row
 from cluster.node.core.replicas.halts import HALTS_PROTOCOL_VERSION
 from cluster.node.restore.catalog.catalog import read_catalog
 from cluster.node.restore.restore import plan_restore
 from cluster.shard.archive.names import BASES
 from cluster.shard.map.hashing import key_hash
+from cluster.shard.recovery import sources
+from cluster.shard.recovery.plan import RecoveryPlan
+from cluster.shard.recovery.planner import plan_recovery
+from cluster.tools.admin import recovery
 from cluster.tools.rpc.calls import ask_one
 
 if TYPE_CHECKING:
@@ -29,7 +36,6 @@ if TYPE_CHECKING:
 
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
 FIRST = ShardId(1)
-OLD_RESPONSES: dict[str, Row] = {"GetStatus": {"version": "0.3.0"}, "SurveyReplicas": {"ceilings": None}}
 
 
 async def upgrade_isolation_abandoned(stage: EpisodeContext) -> None:
@@ -41,7 +47,7 @@ async def upgrade_isolation_abandoned(stage: EpisodeContext) -> None:
     stage.stall_uploads(*world.names, prefix=BASES)
     stage.partition(N1)
     await stage.move(FIRST, N1, N5)  # every replica must halt, so only a replaced one can miss the command
-    await _isolate_beside_old_node(stage, old=N3)
+    await _isolate_in_metadata(stage)
     await stage.housekeep()
     (isolated,), at_ms = world.nodes[N2].core.metadata.current.isolated, world.true_wall_ms
     await stage.housekeep()
@@ -68,7 +74,7 @@ async def upgrade_isolation_inherited(stage: EpisodeContext) -> None:
     """A split moves the document of an isolated command. All nodes are destroyed before the child has a base."""
     await elect_and_archive(stage, system=N2)
     stage.stall_uploads(*stage.world.names, prefix=BASES)
-    key, number = await _isolate_beside_old_node(stage, old=N3)
+    key, number = await _isolate_in_metadata(stage)
     await stage.split(FIRST, key_hash(SPACE, key))
     await _restore_and_check(stage, key, number)
 
@@ -77,15 +83,15 @@ async def upgrade_isolation_after_padding(stage: EpisodeContext) -> None:
     """A command is isolated after a recovery has padded the log. All nodes are destroyed before the next base."""
     world = stage.world
     archive = world.stores.archive_of(world.machines.cluster)
-    _survey_as_old_node(stage, N4)
-    await recover_with_padding(stage)
+    with _unnumbered_timelines():
+        await recover_with_padding(stage)
     stage.resume_uploads(N1)
     await stage.add_voter(FIRST, N4)
     await until(
         lambda: any(number and timeline.bases for number, timeline in read_catalog(archive).timelines.of(FIRST).items())
     )
     stage.stall_uploads(*world.names, prefix=BASES)
-    await _restore_and_check(stage, *await _isolate_beside_old_node(stage, old=N4))
+    await _restore_and_check(stage, *await _isolate_in_metadata(stage))
 
 
 async def isolation_at_repeated_fork(stage: EpisodeContext) -> None:
@@ -98,12 +104,12 @@ async def isolation_at_repeated_fork(stage: EpisodeContext) -> None:
     await stage.ship()
     stage.stall_uploads(*world.names, prefix=BASES)
     stage.ignore_invitations(N1, FIRST)
-    _survey_as_old_node(stage, N2)
     freeze = partial(ask_one, world.machines.places[0], "FreezePlacement")
     await freeze(frozen=True)  # a new member that has not halted would block the isolation
     stage.destroy(N3)
-    await stage.try_recovery(N3)
-    await _isolate_beside_old_node(stage, old=N2)
+    with _unnumbered_timelines():
+        await stage.try_recovery(N3)
+    await _isolate_in_metadata(stage)
     await stage.housekeep()
     (isolated,) = world.nodes[N4].core.metadata.current.isolated
     stage.stall_uploads(N4)
@@ -119,27 +125,28 @@ async def isolation_at_repeated_fork(stage: EpisodeContext) -> None:
     await freeze(frozen=False)
 
 
-def _survey_as_old_node(stage: EpisodeContext, name: NodeId) -> None:
-    """Make a node respond to a recovery like release 0.3. A recovery without such a survivor locks that release out."""
-    service = stage.world.machines.admins[name].service
-    call = service.call
+@contextmanager
+def _unnumbered_timelines() -> Iterator[None]:
+    """Make recoveries store neither a timeline number nor lower bounds for shard IDs and metadata versions."""
 
-    async def as_old_node(method: str, request: Row, principal: str) -> Row:
-        return {**await call(method, request, principal), **OLD_RESPONSES.get(method, {})}
+    def plan(*arguments: Any) -> RecoveryPlan:
+        return replace(plan_recovery(*arguments), next_shard=0, version=0)
 
-    setattr(service, "call", as_old_node)  # noqa: B010
+    with patch.object(sources, "next_timeline", lambda known, wall_ms: 0), patch.object(recovery, "plan_recovery", plan):
+        yield
 
 
-async def _isolate_beside_old_node(stage: EpisodeContext, *, old: NodeId) -> tuple[str, int]:
-    """Halt the first shard, isolate the command, and upgrade the old node. Return the command's key and number."""
-    leader, cores = await stage.leader(FIRST), [node.core for node in stage.world.machines.existing]
-    assert leader.core.metadata.current.protocol < HALTS_PROTOCOL_VERSION, "the cluster still admits release 0.3"
-    for core in cores:
-        core.replica_set.halts.knows_halts = (lambda peer: False) if core.node == old else (lambda peer: peer != old)
-    number = await stage.halt(FIRST)
-    await stage.isolate(FIRST, on=leader.name)
-    for core in cores:
-        core.replica_set.halts.knows_halts = lambda peer: True
+async def _isolate_in_metadata(stage: EpisodeContext) -> tuple[str, int]:
+    """Halt the first shard, and isolate the command through the system document. Return the command's key and number."""
+    leader = await stage.leader(FIRST)
+    assert leader.core.metadata.current.protocol < HALTS_PROTOCOL_VERSION, "release 0.3 could have written this metadata"
+    number, replica = await stage.halt(FIRST), leader.core.replicas[FIRST]
+    command = {"shard": FIRST, "index": replica.next_index, "offset": replica.health.suspected_offset, "reason": "it halts"}
+    assert leader.membership is not None, "the node is running"
+    leader.membership.loop.begin(leader.membership.system_document.send("isolate", command))
+    await until(lambda: not replica.health.halted)
+    await stage.leader(FIRST)
+    stage.world.marks["isolations"] += 1
     return stage.key_in(FIRST), number
 
 

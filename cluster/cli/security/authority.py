@@ -166,7 +166,7 @@ def remove(
 
     Operators who are locked out can regain access on a node's machine with `moot --node-data DIR`.
 
-    Exit codes: 0 removed. 3 no node is reachable. 4 rejected: no such authority, or some nodes run an older release.
+    Exit codes: 0 removed. 3 no node is reachable. 4 rejected: no such authority.
 
     Example: moot authority remove acme --reason "their keys were stolen"
     """

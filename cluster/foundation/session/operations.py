@@ -144,7 +144,7 @@ class Operation(Struct, array_like=True, gc=False):
     cause: Cause | None = None
 
     # SEND, ANSWER, DELETE, ADD: an epoch of the incarnation that the write is meant for, or 0 for any incarnation
-    # (`cluster.shard.apply.incarnations`). Leaders before 0.4 ignore it.
+    # (`cluster.shard.apply.incarnations`).
     pin = cast(int, _Alias("epoch"))
     # SEND: 1 if the message may run only in the epoch `pin` itself.
     pin_is_exact = cast(int, _Alias("credit"))
@@ -196,7 +196,7 @@ class Operation(Struct, array_like=True, gc=False):
     # Set by the leader for its own use: the result includes all changes up to this log entry (`cluster.shard.reads.totals`).
     last_change = cast(int, _Alias("epoch"))
     # If `waits` is 1, the query is a long poll: the leader responds once the result differs from version `known`, which the
-    # leader of term `known_term` issued (`cluster.shard.reads.live_queries`). Leaders of 0.2 respond immediately.
+    # leader of term `known_term` issued (`cluster.shard.reads.live_queries`).
     waits = cast(int, _Alias("acked_through"))
     known = cast(int, _Alias("sequence"))
     known_term = cast(int, _Alias("credit"))

@@ -95,7 +95,7 @@ async def restorable_shards(
 ) -> list[tuple[ShardId, int]]:
     """Return the shards that these nodes confirm as restorable from one and the same archive, each with its timeline.
 
-    status_of: calls AdminService.GetStatus on a node. Nodes that do not respond, and those before release 0.4, confirm nothing.
+    status_of: calls AdminService.GetStatus on a node. Nodes that do not respond confirm nothing.
     """
     reports = []
     for node in nodes:

@@ -173,14 +173,13 @@ def build_network(
     )
     system_document = SystemDocumentClient(core, partial(run_operation, loop))
     routers_max = min(ROUTERS_MAX, inbound_max // len(Lane) // 2)  # half of the connections are reserved for members
-    router_server = RouterServer(core, transport, lambda: transport.versions, security, routers_max)
+    router_server = RouterServer(core, transport, security, routers_max)
     loop.on_turn.append(router_server.release_departed)
     join_server = JoinServer(
         storage.cluster_id,
         core,
         system_document,
         on_new_address=members.on_new_address,
-        versions=lambda: transport.versions,
         secrets=security,
         has_address=not is_wildcard(config.advertised_host),
         routers=router_server,

@@ -70,15 +70,14 @@ async def introduce_to(
     *,
     shown: JoinCredentials | None = None,
     starting: bool = False,
-    version_min: int = PROTOCOL_VERSION_MIN,
 ) -> JoinResponse:
     """Introduce this node to another one. Raises Unavailable if that node cannot respond now, or its error if it rejects.
 
     shown: the credentials to present, or None in a plain cluster.
-    starting, version_min: see `Introduction`.
+    starting: see `Introduction`.
     """
     introduction = introduction_of(config, cluster_id, store, wall_ms())
-    introduction = msgspec.structs.replace(introduction, starting=starting, version_min=version_min)
+    introduction = msgspec.structs.replace(introduction, starting=starting)
     if shown is not None:
         introduction = msgspec.structs.replace(introduction, key=shown.key, invitation=shown.invitation, secrets=shown.secrets)
     tls, is_node = (shown.tls, shown.is_node) if shown is not None else (None, is_any_node)

@@ -58,7 +58,7 @@ class IntroductionResponse(Struct, frozen=True, array_like=True):
     metadata: the cluster metadata, including the requester's registration.
     wall_ms: the responder's wall clock.
     failure: the reason for a rejection, in which case the other fields are empty.
-    secrets: the cluster secrets, if the requester does not have them. Release 0.1 ignores this field.
+    secrets: the cluster secrets, if the requester does not have them.
         A router receives only the public token keys (`cluster.foundation.security.router_credential`).
     """
 

@@ -83,11 +83,6 @@ class TcpPeerTransport:
         """The highest protocol version that each connected router supports."""
         return {node: link.peer_version for node, link in self._links.items() if is_router(node) and link.peer_version}
 
-    def version_of(self, node: NodeId) -> int:
-        """Return the highest protocol version that a peer supports, or 0 while it is not connected."""
-        link = self._links.get(node)
-        return link.peer_version if link is not None else 0
-
     @property
     def refusals(self) -> Mapping[NodeId, str]:
         """The reason for each peer that cannot connect because it is incompatible with this node."""

@@ -75,7 +75,7 @@ class ShardRecovery:
 
     source: the node that will have the shard's only replica.
     replica, term: that replica's new ID, and the term of the entry that makes it the only voter.
-    timeline: the number of the timeline that starts with that entry. 0 means the previous number plus one. Nodes before release
+    timeline: the number of the timeline that starts with that entry. 0 means the previous number plus one. CLIs before release
     0.4 always number timelines that way.
     last_term, last_index: the current end of the source's log. If that end changes, a new plan is needed.
     commit_index: the source's commit index. Later entries are kept as well.
@@ -267,12 +267,12 @@ class RecoveryPlan:
     barred: whether a survivor has already fenced one of the lost nodes in an earlier attempt.
     removed: whether the system shard has removed all of the lost nodes.
     shards: the shards to recover, with the system shard first.
-    dead: the shards of which no copy remains. They are also in `shards`, unless a survivor runs a release before 0.4.
+    dead: the shards of which no copy remains. They are also in `shards`.
     unrecorded: a recovery of the system shard that an earlier attempt performed. That attempt was interrupted before it
     recorded the recovery.
     unreported: the shards that have no quorum and are not in the shard map yet.
     next_shard, version: the lower bounds for new shard IDs and metadata versions. Smaller values are skipped, because the lost
-    nodes may have used them. Both are 0 if a survivor runs a release before 0.4.
+    nodes may have used them. Both are 0 in the plan of a CLI before release 0.4.
     lowered: the shards for which this plan is worse than the plan of an earlier, interrupted attempt. For each, this plan
     keeps fewer log entries or less command history, or deletes a copy that the earlier plan did not warn about.
     superseded: each node that an earlier plan did not survey, with a shard that may have been recovered from an older copy than

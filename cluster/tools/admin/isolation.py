@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
-from cluster.errors import ClusterError, CommandApplied, IsolationUnsafe, NotHalted, OutcomeUnknown
+from cluster.errors import ClusterError, NotHalted, OutcomeUnknown, ReleaseMismatch
 from cluster.tools.rpc.calls import NodeRoute, ask_all, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.rows import value_of
@@ -58,9 +58,9 @@ async def isolate(
             f"shard {shard} has not halted at command {offset} of entry {index} on any reachable node"
             + (f"; {', '.join(silent)} did not answer" if silent else "")
         )
-    node = min(halted, key=lambda each: [rows[each].kind != kind for kind in _ASKED_FIRST] + [not rows[each].kind])
-    if not rows[node].kind:
-        await _check_all_halted(places[node], shard, index, rows, silent)
+    node = min(halted, key=lambda each: [rows[each].kind != kind for kind in _ASKED_FIRST])
+    if not rows[node].kind:  # such a node would not check whether another replica has applied the command
+        raise ReleaseMismatch(f"{node} runs a release before 0.4; upgrade all nodes first")
     fields = {"shard_id": shard, "raft_index": index, "offset": offset, "cause": reason, "unsafe": unsafe}
     for _ in range(POLLS_MAX):
         answer = await ask_one(places[node], "PoisonCommand", timeout_s=CALL_TIMEOUT_S, **fields)
@@ -68,14 +68,3 @@ async def isolate(
             return IsolationResult(node, value_of(answer, "document"), answer.epoch)
         await asyncio.sleep(POLL_S)
     raise OutcomeUnknown(f"the isolation has started on {node}, but shard {shard} has not committed it yet")
-
-
-async def _check_all_halted(place: NodeRoute, shard: int, index: int, rows: Mapping[str, Any], silent: Sequence[str]) -> None:
-    """Raise unless every replica has halted at or before this entry. Nodes before release 0.4 do not check this themselves."""
-    configuration = await ask_one(place, "GetShardConfiguration", shard_id=shard)
-    for node in [member.node_id for member in configuration.members]:
-        if node in silent:
-            message = f"{node} does not answer and may have acknowledged the command; isolating without it requires release 0.4"
-            raise IsolationUnsafe(message, nodes=node)
-        if node not in rows or rows[node].raft_index > index:
-            raise CommandApplied(f"the replica of shard {shard} on {node} has not halted at entry {index}")

@@ -86,7 +86,7 @@ NEXT_STEPS: Final = {
     ),
     "INVITATION_INVALID": "create a new invitation on any node of the cluster: moot node invite",
     "CLOCK_SKEWED": "synchronize the machine's clock, for example with NTP, and start the node again",
-    "RELEASE_MISMATCH": "install a release that is closer to the cluster's release; moot nodes shows the release of each node",
+    "RELEASE_MISMATCH": "upgrade the older nodes; moot nodes shows the release of each node",
     "LOG_LOST": "the shard's leader replaces the replica automatically; moot shards list --halted shows the progress",
     "ARCHIVE_DAMAGED": "moot backup verify STORE lists all problems",
     "FOREIGN_ARCHIVE": "repeat the command without --archive; keep the archive, which can still be restored",

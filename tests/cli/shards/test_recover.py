@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -12,11 +13,20 @@ from cluster.cli.archive_options import ArchiveLocation
 from cluster.cli.shards import recover
 from cluster.cli.shards.recover import _archive_of
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
+from cluster.shard.map.hashing import HASH_SPACE
 from cluster.tools.local.local_cluster import LocalCluster
 from tests.cli.scripted import ScriptedNode, scripted, typed
 from tests.cli.terminal import called
 
 RECOVER = ("shards", "recover", "--unsafe", "--lost", "n2", "--reason", "its disk burnt", "--json")
+
+
+def surveyed(survey: dict[str, Any]) -> list[dict[str, Any]]:
+    """Complete a response to SurveyReplicas, for a cluster in which shard 1 has all keys."""
+    for copy in (*survey.get("replicas", ()), *survey.get("other_copies", ())):
+        copy["end"] = HASH_SPACE if copy["shard_id"] else 0
+    starts = [{"shard_id": 1, "reported": True}] if any(each["shard_id"] for each in survey.get("replicas", ())) else []
+    return [{**survey, "ceilings": {"term": 1}, "starts": starts}]
 
 
 async def test_a_local_cluster_forgets_the_nodes_that_a_recovery_removed(
@@ -28,10 +38,10 @@ async def test_a_local_cluster_forgets_the_nodes_that_a_recovery_removed(
     local = LocalCluster.create(folder, 2)
     local.nodes[0].client_port = int(node.address.rpartition(":")[2])
     local._save()
-    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0", "healthy": True, "nodes_alive": 1, "nodes_total": 1}]
+    node.answers["GetStatus"] = [{"node_id": "n1", "healthy": True, "nodes_alive": 1, "nodes_total": 1}]
     node.answers["ListHalted"] = [{}]
     node.answers["ExplainPlacement"] = [{"automatic": True, "settled": True, "nodes": [{"node_id": "n1"}]}]
-    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "barred": ["n2"], "removed": ["n2"]}]
+    node.answers["SurveyReplicas"] = surveyed({"node_id": "n1", "known": ["n1", "n2"], "barred": ["n2"], "removed": ["n2"]})
     for _ in range(2):  # the same command may come again
         done = await asyncio.to_thread(called, *RECOVER, "--data", str(folder), cwd=tmp_path)
         assert (done.code, done.json["lost"]) == (Exit.DONE, ["n2"]), done.out
@@ -48,8 +58,8 @@ async def test_only_a_repeated_recovery_prompts_in_a_terminal(
     monkeypatch.setattr(recover, "in_terminal", lambda: True)
     monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
     replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
-    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
-    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "barred": barred, "replicas": [replica]}]
+    node.answers["GetStatus"] = [{"node_id": "n1"}]
+    node.answers["SurveyReplicas"] = surveyed({"node_id": "n1", "known": ["n1", "n2"], "barred": barred, "replicas": [replica]})
     done = await asyncio.to_thread(called, *RECOVER[:-1], "--address", node.address, cwd=tmp_path, stdin="n\n")
     assert (done.code, len(carried_out)) == ((Exit.REFUSED, 0) if refused else (Exit.DONE, 1)), done.err
     assert "keeps entries to" in done.out
@@ -60,9 +70,9 @@ async def test_only_a_plan_for_shard_0_warns_of_an_earlier_retention(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shard: int
 ) -> None:
     monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: plan)
-    replicas = [{"shard_id": each, "voters": ["n1", "n2"], "last_index": 3} for each in (2, shard)]
-    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
-    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "replicas": replicas}]
+    replicas = [{"shard_id": each, "voters": ["n1", "n2"], "last_index": 3} for each in {1, shard}]
+    node.answers["GetStatus"] = [{"node_id": "n1"}]
+    node.answers["SurveyReplicas"] = surveyed({"node_id": "n1", "known": ["n1", "n2"], "replicas": replicas})
     done = await asyncio.to_thread(called, *RECOVER[:-1], "--address", node.address, cwd=tmp_path)
     assert (done.code, "retention" in done.out) == (Exit.DONE, shard == 0), done.err
 
@@ -75,8 +85,8 @@ async def test_without_a_terminal_a_repeated_recovery_keeps_no_less_than_was_agr
     monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
     replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
     survey = {"node_id": "n1", "known": ["n1", "n2"], "barred": ["n2"], "replicas": [replica]}
-    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
-    node.answers["SurveyReplicas"] = [{**survey, "agreed": [{"shard_id": 1, "last_index": agreed}]}]
+    node.answers["GetStatus"] = [{"node_id": "n1"}]
+    node.answers["SurveyReplicas"] = surveyed({**survey, "agreed": [{"shard_id": 1, "last_index": agreed}]})
     done = await asyncio.to_thread(called, *RECOVER, *flags, "--address", node.address, cwd=tmp_path)
     assert (done.code, len(carried_out)) == ((Exit.REFUSED, 0) if refused else (Exit.DONE, 1)), done.err
 
@@ -88,8 +98,8 @@ async def test_in_a_terminal_a_repeated_recovery_without_lost_nodes_asks_before_
     monkeypatch.setattr(recover, "in_terminal", lambda: True)
     monkeypatch.setattr("typer.confirm", lambda *_, **__: False)
     replica = {"shard_id": 1, "voters": ["n1"], "last_index": 3, "detached": True}
-    survey = {"node_id": "n1", "replicas": [replica], "ceilings": {"term": 1}, "agreed": [{"shard_id": 1, "last_index": 4}]}
-    node.answers |= {"GetStatus": [{"node_id": "n1"}], "SurveyReplicas": [survey]}
+    survey = {"node_id": "n1", "replicas": [replica], "agreed": [{"shard_id": 1, "last_index": 4}]}
+    node.answers |= {"GetStatus": [{"node_id": "n1"}], "SurveyReplicas": surveyed(survey)}
     command = ("shards", "recover", "--unsafe", "--shard", "1", "--reason", "a corrupt log", "--address", node.address)
     done = await asyncio.to_thread(called, *command, cwd=tmp_path)
     assert (done.code, "cancelled" in done.err) == (Exit.REFUSED, True), done.err
@@ -103,10 +113,11 @@ async def test_a_newer_copy_that_cannot_be_used_must_be_forfeited(
     monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
     replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
     corrupt = {"shard_id": 1, "last_index": 9, "unwell": "bad checksum", "detached": True}
-    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
-    node.answers["SurveyReplicas"] = [
+    node.answers["VerifyReplica"] = [{}]
+    node.answers["GetStatus"] = [{"node_id": "n1"}]
+    node.answers["SurveyReplicas"] = surveyed(
         {"node_id": "n1", "known": ["n1", "n2"], "replicas": [replica], "other_copies": [corrupt]}
-    ]
+    )
     done = await asyncio.to_thread(called, *RECOVER[:-1], *flags, "--address", node.address, cwd=tmp_path)
     assert (done.code, len(carried_out)) == ((Exit.DONE, 1) if flags else (Exit.REFUSED, 0)), done.err
     assert "n1 has entries up to 9" in done.out + done.err
@@ -119,8 +130,8 @@ async def test_a_halted_retired_copy_of_shard_0_is_recovered_only_on_request(
     carried_out = []
     monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
     reserve = {"shard_id": 0, "voters": ["n1", "n2"], "last_index": 3, "halted_at": 2, "unwell": "halted", "stopped": True}
-    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
-    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "replicas": [reserve]}]
+    node.answers["GetStatus"] = [{"node_id": "n1"}]
+    node.answers["SurveyReplicas"] = surveyed({"node_id": "n1", "known": ["n1", "n2"], "replicas": [reserve]})
     done = await asyncio.to_thread(called, *RECOVER, *flags, "--address", node.address, cwd=tmp_path)
     assert (done.code, len(carried_out)) == ((Exit.DONE, 1) if flags else (Exit.REFUSED, 0)), done.err
     assert "only after the lost nodes are fenced" in done.err
@@ -134,8 +145,8 @@ async def test_with_json_an_interrupted_recovery_has_shown_its_warnings(
 
     monkeypatch.setattr(recover, "_carry_out", interrupt)
     replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3, "halted_at": 2, "unwell": "halted"}
-    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
-    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "replicas": [replica]}]
+    node.answers["GetStatus"] = [{"node_id": "n1"}]
+    node.answers["SurveyReplicas"] = surveyed({"node_id": "n1", "known": ["n1", "n2"], "replicas": [replica]})
     done = await asyncio.to_thread(called, *RECOVER, "--address", node.address, cwd=tmp_path)
     assert done.json["error"]["reason"] == "NOT_DONE"
     assert "shard 1: n1 has halted at entry 2" in done.err
@@ -155,8 +166,9 @@ async def pair(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[ScriptedNo
     async with scripted("n1", "n3") as nodes:
         for each in nodes:
             replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
-            each.answers["GetStatus"] = [{"node_id": each.name, "version": "0.3.0", "cluster_id": "ours"}]
-            each.answers["SurveyReplicas"] = [{"node_id": each.name, "known": ["n2"], "replicas": [replica]}]
+            each.answers["VerifyReplica"] = [{}]
+            each.answers["GetStatus"] = [{"node_id": each.name, "cluster_id": "ours"}]
+            each.answers["SurveyReplicas"] = surveyed({"node_id": each.name, "known": ["n2"], "replicas": [replica]})
         yield nodes
 
 
@@ -192,6 +204,12 @@ async def test_a_node_of_another_cluster_is_not_a_survivor(pair: list[ScriptedNo
     assert "different clusters" in done.json["error"]["message"]
 
 
+async def test_a_survivor_before_release_0_4_must_be_upgraded(pair: list[ScriptedNode], tmp_path: Path) -> None:
+    del pair[1].answers["SurveyReplicas"][0]["ceilings"]
+    error = (await typed(pair[0], tmp_path, *RECOVER)).json["error"]
+    assert (error["reason"], "n3" in error["message"]) == ("RELEASE_MISMATCH", True)
+
+
 async def test_a_report_under_another_name_is_ignored(pair: list[ScriptedNode], tmp_path: Path) -> None:
     other = pair[1].answers["SurveyReplicas"][0]
     other["node_id"], other["replicas"][0]["last_index"] = "n1", 9
@@ -211,9 +229,9 @@ async def test_a_lost_host_implies_all_its_nodes(
         {"node_id": each, "gateway_address": node.address, "labels": {"host": host}, "state": states[each]}
         for each, host in hosts.items()
     ]
-    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
+    node.answers["GetStatus"] = [{"node_id": "n1"}]
     node.answers["ListNodes"] = [{"nodes": listed}]
-    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", *hosts], "removed": list(hosts)}]
+    node.answers["SurveyReplicas"] = surveyed({"node_id": "n1", "known": ["n1", *hosts], "removed": list(hosts)})
     command = ("shards", "recover", "--dry-run", "--json", "--lost", name, "--address", node.address)
     done = await asyncio.to_thread(called, *command, cwd=tmp_path)
     assert done.json["lost"] == lost
@@ -224,8 +242,10 @@ async def test_the_lost_nodes_are_checked_before_the_archive_is_opened(
     node: ScriptedNode, tmp_path: Path, lost: str, reason: str
 ) -> None:
     voters = ["n1", "n2", "n3"]
-    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
-    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": voters, "replicas": [{"shard_id": 1, "voters": voters}]}]
+    node.answers["GetStatus"] = [{"node_id": "n1"}]
+    node.answers["SurveyReplicas"] = surveyed(
+        {"node_id": "n1", "known": voters, "replicas": [{"shard_id": 1, "voters": voters}]}
+    )
     command = ("shards", "recover", "--dry-run", "--json", "--lost", lost, "--archive", str(tmp_path / "missing"))
     done = await asyncio.to_thread(called, *command, "--address", node.address, cwd=tmp_path)
     assert done.json["error"]["reason"] == reason

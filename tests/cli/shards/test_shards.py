@@ -49,14 +49,11 @@ async def test_isolate_waits_for_the_commit_and_reports_a_higher_epoch(tmp_path:
         assert [asked["unsafe"] for asked in node.asked("PoisonCommand")] == [True, True]
 
 
-async def test_isolate_does_not_let_an_older_node_overrule_a_replica(tmp_path: Path) -> None:
-    async with scripted("n1", "n2") as nodes:
-        nodes[0].answers["ListHalted"] = [{"halted": []}]
-        nodes[1].answers["ListHalted"] = [{"halted": [OLD_HALTED]}]
-        nodes[1].answers["GetShardConfiguration"] = [{"members": [{"node_id": "n1"}, {"node_id": "n2"}]}]
-        refused = await typed(nodes[0], tmp_path, *ISOLATE)
-        assert (refused.code, refused.json["error"]["reason"]) == (Exit.REFUSED, "COMMAND_APPLIED")
-        assert nodes[1].asked("PoisonCommand") == []
+async def test_isolate_rejects_a_node_before_release_0_4(tmp_path: Path) -> None:
+    async with scripted("n2") as (node,):
+        node.answers["ListHalted"] = [{"halted": [OLD_HALTED]}]
+        refused = await typed(node, tmp_path, *ISOLATE)
+        assert (refused.json["error"]["reason"], node.asked("PoisonCommand")) == ("RELEASE_MISMATCH", [])
 
 
 async def test_isolate_without_a_halted_node_is_refused_and_names_unreachable_nodes(tmp_path: Path) -> None:

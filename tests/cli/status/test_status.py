@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.client import HandshakeFailed
-from cluster.errors import NotLeader, PermissionDenied, Unavailable
+from cluster.errors import NotLeader, Unavailable
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.humanize import size
 from cluster.tools.rpc.calls import NodeRoute, ask_one
@@ -304,19 +304,10 @@ async def test_many_nodes_and_shards_are_listed_accurately(tmp_path: Path) -> No
 
 
 async def test_releases_are_distinguished_during_an_upgrade(tmp_path: Path) -> None:
-    """Nodes of 0.2.0 say that they are 0.1.0, but only they know GetCounters."""
-    async with scripted("n1", "n2", "n3", "n4", "n5", "n6") as nodes:
-        well(nodes, version="0.1.0")
-        told = {"n2": {}, "n3": PermissionDenied("you are no observer"), "n4": Unavailable("it is busy")}
-        for node in nodes[1:4]:
-            node.answers["GetCounters"] = [told[node.name]]
-        said(nodes[4], "GetStatus")["version"] = "0.3.0"
-        nodes[5].answers["GetStatus"] = [Unavailable("it has no time")]
-        said(nodes[0], "ListNodes")["nodes"][5]["version"] = "0.1.0"
-        found = await asyncio.to_thread(called, "nodes", "--json", "--address", nodes[0].address, cwd=tmp_path)
-        either = "0.1.0 or 0.2.0"
-        assert [row["version"] for row in found.json["nodes"]] == ["0.1.0", "0.2.0", "0.2.0", either, "0.3.0", either]
-        mixed = "2 of 6 nodes have release 0.2.0, 2 have 0.1.0 or 0.2.0, 1 has 0.1.0, 1 has 0.3.0"
+    async with scripted("n1", "n2", "n3") as nodes:
+        well(nodes, version="0.5.0.dev0")
+        said(nodes[2], "GetStatus")["version"] = "0.4.0.dev0"
+        mixed = "2 of 3 nodes have release 0.5.0, 1 has 0.4.0"
         assert mixed in (await asyncio.to_thread(called, "nodes", "--address", nodes[0].address, cwd=tmp_path)).out
         (finding,) = [each for each in (await typed(nodes, tmp_path, "--json")).json["findings"] if each["about"] == "releases"]
         assert (finding["severity"], finding["text"]) == ("note", mixed)

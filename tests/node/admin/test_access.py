@@ -22,7 +22,6 @@ from cluster.foundation.security.invitation import Invitation
 from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
 from cluster.node.admin import access
 from cluster.node.admin.context import Row
-from cluster.node.membership.join_server import required_version
 from cluster.router.auth.token_identity import TokenIdentity
 from cluster.shard.model.code.deployments import Deployment, Space
 from cluster.shard.system.access import INVITATIONS_MAX
@@ -132,21 +131,17 @@ async def test_roles_are_granted_and_revoked() -> None:
     ]
 
 
-async def test_delegates_wait_until_every_node_knows_them_and_keep_older_ones_out() -> None:
+async def test_the_first_delegate_raises_the_log_version_permanently() -> None:
     node = Node()
     await node.add()
     await node.add("acme")
     given = grant("shop@staff", "ROLE_DELEGATE", authority="acme")
-    node.context.versions = lambda: {"n2": 2}
-    with pytest.raises(InvalidRequest, match="upgrade all nodes first"):
-        await access.grant_role(node.context, given)
-    assert (required_version(node.current), node.current.semantics) == (2, 2)
-    node.context.versions = lambda: {"n2": 3}
+    assert node.current.semantics == 2
     assert await access.grant_role(node.context, given) == {"changed": True}
     listed = await access.list_access(node.context, {})
     assert listed["grants"] == [{"principal": "shop@staff", "role": "ROLE_DELEGATE", "authority": "acme"}]
     assert await access.revoke_role(node.context, given) == {"changed": True}
-    assert (required_version(node.current), node.current.semantics) == (3, 3)
+    assert (node.current.protocol, node.current.semantics) == (3, 3)
 
 
 async def test_a_removed_authority_keeps_its_name_reserved_and_loses_its_roles() -> None:
@@ -157,10 +152,6 @@ async def test_a_removed_authority_keeps_its_name_reserved_and_loses_its_roles()
     await access.grant_role(node.context, grant("shop@staff", "ROLE_DELEGATE", authority="acme"))
     await access.grant_role(node.context, grant("olga@staff", "ROLE_OPERATOR"))
     removal = {"name": "acme", "reason": ""}
-    node.context.versions = lambda: {"n2": 2}
-    with pytest.raises(InvalidRequest, match="upgrade all nodes first"):
-        await access.remove_authority(node.context, removal)
-    node.context.versions = lambda: {"n2": 3}
     await access.remove_authority(node.context, removal)
     listed = await access.list_access(node.context, {})
     assert [each["name"] for each in listed["authorities"]] == ["staff"]
@@ -274,13 +265,9 @@ async def test_expired_invitations_free_capacity_after_a_clock_was_far_ahead() -
     with pytest.raises(InvalidRequest, match="at most 100 invitations"):
         await access.create_invitation(context, {"duration_ms": DAY_MS})
     node.cluster.now_ms += DAY_MS
-    context.versions = lambda: {"n0": 2}
-    with pytest.raises(InvalidRequest, match="upgrade all nodes first"):
-        await access.create_invitation(context, {"duration_ms": DAY_MS})
     assert node.current.protocol == 0
-    context.versions = dict
     await access.create_invitation(context, {"duration_ms": DAY_MS})
-    assert (len(node.current.access.invitations), required_version(node.current)) == (1, 3)
+    assert (len(node.current.access.invitations), node.current.protocol) == (1, 3)
 
 
 async def test_a_token_that_was_made_between_two_revocations_of_one_second_is_revoked(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -58,18 +58,20 @@ async def test_the_response_of_another_node_is_relayed_unchanged() -> None:
     assert got == {"method": "InspectDocument", "record": b"\xff\x00", "by": ALICE, "none": None}
 
 
-@pytest.mark.parametrize(("call", "known"), [({}, False), ({"answers": ANSWERS}, True)], ids=["0.2.0", "this release"])
+@pytest.mark.parametrize(
+    ("call", "known"), [({"answers": 3}, False), ({"answers": ANSWERS}, True)], ids=["0.4.0", "this release"]
+)
 async def test_an_older_node_gets_no_field_that_its_gateway_would_refuse(call: dict[str, Any], known: bool) -> None:
     async def listed(method: str, request: dict[str, Any], principal: str) -> dict[str, Any]:
-        assert ADDED[method]["nodes.vitals.files_short"] == 2
-        return {"nodes": [{"node_id": "n2", "vitals": {"memory_bytes": 5, "files_short": True}}, {"node_id": "n3"}]}
+        assert ADDED[method]["archive.location"] == 4
+        return {"archive": {"lag_ms": 5, "location": "/backup"}}
 
     there = Leaders()
     serve_node_calls(there, listed)  # type: ignore[arg-type]
-    body = msgspec.msgpack.encode({"method": "ListNodes", "request": {}, "principal": ALICE, **call})
+    body = msgspec.msgpack.encode({"method": "GetStatus", "request": {}, "principal": ALICE, **call})
     told = msgspec.msgpack.decode(await there.handlers[ASK_NODE](body))["response"]
-    vitals = {"memory_bytes": 5, "files_short": True} if known else {"memory_bytes": 5}
-    assert told == {"nodes": [{"node_id": "n2", "vitals": vitals}, {"node_id": "n3"}]}
+    archive = {"lag_ms": 5, "location": "/backup"} if known else {"lag_ms": 5}
+    assert told == {"archive": archive}
 
 
 async def test_the_error_of_another_node_is_relayed_too() -> None:

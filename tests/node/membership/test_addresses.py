@@ -10,17 +10,15 @@ from unittest.mock import AsyncMock, patch
 import msgspec
 import pytest
 
-from cluster.errors import ConfigurationInvalid, ReleaseMismatch, Unavailable
-from cluster.foundation.access import NO_ACCESS, Access, NodeAccess
+from cluster.errors import ConfigurationInvalid, Unavailable
+from cluster.foundation.access import Access, NodeAccess
 from cluster.foundation.config import InitialNode, NodeConfig
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import bootstrap
 from cluster.node.membership.cluster_file import load_cluster_file
-from cluster.node.membership.data_directory import load_directory_identity
-from cluster.node.membership.join_client import introduce_to, introduction_of
+from cluster.node.membership.join_client import introduce_to
 from cluster.node.membership.join_server import register_message
 from cluster.node.membership.membership import Membership
-from cluster.node.transport.introduction import introduce
 from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from tests.node.membership.founding import a_cluster, boot, comes, configured, known
@@ -131,23 +129,8 @@ async def test_an_old_list_of_initial_nodes_does_not_replace_what_the_registry_s
     assert [each.host for each in found.cluster_file.peers] == ["127.0.0.1"]
 
 
-@patch("cluster.node.node.require_initial_version", AsyncMock())
-async def test_a_client_address_is_registered_once_no_node_runs_release_0_1(tmp_path: Path) -> None:
-    """Nodes of 0.1.0 would stop at such a decision, so it waits for them, and then they cannot come back."""
+async def test_a_client_address_is_registered_while_another_node_is_offline(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
-        host, port = address.split(":")
         await boot(configured(tmp_path / "n2", join=(address,)))
-        n3 = configured(tmp_path / "n3", "n3", (4, 5, 6), join=(address,), advertise_clients="moot.example:443")
-        await boot(n3)
-        identity = load_directory_identity(tmp_path / "n3")
-        assert identity is not None
-        assert n1.core.metadata.current.access == NO_ACCESS
-        assert n1.core.metadata.current.client_address("n3") == "127.0.0.1:4"
-
-        n1.network.join_server._versions = lambda: {NodeId("n2"): 2, NodeId("n3"): 2}
-        await introduce_to(host, int(port), n3, n1.storage.cluster_id, identity.store)
+        await boot(configured(tmp_path / "n3", "n3", (4, 5, 6), join=(address,), advertise_clients="moot.example:443"))
         assert n1.core.metadata.current.client_address("n3") == "moot.example:443"
-        old = introduction_of(configured(tmp_path / "n2"), n1.storage.cluster_id, bytes(16), 0)
-        answer, _ = await introduce(host, int(port), msgspec.structs.replace(old, version_min=1, version_max=1))
-        assert answer.failure is not None
-        assert answer.failure.reason == ReleaseMismatch.reason

@@ -38,7 +38,7 @@ from cluster.node.membership.join_client import check_answer, introduce_to
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.node import Node
 from cluster.node.transport.introduction import IntroductionResponse, introduce
-from cluster.node.transport.peer_wire import Introduction
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MIN, Introduction
 from cluster.shard.map import nodes as registry
 from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.tools.local.ports import choose_ports
@@ -299,7 +299,7 @@ async def test_an_invalid_introduction_changes_nothing(tmp_path: Path, fields: d
         host, port = address.split(":")
         whole = {
             "version_min": 1,
-            "version_max": 1,
+            "version_max": PROTOCOL_VERSION_MIN,
             "release": "1",
             "cluster_id": "",
             "node": "n2",

@@ -26,7 +26,15 @@ from cluster.node.transport import tcp_inbound
 from cluster.node.transport.authentication import PeerAuthenticator
 from cluster.node.transport.introduction import IntroductionResponse, fetch_authority, introduce
 from cluster.node.transport.peer import Refusal
-from cluster.node.transport.peer_wire import HEADER, Hello, Introduction, Refused, decode_opening, encode_opening
+from cluster.node.transport.peer_wire import (
+    HEADER,
+    PROTOCOL_VERSION_MIN,
+    Hello,
+    Introduction,
+    Refused,
+    decode_opening,
+    encode_opening,
+)
 from tests.listening import TIMEOUT_S
 from tests.node.transport.recorder import CLUSTER, HOST, Peer, eventually, join
 from tests.node.transport.secured import AUTHORITY, FOREIGN, certificate, contexts, proof, registered_key, without_certificate
@@ -85,7 +93,9 @@ async def test_a_peer_that_does_not_authenticate_as_a_node_is_rejected_and_chang
     shown, told = proof("n1"), list[tuple[str, str, str]]()
     shown.refused = lambda *said: told.append(said)
     async with Peer("n1", proof=shown) as n1:
-        answer = await answer_to(n1.port, tls(), encode_opening(Hello(1, 2, CLUSTER, "n2", "n1", 1 << 40, Lane.RAFT, 1)))
+        answer = await answer_to(
+            n1.port, tls(), encode_opening(Hello(1, PROTOCOL_VERSION_MIN, CLUSTER, "n2", "n1", 1 << 40, Lane.RAFT, 1))
+        )
         if who != "another authority":  # which TLS refuses
             assert decode_opening(answer[HEADER.size :]) == Refused(refusal)
         assert n1.transport.counters.refusals == {refusal: 1}
@@ -163,7 +173,9 @@ async def test_a_former_ca_is_trusted_only_for_registered_keys() -> None:
     unaware = False
     async with Peer("n1", proof=judge) as n1:
         tls = peer_contexts(shown["new, of the former"], newest.certificate_pem).dialling
-        answer = await answer_to(n1.port, tls, encode_opening(Hello(1, 2, CLUSTER, "n8", "n1", 1, Lane.RAFT, 1)))
+        answer = await answer_to(
+            n1.port, tls, encode_opening(Hello(1, PROTOCOL_VERSION_MIN, CLUSTER, "n8", "n1", 1, Lane.RAFT, 1))
+        )
         assert decode_opening(answer[HEADER.size :]) == Refused(Refusal.UNPROVEN)
 
 

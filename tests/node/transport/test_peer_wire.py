@@ -15,6 +15,7 @@ from cluster.node.transport.peer_wire import (
     HELLO_BYTES_MAX,
     MAGIC,
     PROTOCOL_VERSION_MAX,
+    PROTOCOL_VERSION_MIN,
     FrameDecoder,
     Hello,
     Introduction,
@@ -35,7 +36,7 @@ def wire(frames: list[bytes]) -> bytes:
 def hello(**changes: object) -> Hello:
     fields: dict[str, object] = {
         "version_min": 1,
-        "version_max": 1,
+        "version_max": PROTOCOL_VERSION_MIN,
         "cluster_id": "c",
         "node": "n2",
         "target": "n1",
@@ -111,8 +112,8 @@ def test_an_opening_message_that_is_not_utf_8_is_malformed() -> None:
         ({}, None),
         ({"version_min": 0, "version_max": PROTOCOL_VERSION_MAX + 5}, None),
         ({"version_min": PROTOCOL_VERSION_MAX + 1, "version_max": PROTOCOL_VERSION_MAX + 1}, Refusal.VERSION_MISMATCH),
-        ({"version_min": 3, "version_max": 3}, None),
-        ({"version_min": 4, "version_max": 4}, None),
+        ({"version_max": PROTOCOL_VERSION_MIN - 1}, Refusal.VERSION_MISMATCH),
+        ({"version_min": PROTOCOL_VERSION_MIN}, None),
         ({"version_min": 0, "version_max": 0}, Refusal.VERSION_MISMATCH),
         ({"cluster_id": "other"}, Refusal.WRONG_CLUSTER),
         ({"target": "n9"}, Refusal.WRONG_NODE),

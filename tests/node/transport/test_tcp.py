@@ -25,6 +25,7 @@ from cluster.node.transport.peer import LaneBounds, Refusal
 from cluster.node.transport.peer_wire import (
     HEADER,
     PROTOCOL_VERSION_MAX,
+    PROTOCOL_VERSION_MIN,
     Hello,
     Refused,
     decode_opening,
@@ -41,7 +42,7 @@ from tests.node.transport.secured import proof
 def hello_bytes(
     target: str, *, node: str = "n9", generation: int = 1, dial: int = 1, cluster: str = CLUSTER, lane: int = 1
 ) -> bytes:
-    return encode_opening(Hello(1, 1, cluster, node, target, generation, lane, dial))
+    return encode_opening(Hello(1, PROTOCOL_VERSION_MIN, cluster, node, target, generation, lane, dial))
 
 
 def framed(frame: bytes) -> bytes:
@@ -184,7 +185,7 @@ async def test_a_full_lane_refuses_while_the_other_lanes_go_on() -> None:
 
 async def test_a_peer_that_does_not_read_fills_its_lane_and_no_more() -> None:
     """The bound covers what waits in the event loop's buffers too, over any number of turns."""
-    hello = encode_opening(Hello(1, 1, CLUSTER, "n2", "n1", 1, 0, 1))
+    hello = encode_opening(Hello(1, PROTOCOL_VERSION_MIN, CLUSTER, "n2", "n1", 1, 0, 1))
     done, ended = asyncio.Event(), []
 
     async def deaf(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -580,7 +581,7 @@ async def test_the_lane_of_heartbeats_is_dialled_before_the_others() -> None:
         if hello.lane == Lane.LIVENESS:
             await asyncio.sleep(0.05)
             dialled_alone.set_result(lanes == [Lane.LIVENESS])
-        writer.write(encode_opening(Hello(1, 1, CLUSTER, "n2", "n1", 1, 0, 1)))
+        writer.write(encode_opening(Hello(1, PROTOCOL_VERSION_MIN, CLUSTER, "n2", "n1", 1, 0, 1)))
         await reader.read()
         writer.close()
 
@@ -611,18 +612,16 @@ async def test_a_peer_that_stops_responding_is_no_longer_reported_as_refusing(mo
             assert n1.transport.refusals == {}
 
 
-async def test_peers_of_the_first_release_are_accepted_until_a_newer_version_is_required() -> None:
+async def test_the_oldest_peers_are_accepted_until_a_newer_version_is_required() -> None:
     """A cluster that has decisions which an old release can not read must not let it lead."""
     hellos: list[Hello | Refused | object] = []
-    lengths: list[int] = []
     large = bytes(BYTES_MIN)
 
     async def old(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         length, _ = HEADER.unpack(await reader.readexactly(HEADER.size))
         hellos.append(decode_opening(await reader.readexactly(length)))
-        writer.write(encode_opening(Hello(1, 1, CLUSTER, "n9", "n1", 1, 0, 1)))
+        writer.write(encode_opening(Hello(1, PROTOCOL_VERSION_MIN, CLUSTER, "n9", "n1", 1, 0, 1)))
         with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
-            lengths.append(HEADER.unpack(await reader.readexactly(HEADER.size))[0])
             await reader.read()
         writer.close()
 
@@ -632,17 +631,15 @@ async def test_peers_of_the_first_release_are_accepted_until_a_newer_version_is_
         n1.transport.connect(NodeId("n9"), HOST, server.sockets[0].getsockname()[1])
         await n1.events.until(lambda: (NodeId("n9"), 1) in n1.events.connected)
         reader, writer = await greeted(n1)
-        assert n1.transport.versions == {n2.name: PROTOCOL_VERSION_MAX, NodeId("n9"): 1}
-        assert {hello.version_min for hello in hellos if isinstance(hello, Hello)} == {1}
+        assert n1.transport.versions == {n2.name: PROTOCOL_VERSION_MAX, NodeId("n9"): PROTOCOL_VERSION_MIN}
+        assert {hello.version_min for hello in hellos if isinstance(hello, Hello)} == {PROTOCOL_VERSION_MIN}
         assert n1.transport.refusals == {}
-        assert n1.transport.send(NodeId("n9"), Lane.BULK, large)
-        await eventually(lambda: lengths == [len(large)])
         before = n1.transport.counters.bytes_sent
         assert n1.transport.send(n2.name, Lane.BULK, large)
         await n2.events.until(lambda: n2.events.payloads(Lane.BULK) == [large])
-        assert n1.transport.counters.bytes_sent - before < 1_000, "only newer peers take compressed frames"
+        assert n1.transport.counters.bytes_sent - before < 1_000, "large frames are compressed"
 
-        n1.transport.require_version(2)
+        n1.transport.require_version(PROTOCOL_VERSION_MAX)
         assert n1.transport.versions == {n2.name: PROTOCOL_VERSION_MAX}
         async with asyncio.timeout(TIMEOUT_S):
             with contextlib.suppress(ConnectionError):
@@ -650,7 +647,7 @@ async def test_peers_of_the_first_release_are_accepted_until_a_newer_version_is_
         writer.close()
         answer = await raw(n1, [hello_bytes("n1")])
         assert decode_opening(answer[HEADER.size :]) == Refused(Refusal.VERSION_MISMATCH)
-        await eventually(lambda: isinstance(hellos[-1], Hello) and hellos[-1].version_min == 2)
+        await eventually(lambda: isinstance(hellos[-1], Hello) and hellos[-1].version_min == PROTOCOL_VERSION_MAX)
         await eventually(lambda: n1.transport.refusals == {NodeId("n9"): Refusal.VERSION_MISMATCH.value})
         assert n1.transport.send(n2.name, Lane.RAFT, b"still heard")
         await n2.events.until(lambda: n2.events.payloads(Lane.RAFT) == [b"still heard"])

@@ -6,7 +6,6 @@ from contextlib import asynccontextmanager
 import pytest
 
 from cluster.errors import InvalidRequest
-from cluster.router.http.files import HttpFiles
 from cluster.router.http.upload_body import UploadBody
 from cluster.shard.files import uploads
 from cluster.shard.storage.files import PART_BYTES
@@ -49,19 +48,6 @@ async def test_a_chunked_body_that_outgrows_a_limit_is_refused_and_frees_its_quo
         refused = await streamed(browser, bytes(8 * PART_BYTES + 1))
         assert (refused.status, refused.error["details"]["limit"]) == (413, limit)
         assert (await streamed(browser, bytes(8 * PART_BYTES))).status == 200
-
-
-@pytest.mark.parametrize("first_size", [PART_BYTES + 1, 2 * PART_BYTES], ids=["rejects the rest", "ignores the rest"])
-async def test_a_leader_of_release_0_3_never_yields_a_truncated_file(monkeypatch, first_size):
-    run = HttpFiles._run
-
-    async def with_first_size(files, operation):
-        operation.size = first_size
-        return await run(files, operation)
-
-    monkeypatch.setattr(HttpFiles, "_run", with_first_size)
-    async with album() as browser:
-        assert (await streamed(browser, bytes(3 * PART_BYTES))).status == 411
 
 
 @pytest.mark.parametrize(("headers", "last"), [({}, "http.disconnect"), ({"content-length": "4"}, "http.request")])

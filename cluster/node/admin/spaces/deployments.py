@@ -349,7 +349,7 @@ async def retry_upgrades(context: AdminContext, request: Row) -> Row:
 async def list_spaces(context: AdminContext, request: Row) -> Row:
     """AdminService.ListSpaces."""
     spaces = context.core.metadata.current.spaces
-    checked = spaces if request.get("with_exposures") else ()  # a gateway of 0.3.0 does not forward this field
+    checked = spaces if request.get("with_exposures") else ()
     exposures = [row for space in checked for row in await _exposures(context, space)]
     return {"spaces": [_space_row(context.core, space) for space in spaces], "exposures": exposures}
 

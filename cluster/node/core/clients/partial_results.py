@@ -25,8 +25,6 @@ from cluster.shard.reads.totals import PartialResult, mark_of
 
 RETRY_MS: Final = 50.0
 """The minimum delay before retrying a shard that rejected a request. The rejection may specify a longer one."""
-POLL_MS: Final = 1_000.0
-"""The polling interval for leaders on release 0.2, which respond immediately even if nothing has changed."""
 
 _decode_part = msgspec.json.Decoder(PartialResult).decode
 
@@ -155,8 +153,6 @@ class PartialResults:
             shard.read, shard.mark = answer.read(bytes(part.merged)), mark
             shard.complete, shard.left_out = part.upgraded, part.left_out
             self.changed = True
-        elif not shard.awaited:
-            next_ms = now_ms + POLL_MS
         shard.term, shard.awaited, shard.ask_ms = reply.epoch, False, max(now_ms, next_ms)
         return None
 

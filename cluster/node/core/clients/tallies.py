@@ -141,7 +141,7 @@ class TallyCoalescer:
     def _merge(self, number: int, operation: Operation) -> None:
         """Add an increment to the newest sum of its tally."""
         if not self._metadata.current.upgraded:
-            self._send_alone(number, operation)  # replicas on older releases do not support sums
+            self._send_alone(number, operation)  # log version 1 has no sums
             return
         try:
             amount = _amount_of(operation.payload).by

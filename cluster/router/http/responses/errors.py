@@ -58,9 +58,8 @@ TOO_LARGE_STATUSES: Final = {
     "request_header_bytes_max": 431,
 }
 """The status codes for TooLarge, by the name of the limit."""
-CONTENT_LENGTH: Final = "content-length"
 CONTENT_ENCODING: Final = "content-encoding"
-HEADER_STATUSES: Final = {CONTENT_LENGTH: 411, CONTENT_ENCODING: 415}
+HEADER_STATUSES: Final = {CONTENT_ENCODING: 415}
 """The status codes for InvalidRequest, by the header at fault."""
 NEXT: Final[dict[type[errors.ClusterError], str]] = {
     errors.Unauthenticated: "identify yourself with the header `moot-principal: alice@acme` or with ?as=alice@acme",

@@ -40,10 +40,9 @@ async def test_the_quorum_is_checked_for_the_host_as_a_whole() -> None:
         await set_maintenance_as_leader(context, SetMaintenanceRequest("n1", host="a"))
 
 
-@pytest.mark.parametrize(("host", "message"), [("a", "older release is running on n2"), ("a" * 59, "at most 58")])
-async def test_a_host_that_cannot_hold_the_lock_is_refused(host: str, message: str) -> None:
-    with pytest.raises(InvalidRequest, match=message):
-        await set_maintenance(Mock(versions=lambda: {"n2": 3}), {"host": host, "duration_ms": 1_000})
+async def test_a_host_that_cannot_hold_the_lock_is_refused() -> None:
+    with pytest.raises(InvalidRequest, match="at most 58"):
+        await set_maintenance(Mock(), {"host": "a" * 59, "duration_ms": 1_000})
 
 
 @pytest.mark.parametrize("places", [(0,), (1,), (0, 1)])

@@ -16,7 +16,6 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId, ShardId
 from cluster.node.core.clients import live_queries
 from cluster.node.core.peers.lanes import Lane
-from cluster.shard import request_tracker
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.ready import CloseItem
 from cluster.shard.reads import totals
@@ -350,16 +349,6 @@ def test_a_viewer_without_credit_gets_a_full_page_later() -> None:
     client.node.core.clients.streams.grant(client.number, page.id, 1 << 20)
     agree(world, page)
     assert page.resets == 2
-
-
-def test_leaders_of_older_releases_are_polled_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(totals.Totals, "keep", lambda *_: False)
-    monkeypatch.setattr(request_tracker, "SOON", 0)  # such a leader does not know what its sender has
-    world, client = started()
-    page = first_page(client, 3)
-    put(client, "k0", 100)
-    world.run(1_200)
-    assert page.keys == KEYS[1:4]
 
 
 def test_a_page_that_is_idle_for_minutes_still_updates() -> None:

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 
 from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, StorageDamaged, Unavailable
 from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId
-from cluster.node.admin import faults
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.replicas.halts import Remedy
@@ -28,7 +25,6 @@ from tests.node.core.replicas.halted_shards import (
     CHILD,
     SHARD,
     await_kind,
-    context_of,
     cut_off_after,
     halt,
     order,
@@ -218,26 +214,10 @@ def test_bad_orders_change_nothing():
     assert (node.core.metadata.semantics, replica_of(node).isolations.promises) == (1, ())
 
 
-def test_with_nodes_of_an_older_release_the_system_document_decides(monkeypatch):
+def test_an_isolation_that_release_0_3_recorded_in_the_system_document_is_valid():
     world, index = all_halted()
-    asked, _, old = world.others()
-    asked.core.replica_set.halts.knows_halts = lambda node: node != old.name
-    listed = {node.name: rows_of(node) for node in world.others()}
-
-    async def call_node(ask, node, method, request, principal):
-        return {"halted": listed[node]}
-
-    monkeypatch.setattr(faults, "call_node", call_node)
-    context = context_of(asked)
-    context.ask_node = None
-    request = {"shard_id": SHARD, "raft_index": index, "offset": 1, "cause": "test"}
-    rows, listed[old.name] = listed[old.name], []
-    with pytest.raises(CommandApplied):
-        asyncio.run(faults.poison_command(context, request))
-    listed[old.name] = rows
-    asyncio.run(faults.poison_command(context, request))
+    world.tell_system("isolate", {"shard": SHARD, "index": index, "offset": 1, "reason": "test"})
     assert_isolated(world)
-    assert (asked.core.metadata.semantics, len(asked.core.metadata.current.isolated)) == (1, 1)
 
 
 # -- a replica may have ------------------------------------------------------------------------------------------------
@@ -306,7 +286,7 @@ def abandoned_base(told=True):
     store = Store(world)
     store.run(500)
     if not told:
-        world.leader("a").core.archiver.knows_archive = lambda node: False
+        world.leader("a").core.archiver.tell = lambda replicas: None
 
     def archive_more(strong):
         index, client = replica_of(strong).applied, world.client(strong.name)

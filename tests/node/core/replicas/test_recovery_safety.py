@@ -9,8 +9,8 @@ import pytest
 from chaos.sim.bare_admin import BareClusterAccess, run_command
 from cluster.errors import NothingSurvives, OutcomeUnknown, StorageFull
 from cluster.tools.admin.recovery import RecoveryInterrupted
-from cluster.tools.admin.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy
-from tests.node.core.recoveries import REASON, command, planned, recover, surveys
+from cluster.tools.admin.recovery_safety import SafetyCopyFailed
+from tests.node.core.recoveries import REASON, command, recover
 from tests.node.core.replicas.losses import LOST, SHARD, without_majority
 
 
@@ -30,13 +30,6 @@ def test_nothing_is_fenced_while_one_survivor_cannot_save_and_retries_repeat_the
         world.run(1_000)
     assert not world.nodes["n1"].core.context.barred
     assert tokens[0] == tokens[1]
-
-
-def test_a_node_of_an_older_release_is_reported_and_not_called() -> None:
-    world, reported = without_majority(), []
-    old = [replace(each, ceilings=None) for each in surveys(world, LOST)]
-    run_command(SafetyStep(reported.append).run({"n1": None}, old, planned(world, *LOST)), world.run)
-    assert reported == [SavedCopy("n1")]
 
 
 def test_a_loss_that_only_the_last_survey_shows_stops_the_recovery(monkeypatch) -> None:

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.sim.bare_admin import BareClusterAccess, places_of, run_command
+from chaos.sim.bare_admin import places_of, run_command
 from cluster.errors import InvalidRequest, NothingSurvives, QuorumStands, StaleConfiguration
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.replicas import survivors
@@ -242,26 +242,12 @@ def test_the_survey_reads_the_splits_behind_a_long_or_damaged_log(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", ["0.3.0.dev0", "0.4.0"])
-def test_a_survey_without_the_new_fields_is_taken_only_from_an_older_node(release, monkeypatch):
-    async def as_told(way, node, method, request):
-        row = await answer(way, node, method, request)
-        return row | {"GetStatus": {"version": release}, "SurveyReplicas": {"ceilings": None}}.get(method, {})
-
-    world, _, _ = bereft()
-    answer = BareClusterAccess._answer
-    monkeypatch.setattr(BareClusterAccess, "_answer", as_told)
-    with pytest.raises(InvalidRequest, match="--address") if release == "0.4.0" else nullcontext():
-        assert run_command(command(world, *LOST).plan(), world.run).shards
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_an_older_command_fences_nodes_only_if_it_can_assess_every_replica(is_damaged):
     world, node, _ = bereft()
     restart(world, node, lambda: is_damaged and rot_vote(node))
     (place,) = places_of({"n1": Bare(node)}, lambda: world.now_ms, lambda: 0)
-    with pytest.raises(InvalidRequest, match="--address") if is_damaged else nullcontext():
+    with pytest.raises(InvalidRequest, match="the current CLI") if is_damaged else nullcontext():
         run_command(ask_one(place, "BarNodes", lost=sorted(LOST)), world.run)
     assert bool(node.core.context.barred) != is_damaged
 

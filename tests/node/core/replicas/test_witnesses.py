@@ -92,15 +92,6 @@ def test_responses_of_different_rounds_do_not_add_up():
     assert node.destroys_after_a_round()
 
 
-def test_a_voter_that_cannot_decode_the_query_is_not_asked():
-    node = Node("YYY")
-    node.witnesses.knows_copies = lambda peer: peer != "n1"
-    node.context.turn.reset_mock()
-    node.custody.begin_round(0)
-    assert {peer for (peer, _), _ in node.context.turn.send_now.call_args_list} == {"n0", "n2"}
-    assert not node.destroys_after_a_round()
-
-
 @pytest.mark.parametrize("has_leader", [False, True])
 def test_a_replica_is_a_witness_again_after_an_abandoned_recovery(has_leader, monkeypatch):
     for name in ("is_unsettled", "is_faulty"):

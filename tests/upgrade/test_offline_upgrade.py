@@ -1,0 +1,65 @@
+"""Tests for upgrading from a release that is too old for a rolling upgrade, by stopping all nodes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from chaos.live.load import LEDGER
+from chaos.live.processes import until
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
+from tests.seeds import share
+from tests.upgrade.mixed_cluster import MixedCluster, none_halted, same_record
+from tests.upgrade.record import samples_of
+from tests.upgrade.release import Release, packed, peer_releases
+
+pytestmark = pytest.mark.slow
+
+OLDER = [release for release in packed() if release not in peer_releases()]
+
+
+@pytest.mark.parametrize("release", share(OLDER, 1), indirect=True, ids=lambda release: release.version)
+async def test_a_cluster_restarts_with_its_data_and_rejects_a_node_until_it_is_upgraded(
+    tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    live = MixedCluster(tmp_path / "cluster", shards=1)
+    live.code, live.patch = code, monkeypatch
+    *upgraded, forgotten = live.nodes
+
+    async def append(number: int) -> None:
+        async with live.client(*upgraded) as client:
+            assert (await client.send("ledger", "first", "append", {"number": number})).position.index == number + 1
+
+    async def is_rejected() -> bool:
+        return f"requires {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION_MAX}" in live.local.log_path(forgotten).read_text()
+
+    async with live:
+        await live.deploy("ledger", LEDGER, format=samples_of(release.version)["versions"]["bundle"])
+        async with live.client() as client:
+            await client.create("ledger", "first")
+        await append(1)
+        await live.kill_all()
+
+        live.code = None
+        for node in upgraded:
+            live.link(node)
+            live.local.start(node)
+        await until(lambda: live.inspect(upgraded[0], "ledger", "first"), "an upgraded node has the document")
+        await append(2)
+
+        live.code = code
+        live.link(forgotten)
+        live.local.start(forgotten)
+        await until(is_rejected, "the older node logs which versions the cluster requires")
+        await live.kill(forgotten)
+
+        live.code = None
+        live.link(forgotten)
+        live.local.start(forgotten)
+        await live.healthy()
+        await until(lambda: live.ask(forgotten, "FinishUpgrade"), "the upgrade is finished")
+        await append(3)
+        await until(lambda: same_record(live, "ledger", "first"), "equal replicas")
+        assert await none_halted(live)
+    assert [error for node in upgraded for error in live.errors(node)] == []
