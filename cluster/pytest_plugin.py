@@ -155,8 +155,8 @@ class RunChaos:
             run = getattr(import_module(module), name)
             for failure in filter(None, (run(declaration, seed, reached) for seed in seeds)):
                 again = f"pytest '{self._test.nodeid}' --moot-seed {failure.seed} --chaos-seeds 1"
-                told = import_module("chaos.authored.report").failure_text(failure, again)
-                raise AssertionError(told) from failure.cause
+                message = import_module("chaos.authored.report").failure_text(failure, again)
+                raise AssertionError(message) from failure.cause
         for line in reached.missed(declaration):
             self._test.user_properties.append((MISSED, f"{chaos.__name__}: {line}"))
 

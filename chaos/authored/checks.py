@@ -125,7 +125,7 @@ def fail_handler(failure: HandlerFailure) -> None:
 def blamed(who: str, error: Exception, hint: str = "") -> Violation:
     """Convert an exception from the author's code into a violation. Strips Moot's leading frames from its traceback."""
     error.__traceback__ = _authors_frames(error.__traceback__)
-    return Violation(who, _told(error) + hint)
+    return Violation(who, _describe(error) + hint)
 
 
 def _authors_frames(traceback: TracebackType | None) -> TracebackType | None:
@@ -140,7 +140,7 @@ def _is_ours(file: str) -> bool:
     return file.startswith(_OURS) and not file.startswith(_EXAMPLES)
 
 
-def _told(error: Exception) -> str:
+def _describe(error: Exception) -> str:
     """Describe an exception. A bare `assert` has no message, so its source line is used."""
     said = str(error).strip()
     if isinstance(error, AssertionError):

@@ -62,9 +62,9 @@ def cut(text: str, characters_max: int) -> str:
     return text if len(text) <= characters_max else f"{text[:characters_max]}… ({len(text)} characters)"
 
 
-def in_one_line(told: str) -> str:
+def in_one_line(text: str) -> str:
     """Condense a worker's error report to its first line and the last line of the traceback."""
-    first, *others = told.splitlines()
+    first, *others = text.splitlines()
     return f"{first} -> {others[-1]}" if others else first
 
 

@@ -90,7 +90,7 @@ class _Run:
         self._test = made(declaration)
         self.labels: set[str] = set()
         self._test._moot_reached = self.labels.add
-        self._checked = self._told = Position(0, 0)
+        self._checked = self._next_to_report = Position(0, 0)
         creator, *_ = declaration.actors
         self.simulation = simulate(declaration.document, by=None, key=declaration.key or None, seed=seed)
         _, *others = spaces_of(declaration.document, declaration.beside).items()
@@ -150,10 +150,10 @@ class _Run:
         passed_ms = at_ms + self._declaration.lasts_ms * self._pauses.share(at_ms)
         self.simulation.advance_to(self._began + timedelta(milliseconds=passed_ms))
 
-    def _submit(self, who: str, payload: bytes, key: bytes, told: OnReply) -> None:
+    def _submit(self, who: str, payload: bytes, key: bytes, on_reply: OnReply) -> None:
         """See `chaos.authored.workers.Submit`."""
         reply = self.simulation.visitor(who)._reply(Kind.ANSWER, "", payload)
-        told(None if reply.failure is None else error_of(reply.failure))
+        on_reply(None if reply.failure is None else error_of(reply.failure))
 
     @property
     def due(self) -> datetime | None:
@@ -221,11 +221,11 @@ class _Run:
         live = self.simulation.node.document(self.simulation.document)
         if (
             (command.space, command.key) == live.id
-            and live.position >= self._told
-            and (told := handler_of(live, command.kind, command.payload))
+            and live.position >= self._next_to_report
+            and (handler_run := handler_of(live, command.kind, command.payload))
         ):
-            self._told = Position(live.epoch, live.index + 1)
-            self.note(told)
+            self._next_to_report = Position(live.epoch, live.index + 1)
+            self.note(handler_run)
 
     def _check_state(self) -> None:
         """Check the current state if it is new. Called before each command, so that no position is skipped."""

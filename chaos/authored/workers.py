@@ -56,10 +56,10 @@ OnReply = Callable[[ClusterError | None], None]
 class Submit(Protocol):
     """A callback that sends a worker's answer to the document.
 
-    Its argument `told` is called when the answer has been processed, with the error or with None on success.
+    Its argument `on_reply` is called when the answer has been processed, with the error or with None on success.
     """
 
-    def __call__(self, who: str, payload: bytes, key: bytes, told: OnReply) -> None: ...
+    def __call__(self, who: str, payload: bytes, key: bytes, on_reply: OnReply) -> None: ...
 
 
 class Workers:
@@ -128,7 +128,7 @@ class Workers:
         self._planned += 1
         self.timetable.after(delay_ms, "call", planned)
 
-    def send(self, who: str, payload: bytes, source: random.Random, told: OnReply = lambda error: None) -> None:
+    def send(self, who: str, payload: bytes, source: random.Random, on_reply: OnReply = lambda error: None) -> None:
         """Send an answer. An invalid payload raises Violation later, from a timer, because here it would pass for a function's
         error.
         """
@@ -141,7 +141,7 @@ class Workers:
                 self.note(who, f"{what} -> {error.details.get('name') or type(error).__name__}")
             if isinstance(error, InvalidPayload | TooLarge):
                 raise Violation(f"worker {who}", error.message) from error
-            told(error)
+            on_reply(error)
 
         self.underway += 1
         self.timetable.after(0.0, "call", self._submit, who, payload, source.randbytes(16), ended)
@@ -251,9 +251,9 @@ class _WorkerProcess(AnsweringBackend):
 
     async def submitted(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
         """See AnsweringBackend."""
-        told: asyncio.Future[ClusterError | None] = asyncio.get_running_loop().create_future()
-        self._workers.send(who, payload, self._work[ask.id].source, told.set_result)
-        return await told
+        replied: asyncio.Future[ClusterError | None] = asyncio.get_running_loop().create_future()
+        self._workers.send(who, payload, self._work[ask.id].source, replied.set_result)
+        return await replied
 
     def give_back(self, ask: Ask, after: timedelta) -> None:
         """See TaskBackend."""
@@ -272,7 +272,7 @@ class _WorkerProcess(AnsweringBackend):
         """See TaskBackend."""
         raise AssertionError("a run has no threads: see _in_one_thread")
 
-    def told(self, text: str) -> None:
+    def report(self, text: str) -> None:
         """See TaskBackend. Tracebacks are condensed to one line of the log."""
         self._workers.note(self.principal, in_one_line(text))
 

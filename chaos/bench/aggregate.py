@@ -123,13 +123,13 @@ async def _compare(client: Client, documents: int) -> None:
     while True:
         before = await client.aggregate(SPACE, AGGREGATE)
         await for_each(documents, read)
-        told = await client.aggregate(SPACE, AGGREGATE)
-        if told == before:  # no in-flight message was applied during the reads
+        result = await client.aggregate(SPACE, AGGREGATE)
+        if result == before:  # no in-flight message was applied during the reads
             break
-    if (told.documents, told.value["total"]) != (documents, sum(numbers)) or not _has_best(told, numbers):
-        raise RunFailed(f"{documents} documents have {sum(numbers)} together, and {told} was told")
+    if (result.documents, result.value["total"]) != (documents, sum(numbers)) or not _has_best(result, numbers):
+        raise RunFailed(f"{documents} documents have {sum(numbers)} together, and {result} was told")
 
 
-def _has_best(told: Counted, numbers: list[int]) -> bool:
+def _has_best(result: Counted, numbers: list[int]) -> bool:
     best = sorted(numbers, reverse=True)
-    return [row["value"]["number"] for row in told.value["best"]] == best[: len(told.value["best"])]
+    return [row["value"]["number"] for row in result.value["best"]] == best[: len(result.value["best"])]

@@ -71,7 +71,7 @@ class Aggregates(WorkloadChecker):
 
     def _check(self, replica: ShardReplica) -> None:
         assert replica.cache.totals is not None
-        count = replica.cache.totals._counts.get(SPACE)
+        count = replica.cache.totals._by_space.get(SPACE)
         if count is None or count.after is not None or (self.may_omit and count.withheld):
             return
         if count.deployments != replica.metadata.space(SPACE).deployments:
@@ -84,9 +84,9 @@ class Aggregates(WorkloadChecker):
         self._compared[replica.id] = compared
         before = {key: shown for key, (_, shown) in count.changed.items()}
         expected = self._recounted(replica, before)
-        if expected is not None and _told(expected) != _told(count.totals[AGGREGATE]):
-            what = f"the aggregate of shard {replica.id} at index {replica.applied} is {_told(count.totals[AGGREGATE])}"
-            raise Violation("aggregates", f"{what}, but its documents add up to {_told(expected)}")
+        if expected is not None and _summary(expected) != _summary(count.totals[AGGREGATE]):
+            what = f"the aggregate of shard {replica.id} at index {replica.applied} is {_summary(count.totals[AGGREGATE])}"
+            raise Violation("aggregates", f"{what}, but its documents add up to {_summary(expected)}")
         self.world.marks["totals_compared"] += 1
 
     def _recounted(self, replica: ShardReplica, before: dict[str, bytes | None]) -> Total | None:
@@ -146,9 +146,9 @@ class Aggregates(WorkloadChecker):
                     f"stale aggregate: {key} had {floor} before the query of {call.client}, which returned {numbers}",
                 )
         best = sorted(((number, key) for key, number in numbers.items()), reverse=True)[:2]
-        told = [(row["value"]["number"], row["document"]) for row in value["best"]]
+        reported = [(row["value"]["number"], row["document"]) for row in value["best"]]
         least = min(numbers.values(), default=None)
-        if (value["total"], value["least"]) != (sum(numbers.values()), least) or told != best:
+        if (value["total"], value["least"]) != (sum(numbers.values()), least) or reported != best:
             raise Violation("aggregates", f"{call.client} received an inconsistent aggregate: {value}")
 
     def found(self, call: Call, principal: str, rows: list[dict[str, Any]]) -> None:
@@ -191,6 +191,6 @@ def finds(index: str, principal: str, score: dict[str, Any]) -> bool:
     return index == "Scores.ranked" or score["owner"] == principal
 
 
-def _told(total: Any) -> tuple[dict[str, Any], dict[str, Any]]:
+def _summary(total: Any) -> tuple[dict[str, Any], dict[str, Any]]:
     """A total in comparable form: its result and the rows of all its indexes."""
     return total.result(), {name: list(index._rows) for name, index in total._indexes.items()}

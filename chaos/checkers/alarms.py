@@ -63,7 +63,7 @@ class Alarms(WorkloadChecker):
         key = self._source.randbytes(16)
         operation = Operation(0, Kind.ANSWER, *name, PRINCIPAL, payload=payload, session=key)
 
-        def told(reply: Reply) -> None:
+        def on_reply(reply: Reply) -> None:
             self._open -= 1
             if reply.failure is None:
                 self._counted.setdefault((name, ask), []).append(worker)
@@ -71,7 +71,7 @@ class Alarms(WorkloadChecker):
             elif reply.failure.reason == "ASK_CLOSED":
                 self.world.marks["asks_closed"] += 1
 
-        self.world.call_unary(self._source, operation, told)
+        self.world.call_unary(self._source, operation, on_reply)
 
     def behind(self) -> list[str]:
         """Answers in flight, and alarms that have not fired."""

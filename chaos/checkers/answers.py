@@ -140,12 +140,13 @@ class ResponseChecker(Checker):
         assert call.reply is not None
         self.shown(call.name, place, call.client, msgspec.json.decode(call.reply.payload), asked=call.payload)
 
-    def reached(self, name: Name, place: Revision, told: object) -> None:
+    def reached(self, name: Name, place: Revision, response: object) -> None:
         """Check that a position that a client sees is committed: some replica has reached it."""
         newest = self.world.replicas.newest.get(name, NOWHERE)
         if place > newest:
             raise Violation(
-                "ahead of commit", f"a client observed {name} at {place}, but no replica has applied more than {newest}: {told}"
+                "ahead of commit",
+                f"a client observed {name} at {place}, but no replica has applied more than {newest}: {response}",
             )
 
     def shown(self, name: Name, place: Revision, viewer: str, view: Any, asked: bytes = b"") -> None:
@@ -183,7 +184,7 @@ class ResponseChecker(Checker):
                 raise Violation(
                     "lost", f"lost write: acknowledged at {place}, but the document ends at {final.get(name)}: {call}"
                 )
-        for name, place in self.world.history.told.items():
+        for name, place in self.world.history.observed.items():
             if place > final.get(name, (0, 0)) and not self.world.divergences.undecided(name):
                 raise Violation("lost", f"a client observed {name} at {place}, but the document ends at {final.get(name)}")
 

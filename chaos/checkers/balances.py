@@ -83,7 +83,7 @@ class Balances(WorkloadChecker):
             process = (node.name, node.lives)
             self._costs[process] = self._costs.get(process, 0) + cost_of(command.channel)
 
-    def told(self, reply: Reply, name: CommandKey, sent_ms: float) -> None:
+    def record_reply(self, reply: Reply, name: CommandKey, sent_ms: float) -> None:
         """Record the response to an attempt that a client sent at `sent_ms`."""
         if reply.failure is not None and reply.failure.reason == BalanceExhausted.reason:
             self.world.marks["balances_refused"] += 1

@@ -64,7 +64,7 @@ def _leftovers(node: SimulatedNode) -> Iterator[str]:
 
 def _belongs(replica: ShardReplica, family: Family, key: bytes) -> bool:
     """Whether a key is in the replica's current generation and hash range, as far as it names them."""
-    prefix = keys.records_prefix(replica.id, replica.stored._records.generation)
+    prefix = keys.checkpoints_prefix(replica.id, replica.stored._records.generation)
     if family is Family.HISTORY:
         document = keys.history_document_of(key.removeprefix(keys.history_shard(replica.id)))
     elif family is Family.RECORDS and key.startswith(prefix):

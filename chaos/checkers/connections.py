@@ -54,7 +54,7 @@ class Connections(WorkloadChecker):
     def finished(self) -> None:
         for name, view in self.world.final_views().items():
             if name[0] == SPACE:
-                self._told_in_turn(name, view)
+                self._check_alternation(name, view)
         for node in self.world.running():
             for shard, replica in node.core.replicas.items():
                 for name in self.world.documents_of(shard) if replica.serves else ():
@@ -69,10 +69,10 @@ class Connections(WorkloadChecker):
                             f"{'/'.join(name)} stores the connections {known}, but its handlers were notified of {shown}",
                         )
 
-    def _told_in_turn(self, name: Name, view: Any) -> None:
+    def _check_alternation(self, name: Name, view: Any) -> None:
         there: set[str] = set()
-        for told in view["heard"]:
-            comes, connection = told[0] == "+", told[1:]
+        for event in view["heard"]:
+            comes, connection = event[0] == "+", event[1:]
             if comes == (connection in there):
                 what = "connected while already connected" if comes else "disconnected while not connected"
                 raise Violation("connections", f"{'/'.join(name)}: {connection} {what}: {view['heard']}")

@@ -139,9 +139,9 @@ class Consensus(Checker):
             raise Violation("durability", f"{node.name} acknowledged entry {index} of shard {shard} before it was durable")
         if (state := _durable_hard_state(node, shard)) is not None and state.term < reply.term:
             raise Violation("durability", f"{node.name} acknowledged entries of shard {shard} before their term was durable")
-        told = (reply.term, index)
-        self._acked[(shard, replica.replica)] = max(self._acked.get((shard, replica.replica), told), told)
-        self._acked_by[(shard, node.name)] = max(self._acked_by.get((shard, node.name), told), told)
+        acknowledged = (reply.term, index)
+        self._acked[(shard, replica.replica)] = max(self._acked.get((shard, replica.replica), acknowledged), acknowledged)
+        self._acked_by[(shard, node.name)] = max(self._acked_by.get((shard, node.name), acknowledged), acknowledged)
         leader = self.world.nodes[receiver]
         leading = leader.core.replicas.get(shard) if leader.up else None
         led = leading.raft if leading is not None else None
@@ -202,9 +202,9 @@ class Consensus(Checker):
         """Check that a replica still has its vote of the current term, and the entries that it has acknowledged in it."""
         term, index = self._acked.get((shard, replica.replica), (Term(0), LogIndex(0)))
         raft = replica.raft
-        told = self._votes.get((shard, raft.replica, raft.term))
-        if told is not None and told != raft.vote and not node.wiped:
-            raise Violation("durability", f"{node.name} lost its vote for {told} in term {raft.term} of shard {shard}")
+        granted = self._votes.get((shard, raft.replica, raft.term))
+        if granted is not None and granted != raft.vote and not node.wiped:
+            raise Violation("durability", f"{node.name} lost its vote for {granted} in term {raft.term} of shard {shard}")
         if raft.term == term and raft.last_index < index and not node.wiped:
             raise Violation(
                 "durability",

@@ -21,8 +21,8 @@ class ReplicaCountChecker(Checker):
         shards = [each.shard for each in self.world.splits.shard_map.shards]
         there = min(sum(shard in node.core.replicas for node in running) for shard in shards)
         for node in running:
-            told = Tolerance(voters_by_shard(node.core), alive).copies
-            if told > there:
+            reported = Tolerance(voters_by_shard(node.core), alive).copies
+            if reported > there:
                 raise Violation(
-                    "copies", f"{node.name} reports at least {told} replicas of every shard, but there are only {there}"
+                    "copies", f"{node.name} reports at least {reported} replicas of every shard, but there are only {there}"
                 )

@@ -20,5 +20,5 @@ class Elections(Checker):
     def turned(self, node: SimulatedNode) -> None:
         schedule = node.core._schedule
         for shard in schedule.standing:
-            if shard not in schedule.ready and node.core.replicas[shard].raft.asleep:
+            if shard not in schedule.ready and node.core.replicas[shard].raft.quiesced:
                 raise Violation("elections", f"shard {shard} is quiescent on {node.name}, but still holds an election slot")

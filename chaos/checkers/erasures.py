@@ -76,18 +76,18 @@ class Erasures(Checker):
     def restored(self, records: Mapping[Name, DocumentCheckpoint], engine: MemoryEngine) -> None:
         """Check a cluster that was restored from the archive to some point in time."""
         for key, secret in self.secrets.items():
-            told = (secret, int(secret).to_bytes(8, "big"))
+            encodings = (secret, int(secret).to_bytes(8, "big"))
             values = [value for _, value in engine.scan(Family.HISTORY, b"", b"\xff")]
             if (SPACE, key) in records:
                 values.append(msgspec.msgpack.encode(records[SPACE, key]))
-            if any(form in value for value in values for form in told):
+            if any(form in value for value in values for form in encodings):
                 raise Violation("erasures", f"erased data of {key} was restored from the archive")
 
     def finished(self) -> None:
         """Check that no running node stores erased data."""
         for node in self.world.running():
             for key, secret in self.secrets.items():
-                replica = node.core.replicas.get(node.core.router.shard_of(SPACE, key))
+                replica = node.core.replicas.get(node.core.routing.shard_of(SPACE, key))
                 for what, value in _stored(node, replica, DocumentId(SPACE, key)) if replica is not None else ():
                     if secret in value:
                         raise Violation("erasures", f"{node.name} still has erased data of {key} in {what}: {value!r}")

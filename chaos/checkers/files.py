@@ -77,7 +77,7 @@ class Files(Checker):
         for shard, replica in node.core.replicas.items():
             if replica.stored.damaged:
                 continue
-            prefix = keys.records_prefix(shard, replica.cache.generation)
+            prefix = keys.checkpoints_prefix(shard, replica.cache.generation)
             for key in node.disk.keys(Family.RECORDS):
                 if key.startswith(prefix + SPACE.encode()) and hash in files_of(_state(node, key)):
                     if not replica.cache.owns(*keys.document_of(key[len(prefix) :])):
@@ -184,7 +184,7 @@ def _named(replica: ShardReplica) -> set[str]:
 def _referenced_on_disk(node: SimulatedNode, replica: ShardReplica) -> set[str]:
     """The large files of the documents that are not in memory, read from their checkpoints in case the index omits one."""
     found: set[str] = set()
-    prefix = keys.records_prefix(replica.id, replica.cache.generation)
+    prefix = keys.checkpoints_prefix(replica.id, replica.cache.generation)
     for key in node.disk.keys(Family.RECORDS):
         if key.startswith(prefix + SPACE.encode()):
             document = keys.document_of(key.removeprefix(prefix))

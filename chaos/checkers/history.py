@@ -51,7 +51,7 @@ class Call:
         return self.ended_ms is not None and self.ended_ms >= self.began_ms + self.patience_ms
 
     @property
-    def told_unchanged(self) -> bool:
+    def reported_unchanged(self) -> bool:
         """Whether the client's session reported that this write has not run and never will."""
         failure = self.reply.failure if self.reply is not None else None
         return not self.unary and failure is not None and failure.reason == "UNAVAILABLE" and failure.applied == "no"
@@ -67,23 +67,23 @@ class Call:
         if self.reply is None:
             return f"{text} ... no answer"
         failure = self.reply.failure
-        told = (
+        result = (
             f"{self.reply.epoch}.{self.reply.index} {self.reply.payload.decode()[:60]}" if failure is None else failure.reason
         )
-        return f"{text} -> {self.ended_ms:.1f} {told}"
+        return f"{text} -> {self.ended_ms:.1f} {result}"
 
 
 @dataclass(slots=True)
 class History:
     """The record of all client calls in a run, and of the positions that clients have observed.
 
-    told: the newest position of each document that any client has observed.
-    told_to: the newest position that each client has observed, by client and document.
+    observed: the newest position of each document that any client has observed.
+    observed_by: the newest position that each client has observed, by client and document.
     """
 
     calls: list[Call] = field(default_factory=list)
-    told: dict[Name, Revision] = field(default_factory=dict)
-    told_to: dict[tuple[str, Name], Revision] = field(default_factory=dict)
+    observed: dict[Name, Revision] = field(default_factory=dict)
+    observed_by: dict[tuple[str, Name], Revision] = field(default_factory=dict)
 
     def begin(
         self,
@@ -97,8 +97,8 @@ class History:
         now_ms: float,
         patience_ms: float,
     ) -> Call:
-        floor = self.told.get(name, NOWHERE)
-        own = self.told_to.get((client, name), NOWHERE)
+        floor = self.observed.get(name, NOWHERE)
+        own = self.observed_by.get((client, name), NOWHERE)
         call = Call(len(self.calls), client, kind, name, channel, payload, consistency, unary, now_ms, floor, own, patience_ms)
         self.calls.append(call)
         return call
@@ -109,9 +109,9 @@ class History:
 
     def learn(self, client: str, name: Name, place: Revision) -> None:
         """Record that a client has observed the document at `place`."""
-        self.told[name] = max(self.told.get(name, NOWHERE), place)
+        self.observed[name] = max(self.observed.get(name, NOWHERE), place)
         key = (client, name)
-        self.told_to[key] = max(self.told_to.get(key, NOWHERE), place)
+        self.observed_by[key] = max(self.observed_by.get(key, NOWHERE), place)
 
     @property
     def open(self) -> list[Call]:

@@ -64,7 +64,7 @@ class Ledgers(WorkloadChecker):
         for call, number in sends:
             if call.ok and (place[0], 0) <= call.place <= place and number not in counted:
                 raise Violation("lost", f"lost write: {number} was acknowledged, but is not in {'/'.join(name)}: {call}")
-            if call.told_unchanged and number in counted:
+            if call.reported_unchanged and number in counted:
                 raise Violation("exactly once", f"write {number} was reported as not applied, but is in the ledger: {call}")
         self._in_order(name, entries, sends)
 

@@ -53,7 +53,7 @@ class Listings:
         history = self._world.history
         created = {call.name for call in history.calls if call.kind is Kind.CREATE and call.ok}
         doubtful = {call.name for call in history.calls if call.kind is Kind.DELETE}
-        return {name: place for name, place in history.told.items() if name[0] == space and name in created - doubtful}
+        return {name: place for name, place in history.observed.items() if name[0] == space and name in created - doubtful}
 
     def ended(self, call: Call, known: dict[Name, Revision], rows: Sequence[Row], pages: Sequence[int]) -> None:
         """Check a completed listing. known: the result of `began`. pages: the number of rows on each page."""

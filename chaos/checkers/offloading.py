@@ -30,7 +30,7 @@ from cluster.shard.storage.keys import document_of
 if TYPE_CHECKING:
     from chaos.sim.world import World
 
-_PREFIX_BYTES = len(keys.records_prefix(ShardId(0), 0))
+_PREFIX_BYTES = len(keys.checkpoints_prefix(ShardId(0), 0))
 _CREATES = kinds_with(Trait.CREATES)
 """The kinds that a document that exists rejects without any change, whether it is cold or not."""
 

@@ -85,7 +85,7 @@ class Replicas(Checker):
 
     def _left(self, node: SimulatedNode, child: ShardId, name: Name) -> None:
         """Read a document's position from the new shard, if commands ran on it in the turn in which a split moved it."""
-        key = keys.record(keys.records_prefix(child, GENERATION), DocumentId(*name))
+        key = keys.checkpoint(keys.checkpoints_prefix(child, GENERATION), DocumentId(*name))
         value = node.disk.peek(Family.RECORDS, key)
         if value is not None and (Family.RECORDS, key) not in node.disk.rotten:
             record = decode_record(keys.unseal(Family.RECORDS, key, value))

@@ -47,7 +47,7 @@ class Sends(WorkloadChecker):
         """By sender and target: the fencing token of the last item that ran."""
         self._undone: set[tuple[str, ItemId]] = set()
         """Items that were reported to their senders as not run."""
-        self._told: dict[tuple[str, ItemId], tuple[int, int, int]] = {}
+        self._concluded_at: dict[tuple[str, ItemId], tuple[int, int, int]] = {}
         """By sender and item: the log location at which the sender learned the outcome."""
         self._made: dict[tuple[int, int, int], int] = {}
         """The coins of each creation, by its place in the log."""
@@ -74,8 +74,8 @@ class Sends(WorkloadChecker):
                 self._fences[sender, command.key] = delivery.fence
             self._check_run((sender, delivery.item), place)
         elif command.kind == CommandKind.SENT:
-            self._check_told(f"{SPACE}/{command.key}", command.payload)
-            self._told.setdefault((f"{SPACE}/{command.key}", decode_conclusion(command.payload).item), place)
+            self._check_conclusion(f"{SPACE}/{command.key}", command.payload)
+            self._concluded_at.setdefault((f"{SPACE}/{command.key}", decode_conclusion(command.payload).item), place)
         elif command.kind == CommandKind.FORGET:
             self.world.marks["senders_forgotten"] += 1
 
@@ -86,7 +86,7 @@ class Sends(WorkloadChecker):
             raise Violation("sends", f"message {item} ran twice: at {place}, and earlier at {self._ran[item]}")
         self.world.marks["items_run"] += 1
 
-    def _check_told(self, sender: str, payload: bytes) -> None:
+    def _check_conclusion(self, sender: str, payload: bytes) -> None:
         conclusion = decode_conclusion(payload)
         item = (sender, conclusion.item)
         if (conclusion.code >= 0) != (item in self._ran):
@@ -112,7 +112,7 @@ class Sends(WorkloadChecker):
             record = records.get((SPACE, sender.removeprefix(f"{SPACE}/")))
             if has(place) and record is not None and record.epoch and (record.epoch, record.index) < item[:2]:
                 raise Violation("sends", f"the restore includes the delivery of {(sender, item)} at {place}, but not its send")
-            if has(self._told.get((sender, item))) and not has(place):
+            if has(self._concluded_at.get((sender, item))) and not has(place):
                 raise Violation(
                     "sends", f"the restore includes the outcome of {(sender, item)}, but not its delivery at {place}"
                 )

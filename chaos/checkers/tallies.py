@@ -32,7 +32,7 @@ class Tallies(WorkloadChecker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._told: dict[tuple[Name, Revision], bytes] = {}
+        self._returned: dict[tuple[Name, Revision], bytes] = {}
         self._acknowledged: Counter[Name] = Counter()
         self._attempted: Counter[Name] = Counter()
         """The sum of the increments that may have been applied."""
@@ -60,10 +60,10 @@ class Tallies(WorkloadChecker):
         self._acknowledged[call.name] += _amount(call)
         self._check_sum(call.name, msgspec.json.decode(call.reply.payload), least)
         place = (call.name, call.place)
-        if self._told.setdefault(place, call.reply.payload) != call.reply.payload:
+        if self._returned.setdefault(place, call.reply.payload) != call.reply.payload:
             raise Violation(
                 "tallies",
-                f"{call} returned a different sum than {self._told[place]!r}, which was returned for the same position",
+                f"{call} returned a different sum than {self._returned[place]!r}, which was returned for the same position",
             )
 
     def finished(self) -> None:

@@ -13,7 +13,7 @@ class SecretRotationChecker(Checker):
     It applies to the `stolen-node` scenario.
     """
 
-    def told(self, stolen: NodeId, name: NodeId, node: NodeId, secrets: str) -> None:
+    def check_join(self, stolen: NodeId, name: NodeId, node: NodeId, secrets: str) -> None:
         """Check a join that `node` accepted under `name` from the attacker who holds the credentials of `stolen`.
 
         The node may not know of the theft yet. In that case it must not return secrets or admit a new member.

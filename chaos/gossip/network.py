@@ -118,7 +118,7 @@ class Network:
         self._numbers = itertools.count()
         self._streams: dict[int, tuple[Host, int, int]] = {}
         self._stream_numbers = itertools.count(1)
-        self._news = False
+        self._changed = False
         """Whether a host has started or changed its membership view since `run` last evaluated its condition."""
         self._names = [NodeId(f"n{number}") for number in range(count)]
         self.seeds: tuple[Endpoint, ...] = tuple((f"host-{name}", 7402) for name in self._names[:3])
@@ -178,12 +178,12 @@ class Network:
         """
         start_ms = self.now_ms
         end_ms = start_ms + duration_ms
-        self._news = True
+        self._changed = True
         while self._queue and self._queue[0][0] <= end_ms:
             self.now_ms, _, action = heapq.heappop(self._queue)
             action()
-            if until is not None and self._news:
-                self._news = False
+            if until is not None and self._changed:
+                self._changed = False
                 if until():
                     return self.now_ms - start_ms
         self.now_ms = end_ms
@@ -202,7 +202,7 @@ class Network:
         self.hosts[name] = self._by_endpoint[endpoint] = host
 
         def start() -> None:
-            host.up = self._news = True
+            host.up = self._changed = True
             host.core = self._core(host)
             if self._remembered:
                 self._step(host, SavedMembers(self._remembered))
@@ -254,7 +254,7 @@ class Network:
         if host.core.deadline_ms != deadline_ms:
             self._arm(host)
         if effects.changes:
-            self._news = True
+            self._changed = True
             host.changes += [(self.now_ms, change) for change in effects.changes]
         host.superseded_by = max(host.superseded_by, effects.superseded_by)
         for target, data in effects.datagrams:

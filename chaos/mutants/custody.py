@@ -203,8 +203,8 @@ def thaw_deletes_checkpoint(patch: Patch) -> None:
         changed: list[LiveDocument] = real(applier, task, turn)
         for live, ran in task.rows:
             if ran.commands[0].kind == CommandKind.THAW:
-                prefix = keys.records_prefix(applier._shard, applier._cache.generation)
-                turn.batch.delete(Family.RECORDS, keys.record(prefix, live.id))
+                prefix = keys.checkpoints_prefix(applier._shard, applier._cache.generation)
+                turn.batch.delete(Family.RECORDS, keys.checkpoint(prefix, live.id))
         return changed
 
     real = patch.set(Applier, "_remember", remember)

@@ -42,9 +42,9 @@ def follower_sleeps_unwatched(patch: Patch) -> None:
     def rest(state: State, now_ms: float) -> None:
         original(state, now_ms)
         if state.role is Role.FOLLOWER and not state.writes:
-            state.asleep = True
+            state.quiesced = True
 
-    original = patch.set(quiescence, "sleep_if_idle", rest)
+    original = patch.set(quiescence, "quiesce_if_idle", rest)
 
 
 @mutant("a group that quiesces instead of campaigning keeps its election slot", checker="elections")

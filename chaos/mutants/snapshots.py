@@ -82,11 +82,11 @@ def history_missing_on_one_node(patch: Patch) -> None:
 
 @mutant("an idle leader checks its quorum every five milliseconds", UNTRIGGERED, checker="polling")
 def leader_polls(patch: Patch) -> None:
-    def sleep_if_idle(state: State, now_ms: float) -> None:
+    def quiesce_if_idle(state: State, now_ms: float) -> None:
         if state.role is Role.LEADER:
             state.check_quorum_ms = min(state.check_quorum_ms, now_ms + 5.0)
 
-    patch.set(quiescence, "sleep_if_idle", sleep_if_idle)
+    patch.set(quiescence, "quiesce_if_idle", quiesce_if_idle)
 
 
 @mutant(

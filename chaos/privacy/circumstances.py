@@ -18,7 +18,7 @@ from chaos.privacy.watcher import NOWHERE, Watcher
 from chaos.privacy.world import World
 from cluster.documents.api.document import Document
 from cluster.errors import HistoryTrimmed
-from cluster.shard.reads.viewers import USUAL_CROWDS
+from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,8 +93,8 @@ def _guesses_a_position(world: World, script: Script) -> bool:
     return bool(guesser.deltas)
 
 
-def _in_a_crowd(world: World, script: Script) -> bool:
-    world.open(*(Watcher(world.subject, OWNER) for _ in range(USUAL_CROWDS.viewers_min)))
+def _in_watch_group(world: World, script: Script) -> bool:
+    world.open(*(Watcher(world.subject, OWNER) for _ in range(DEFAULT_GROUP_LIMITS.viewers_min)))
     world.run([[]])
     joined = world.viewer.deltas[-1].crowd != 0
     world.run_each(script)
@@ -224,7 +224,7 @@ CIRCUMSTANCES: Final = {
     "restart": Circumstance(partial(_resumes, together=False, restart=True)),
     "restart together": Circumstance(partial(_resumes, together=True, restart=True)),
     "guesses a position": Circumstance(_guesses_a_position),
-    "crowd": Circumstance(_in_a_crowd),
+    "crowd": Circumstance(_in_watch_group),
     "changes arguments": Circumstance(_changes_arguments, _takes_arguments),
     "created again": Circumstance(_created_again, lambda shape: shape.exit == "presence" and shape.in_python),
     "upgrade": Circumstance(_upgrade, _has_versions),

@@ -143,7 +143,7 @@ class _Clients:
 
     def deploy(self) -> None:
         """Create the cluster's metadata and both spaces."""
-        shard_map = base64.b64encode(self.leader.core.router.map.encode()).decode()
+        shard_map = base64.b64encode(self.leader.core.routing.map.encode()).decode()
         self.complete([self._system(Kind.CREATE, "", shard_map=shard_map)])
         self.complete([self._deployment(OTHER_SPACE, bundle_of(subjects.HEALTHY)), self._deployment(SPACE, self._code())])
 

@@ -51,13 +51,13 @@ class AccessChanges(Observer):
         self._add_issuer(_fetched(0), lambda: self._added(), fetched=True)
 
     def _added(self) -> None:
-        told = self.world.access
+        checker = self.world.access
         for user in USERS:
-            self._later("revoke_tokens", lambda user=user: told.revoked(user), principal=user)  # type: ignore[misc]
+            self._later("revoke_tokens", lambda user=user: checker.revoked(user), principal=user)  # type: ignore[misc]
         for number in range(1, FETCHES + 1):
             self._later("replace_keys", lambda: None, name=AUTHORITY, url=ISSUER, keys=_fetched(number))
         self.world.after(
-            self._source.uniform(0.0, SAFETY_MS / 2), "call", lambda: self._add_issuer(GIVEN, told.given, fetched=False)
+            self._source.uniform(0.0, SAFETY_MS / 2), "call", lambda: self._add_issuer(GIVEN, checker.given, fetched=False)
         )
 
     def _add_issuer(self, keys: tuple[SigningKey, ...], decided: Callable[[], None], *, fetched: bool) -> None:

@@ -69,7 +69,7 @@ KEY: Final = "document"
 ENDED: Final = "ended "
 REACHED: Final = "reached "
 """Prefixes of the coverage marks for message outcomes and for the labels that a test reports as reached."""
-_TOLD: Final = {
+_LOG_FORMATS: Final = {
     "actor": "{who} {what}",
     "fault": "fault: {what}",
     "crash": "{who} crashes",
@@ -148,7 +148,7 @@ class AuthoredTestDriver(Observer):
         self._in_key = b"%b\0%b\0" % (self.name[0].encode(), self.name[1].encode())
         """The bytes that identify the document in its history keys."""
         self._checked: Revision = NOWHERE
-        self._told: Revision = NOWHERE
+        self._next_to_report: Revision = NOWHERE
         """The next position whose alarm or answer has not been added to `log`."""
         self._seats: list[_ActorDriver] = []
         self._calls: list[Call] = []
@@ -304,7 +304,7 @@ class AuthoredTestDriver(Observer):
         """The document at the most advanced replica, or None if no node currently has it."""
         found: list[LiveDocument] = []
         for node in self.world.running():
-            replica = node.core.replicas.get(node.core.router.shard_of(*self.name))
+            replica = node.core.replicas.get(node.core.routing.shard_of(*self.name))
             if replica is not None:
                 with suppress(CodeMissing, StorageDamaged):  # other replicas have an intact copy
                     found.append(replica.cache.get(*self.name))
@@ -316,22 +316,22 @@ class AuthoredTestDriver(Observer):
 
     def noted(self, kind: str, who: str, what: str) -> None:
         """Add a user action or a fault to the author's log."""
-        if self._seats and kind in _TOLD:
+        if self._seats and kind in _LOG_FORMATS:
             passed_ms = self.world.now_ms - self.world.began_ms
-            told = self._fault(what) if kind == "fault" else what
-            self.log.append(f"{passed_ms:7.0f} ms  {_TOLD[kind].format(who=who, what=told)}")
+            description = self._fault(what) if kind == "fault" else what
+            self.log.append(f"{passed_ms:7.0f} ms  {_LOG_FORMATS[kind].format(who=who, what=description)}")
 
     def _fault(self, what: str) -> str:
         """Summarize a fault: its kind, its target, and when it ends."""
         span, kind, *details = what.split()
         begins, _, ends = span.partition("..")
-        told = [kind.replace("_", " ")]
+        words = [kind.replace("_", " ")]
         for name, _, value in (detail.partition("=") for detail in details):
             if name == "client":
-                told.append(f"of {self._seats[int(value)].actor.who}")
+                words.append(f"of {self._seats[int(value)].actor.who}")
             elif name in ("node", "shard"):
-                told.append(f"of {value if name == 'node' else f'shard {value}'}")
-        return " ".join([*told, *([f"until {ends} ms"] if ends != begins else [])])
+                words.append(f"of {value if name == 'node' else f'shard {value}'}")
+        return " ".join([*words, *([f"until {ends} ms"] if ends != begins else [])])
 
     # -- observer events ---------------------------------------------------------------------------------------------
 
@@ -339,11 +339,11 @@ class AuthoredTestDriver(Observer):
         if command.space == self.name[0]:
             live = node.core.replicas[shard].cache.peek(*self.name)  # type: ignore[index]
             self._check(live)
-            if live is None or command.key != self.name[1] or (live.epoch, live.index) < self._told:
+            if live is None or command.key != self.name[1] or (live.epoch, live.index) < self._next_to_report:
                 return  # already logged from another replica
-            if told := handler_of(live, command.kind, command.payload):
-                self._told = (live.epoch, live.index + 1)
-                self.world.note("actor", *told.split(" ", 1))
+            if handler_run := handler_of(live, command.kind, command.payload):
+                self._next_to_report = (live.epoch, live.index + 1)
+                self.world.note("actor", *handler_run.split(" ", 1))
 
     def applied(self, node: SimulatedNode) -> None:
         for replica in node.core.replicas.values():
@@ -425,12 +425,12 @@ class AuthoredTestDriver(Observer):
     def _on_time(self) -> None:
         self._workers.timetable.run()
 
-    def _submit(self, who: str, payload: bytes, key: bytes, told: OnReply) -> None:
+    def _submit(self, who: str, payload: bytes, key: bytes, on_reply: OnReply) -> None:
         """See `chaos.authored.workers.Submit`."""
         operation = Operation(0, Kind.ANSWER, *self.name, who, payload=payload, session=key)
 
         def answered(reply: Reply) -> None:
-            told(None if reply.failure is None else error_of(reply.failure))
+            on_reply(None if reply.failure is None else error_of(reply.failure))
 
         UnaryCall(self.world, self.world.streams.named(f"authored/{key.hex()}"), operation, answered).start()
 

@@ -110,7 +110,7 @@ BOUNDS: Final = (
     Bound("node.core.peers.liveness", "ROUNDS_KEPT", 4),
     PACED,
     Bound("node.core.retention.log_age", "AT_ONCE", 1),
-    Bound("node.core.replicas.peer_failures", "TOLD_PER_TURN", 1),
+    Bound("node.core.replicas.peer_failures", "NOTIFIED_PER_TURN", 1),
     Bound("node.core.replicas.unquiesce", "LOOKED_AT_PER_TURN", 1),
     Bound("node.core.replicas.unquiesce", "WAKES_PER_TURN", 1),
     Bound("node.core.schedule", "STANDING_MAX", 1),

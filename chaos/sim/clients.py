@@ -301,7 +301,7 @@ class SessionClient:
                 if isinstance(each, Reply) and (pending := self.machine._in_flight.get(each.id)) is not None:
                     session = scoped_session(self.principal, pending.document.session)
                     name = (pending.intent.space, pending.intent.key, session, pending.sequence)
-                    self.world.balances.told(each, name, self._sent_ms[each.id])
+                    self.world.balances.record_reply(each, name, self._sent_ms[each.id])
                     if (call := self._calls.get(pending.intent.ticket)) is not None:
                         call.in_doubt = pending.ambiguous
             self._step(Received(events))
@@ -480,7 +480,7 @@ class UnaryCall:
         stream.close()
         self._stream = None
         asked = self._operation
-        self._world.balances.told(reply, (asked.space, asked.key, asked.session, asked.sequence), self._sent_ms)
+        self._world.balances.record_reply(reply, (asked.space, asked.key, asked.session, asked.sequence), self._sent_ms)
         if reply.failure is not None and reply.failure.retryable:
             self._retry(reply.failure)
             return

@@ -78,7 +78,7 @@ def _misplaced(world: World, leader: ShardReplica) -> list[str]:
         holds = leader.id in node.core.replicas
         if holds != (node.name in places.values()):
             found.append(f"{node.name} {'still holds' if holds else 'does not hold'} a replica of shard {leader.id}")
-        named = {place.node for place in node.core.router.map.shard(leader.id).replicas}
+        named = {place.node for place in node.core.routing.map.shard(leader.id).replicas}
         has_left = not holds and node.name in named and all(world.nodes[name].up for name in named)
         if some_gone and not has_left:
             continue  # its replicas are being replaced, and a map may name a lost node until that is done

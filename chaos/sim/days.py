@@ -561,7 +561,7 @@ class MembershipRunner(Observer):
                     config, own = config_of(name, "a"), replace(copy, node=name)
                     with contextlib.suppress(ClusterError):  # the attempt is rejected
                         answer = await introduce(node, other.name, config, CLUSTER, directory, own)
-                        world.trust.told(stolen, name, other.name, answer.secrets)
+                        world.trust.check_join(stolen, name, other.name, answer.secrets)
 
     def _removed(self, name: NodeId) -> bool:
         """Whether every running node knows that this one was removed."""

@@ -278,7 +278,7 @@ class Divergences(Checker):
             opened = node.core.replica_set.divergences.reports.open.values()
             # A report stays open while a lost node cannot confirm it. But the other nodes must reach a decision.
             due = [report for report in opened if report.remedy is Resolution.WAITING or not self._a_node_is_lost]
-            found += [f"{node.name} has an unresolved divergence: {report.told()}" for report in due]
+            found += [f"{node.name} has an unresolved divergence: {report.describe()}" for report in due]
         decided = [key for key in sorted(self._created) if not self.undecided((SPACE, key))]
         found += [f"{SPACE}/{key} differs" for key in decided if len(self._records((SPACE, key))) > 1]
         return found + self.world.thaws.unfinished()
@@ -368,7 +368,7 @@ class Divergences(Checker):
     def _records(self, name: Name) -> dict[bytes, list[str]]:
         records: dict[bytes, list[str]] = {}
         for node in self.world.running():
-            replica = node.core.replicas.get(node.core.router.shard_of(*name))
+            replica = node.core.replicas.get(node.core.routing.shard_of(*name))
             try:
                 if replica is not None:
                     records.setdefault(replica.cache.get(*name).record(), []).append(str(node.name))
@@ -382,13 +382,15 @@ class Divergences(Checker):
             for report in node.core.replica_set.divergences.reports.all():
                 self.world.marks["divergences_found"] += 1
                 if not self.differs(report.name, report.epoch):
-                    raise Violation("divergence", f"a document diverged without an injected fault: {report.told()}")
+                    raise Violation("divergence", f"a document diverged without an injected fault: {report.describe()}")
                 if report.epoch in self._undecided.get(report.key, ()):
                     self.world.marks["divergences_undecided"] += 1
                 elif report.remedy not in (
                     (Resolution.HEALED, Resolution.HEALING) if self._a_node_is_lost else (Resolution.HEALED,)
                 ):
-                    raise Violation("divergence", f"{node.name} ends the run with an unresolved divergence: {report.told()}")
+                    raise Violation(
+                        "divergence", f"{node.name} ends the run with an unresolved divergence: {report.describe()}"
+                    )
         for key, created in self._created.items():
             if created and not self.undecided((SPACE, key)):
                 self._check_content(key)
@@ -398,7 +400,7 @@ class Divergences(Checker):
         start = self._thaws[key][epoch][1] if epoch else []
         acked = {number for number, acked_in in self._acked[key].items() if acked_in >= epoch}
         for node in self.world.running():
-            replica = node.core.replicas.get(node.core.router.shard_of(SPACE, key))
+            replica = node.core.replicas.get(node.core.routing.shard_of(SPACE, key))
             if replica is None or not replica.serves:
                 continue
             live = replica.cache.get(SPACE, key)

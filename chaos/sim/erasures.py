@@ -55,13 +55,13 @@ class Erasures(Observer):
 
     def _tell(self, key: str, reply: Reply) -> None:
         secret = self._source.randrange(*SECRETS)
-        told, forget = {"amount": secret}, {"amount": -secret}
+        remember, forget = {"amount": secret}, {"amount": -secret}
         erase = partial(self._later, partial(self._erase, key, secret))
         self._orders.ask(
             Kind.SEND,
             key,
             "add",
-            told,
+            remember,
             (1, 2),
             lambda reply: self._orders.ask(Kind.SEND, key, "add", forget, (1, 3), lambda reply: erase(), b"0"),
             b"%d" % secret,

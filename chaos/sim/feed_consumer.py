@@ -80,7 +80,7 @@ class FeedConsumer(Observer):
         if "changes" not in page:
             raise Violation("feeds", f"a feed received the response to a different query: {page}")
         for change in page["changes"]:
-            self._told(change["document"], change["value"]["number"] if change["value"] else 0)
+            self._on_change(change["document"], change["value"]["number"] if change["value"] else 0)
         self._after = page["after"]
         chance = self._source.random()
         if chance < SAVED_SHARE:
@@ -89,7 +89,7 @@ class FeedConsumer(Observer):
             self._after, self._copy = self._saved[0], dict(self._saved[1])
         self.world.after(0.0 if page["more"] else PAUSE_MS, "call", self._ask)
 
-    def _told(self, key: str, number: int) -> None:
+    def _on_change(self, key: str, number: int) -> None:
         """Apply one change from the feed. number: 0 if the document does not contribute to the aggregate."""
         omitted = not number and self.world.aggregates.may_omit
         if number < self._newest.get(key, 0) and not omitted and not self._deleted(key):

@@ -95,7 +95,7 @@ def leader_and_gateway(world: World) -> tuple[SimulatedNode, SimulatedNode] | No
     nodes = world.running()
     if len(nodes) < len(world.nodes) or any(node.lost for node in nodes):
         return None
-    shard = nodes[0].core.router.shard_of(*NAME)
+    shard = nodes[0].core.routing.shard_of(*NAME)
     leaders = [node for node in nodes if shard in node.core.replicas and node.core.replicas[shard].serves]
     if len(leaders) != 1:
         return None

@@ -75,8 +75,8 @@ class LateDuplicates(Observer):
                 again = msgspec.structs.replace(delivery, fence=machine.fence)
                 self._deliver(msgspec.structs.replace(command, payload=msgspec.json.encode(again)))
 
-        def told(reply: Reply) -> None:
-            go_on(machine.told(decode_memory(reply.payload)))
+        def on_reply(reply: Reply) -> None:
+            go_on(machine.on_dedup_state(decode_memory(reply.payload)))
 
         def confirmed(reply: Reply) -> None:
             if reply.payload == b"true":
@@ -84,7 +84,7 @@ class LateDuplicates(Observer):
 
         first = machine.begin(delivery.item, cut=False, creates=False)
         assert first is DeliveryAction.GLANCE, "it knows no fence"
-        self._ask(Kind.READ, target, command.principal, HEARD_CHANNEL, b"", told)
+        self._ask(Kind.READ, target, command.principal, HEARD_CHANNEL, b"", on_reply)
 
     def _ask(
         self, kind: Kind, document: str, who: str, channel: str, payload: bytes, then: Callable[[Reply], None] | None = None

@@ -217,11 +217,11 @@ class Network:
         """Break a connection. The sender is notified, and reconnects."""
         if not link.up:
             return
-        told = link.broken is not None
+        notified = link.broken is not None
         self._down(link)
         sender = self._nodes[link.sender]
         if sender.up:
-            if not told:
+            if not notified:
                 sender.on_disconnected(link.receiver, False)
             self._dial_later(link)
 

@@ -187,7 +187,7 @@ class OperatorEdits(Observer):
     def _fork_if(self, space: str, key: str, fits: Callable[[LiveDocument], bool], fork: str) -> bool:
         """Fork a document if some replica's copy satisfies `fits`. Returns whether one did."""
         for node in self.world.running():
-            replica = node.core.replicas.get(node.core.router.shard_of(space, key))
+            replica = node.core.replicas.get(node.core.routing.shard_of(space, key))
             live = replica.cache.peek(space, key) if replica is not None else None
             if live is not None and live.instance is not None and fits(live):
                 order = {

@@ -145,7 +145,7 @@ class Overload:
         """Check that a leader proposes no messages while its apply lags, and responds to all of them afterwards."""
         world = self._world
         for node in list(world.running()):
-            replica = node.core.replicas.get(node.core.router.shard_of(SPACE, KEY))
+            replica = node.core.replicas.get(node.core.routing.shard_of(SPACE, KEY))
             if replica is not None and replica.serves:
                 for after_ms in range(0, STALL_MS, TRICKLE_MS):
                     self._later(world.now_ms + after_ms, "small@sim", 0)

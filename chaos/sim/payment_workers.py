@@ -169,11 +169,11 @@ class _Process:
 
     async def _work(self) -> None:
         world, source = self._world, self._source
-        self.working = WorkerPool(CONCURRENCY, self._told, lambda: int(world.true_wall_ms), source)
+        self.working = WorkerPool(CONCURRENCY, self._report, lambda: int(world.true_wall_ms), source)
         client: Any = self._client
         self.working.serve(client, SPACE, [self._function()])
 
-    def _told(self, text: str) -> None:
+    def _report(self, text: str) -> None:
         self._world.marks["cashiers_failed"] += 1
         if text.endswith(CRASHED) and not self._cashiers.is_mended:
             self._cashiers.is_mended = True
@@ -307,14 +307,14 @@ class _Client:
         self._cashiers.sent.add(ask)
         document = wire.Document(space=space, key=key)
         operation = codec.write_operation(Kind.ANSWER, document, "", payload, once.encode(), PRINCIPAL, LIMITS)
-        told: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+        replied: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
 
         def answered(reply: Reply) -> None:
-            if not told.done():
-                told.set_result(reply)
+            if not replied.done():
+                replied.set_result(reply)
 
         UnaryCall(self._world, self._source, operation, answered, patience_ms=PATIENCE_MS).start()
-        reply = await told
+        reply = await replied
         error = None if reply.failure is None else error_of(reply.failure)
         if not isinstance(error, RetryableError | InvalidPayload | HandlerRefused):
             self.closed.add(ask)
@@ -455,7 +455,7 @@ class _WorkBackend(_Backend):
 
     @property
     def parts(self) -> list[int]:  # type: ignore[override]
-        return [each.shard for each in self._node.core.router.map.shards if each.shard != SYSTEM_SHARD]
+        return [each.shard for each in self._node.core.routing.map.shards if each.shard != SYSTEM_SHARD]
 
     def open(self, deliver: Deliver, principal: str = "") -> _ShardStream:
         def delivered(batch: list[Reply | Delta]) -> None:

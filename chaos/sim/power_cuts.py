@@ -44,14 +44,14 @@ def _nothing(_: LogCommand) -> None:
 class _LoneNode:
     """A single-node cluster that loses power at random commands, together with the client that checks it.
 
-    _told: the newest position of each `purse` document that the client has observed.
+    _observed: the newest position of each `purse` document that the client has observed.
     """
 
     def __init__(self, world: World) -> None:
         self._source = world.streams.named("power cuts")
         self._node = SimulatedNode(self._source.getrandbits(32), int(world.true_wall_ms), world.settings)
         self._node.deploy(SPACE, BUNDLE)
-        self._told: dict[str, tuple[int, int]] = {}
+        self._observed: dict[str, tuple[int, int]] = {}
         for key in KEYS:
             self._send(Kind.CREATE, key)
 
@@ -70,7 +70,7 @@ class _LoneNode:
             assert isinstance(reply, Reply)
             if reply.failure is not None:
                 raise Violation("power", f"a purse rejected {channel or kind.name}: {reply.failure.message}")
-            self._told[key] = max(self._told.get(key, (0, 0)), (reply.epoch, reply.index))
+            self._observed[key] = max(self._observed.get(key, (0, 0)), (reply.epoch, reply.index))
             return reply
         return None
 
@@ -94,12 +94,12 @@ class _LoneNode:
     def check(self) -> None:
         """Check that no acknowledged write is lost and that coins are conserved. Raises Violation."""
         coins = 0
-        for key, told in dict(self._told).items():
+        for key, observed in dict(self._observed).items():
             reply = self._send(Kind.READ, key)
             assert reply is not None, "the power is on"
-            if (reply.epoch, reply.index) < told:
+            if (reply.epoch, reply.index) < observed:
                 raise Violation(
-                    "power", f"lost write: purse {key} is at index {reply.index}, but index {told[1]} was acknowledged"
+                    "power", f"lost write: purse {key} is at index {reply.index}, but index {observed[1]} was acknowledged"
                 )
             view = msgspec.json.decode(reply.payload)
             if view["away"]:

@@ -23,12 +23,12 @@ def await_quiescence(world: World) -> None:
     """Run until each replica has been seen without a pending timer. It may wake again afterwards."""
     restless = _awake(world)
 
-    def all_slept() -> bool:
+    def all_quiesced() -> bool:
         restless.intersection_update(_awake(world))
         return not restless
 
     with world.following.resting():
-        if not world.run_until(world.now_ms + WITHIN_MS, all_slept):
+        if not world.run_until(world.now_ms + WITHIN_MS, all_quiesced):
             who = ", ".join(f"shard {shard} at {node}" for shard, node in sorted(restless))
             raise Violation("quiescence", f"idle for {WITHIN_MS:.0f} ms, but never quiescent: {who}")
 

@@ -109,7 +109,6 @@ class _Before:
     """
 
     __slots__ = (
-        "asleep",
         "commit",
         "configured",
         "event",
@@ -118,6 +117,7 @@ class _Before:
         "last",
         "lost_leader",
         "now_ms",
+        "quiesced",
         "retiring",
         "role",
         "snapshot",
@@ -129,7 +129,7 @@ class _Before:
     def __init__(self, state: State, event: Event, now_ms: float) -> None:
         self.event = event
         self.now_ms = now_ms
-        self.asleep = state.asleep
+        self.quiesced = state.quiesced
         self.role = state.role
         self.term = state.term
         self.commit = state.commit_index
@@ -145,8 +145,8 @@ class _Before:
 
     def compare(self, state: State, effects: Effects, marks: Counter[str]) -> None:
         """Count what happened in this step."""
-        if self.asleep or state.asleep:
-            self._count_sleep(state, marks)
+        if self.quiesced or state.quiesced:
+            self._count_quiescence(state, marks)
         if self.role is not state.role:
             self._count_role(state, marks)
         if type(self.event) is Receive:
@@ -165,9 +165,9 @@ class _Before:
         elif isinstance(effects.refusal, ChangePending):
             marks["changes_refused_as_pending"] += 1
 
-    def _count_sleep(self, state: State, marks: Counter[str]) -> None:
+    def _count_quiescence(self, state: State, marks: Counter[str]) -> None:
         kind = type(self.event)
-        if not self.asleep:
+        if not self.quiesced:
             leaderless = state.leader is None
             who = "leaders" if state.role is Role.LEADER else "leaderless" if leaderless else "followers"
             marks[f"{who}_slept"] += 1

@@ -184,7 +184,7 @@ def _survivor(world: World) -> LoneNode | None:
         return None
     last = sound[0]
     disk, shards = world.old_disks.get(last.name, (last.disk, 0))
-    if disk.rotten or disk.torn or shards != len(last.core.router.map.shards):
+    if disk.rotten or disk.torn or shards != len(last.core.routing.map.shards):
         disk = last.disk  # a shard is not split while one of its voters is down
     disk = disk.after_crash(disk.unsynced_batches)
     disk.seen = lambda disk, batch: None

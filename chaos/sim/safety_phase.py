@@ -43,7 +43,7 @@ def heal(world: World) -> None:
     scenario = world.scenario
     world.note("heal", "world", "")
     if scenario.archive is not None and scenario.archive.recovers and scenario.archive.late:
-        world.old_disks = {node.name: (node.disk.copied(), len(node.core.router.map.shards)) for node in world.running()}
+        world.old_disks = {node.name: (node.disk.copied(), len(node.core.routing.map.shards)) for node in world.running()}
     world.sites.disarm()
     world.authored.heal()
     world.cashiers.heal()

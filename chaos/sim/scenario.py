@@ -82,7 +82,7 @@ from cluster.node.core.snapshot.sender import CHUNK_BYTES
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import COMMANDS_MAX
 from cluster.shard.placement.rules import PlacementRules
-from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
+from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
 
 PATIENT_MS = 600_000.0
 """A timeout that is longer than any run, so every accepted operation must get a response."""
@@ -129,7 +129,7 @@ FORGETFUL = 0.2
 """Share of seeds in which nodes delete old history."""
 ROUTED = 0.1
 """Share of MIXED seeds in which the clients connect through routers."""
-SMALL_CROWDS = 0.3
+SMALL_WATCH_GROUPS = 0.3
 """Share of seeds in which even a single viewer is served through a watch group."""
 
 
@@ -153,7 +153,7 @@ class Limits:
     snapshot_chunk_bytes: the size of a snapshot chunk.
     snapshot_bytes_per_second: the rate limit for snapshot and history transfers.
     leader_fault: a fault that continues to affect one leader after all other faults are healed.
-    crowds: the thresholds at which viewers of the same document are served together, as a watch group.
+    watch_group_limits: the thresholds at which viewers of the same document are served together, as a watch group.
     notice_after_ms: how long a leader waits to piggyback a new commit index on new entries before it sends the commit index in
     a message of its own.
     log_bytes_max: the budget for all Raft logs of a node.
@@ -192,7 +192,7 @@ class Limits:
     reply_timeout_ms: float
     snapshot_chunk_bytes: int
     leader_fault: LeaderFault | None
-    crowds: WatchGroupLimits
+    watch_group_limits: WatchGroupLimits
     notice_after_ms: float
     standby_delay_ms: float
     snapshot_bytes_per_second: int = CoreConfig().snapshot_bytes_per_second
@@ -630,7 +630,9 @@ def draw_limits(streams: Streams, *, clients: int, leased: float) -> Limits:
         reply_timeout_ms=shape.choice((2_000.0, 2_000.0, PATIENT_MS)),
         snapshot_chunk_bytes=shape.choice((1, 1024, CHUNK_BYTES)),
         leader_fault=shape.choice(SEEN_BY_RAFT) if shape.random() < LEADER_FAULTS else None,
-        crowds=WatchGroupLimits(1, 1, shape.choice((1, 1_000))) if shape.random() < SMALL_CROWDS else USUAL_CROWDS,
+        watch_group_limits=WatchGroupLimits(1, 1, shape.choice((1, 1_000)))
+        if shape.random() < SMALL_WATCH_GROUPS
+        else DEFAULT_GROUP_LIMITS,
         notice_after_ms=shape.choice((0.0, 50.0, 50.0)),
         standby_delay_ms=shape.choice((0.0, 10.0, 10.0, 10.0)),
     )

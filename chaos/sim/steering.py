@@ -75,7 +75,7 @@ def _is_forwarded(page: SessionClient) -> bool:
     if page.stream is None or ROOM not in page.watching:
         return False
     core = page.stream.node.core
-    replica = core.replicas.get(core.router.shard_of(*ROOM))
+    replica = core.replicas.get(core.routing.shard_of(*ROOM))
     return replica is None or not replica.leads
 
 
@@ -87,7 +87,7 @@ def _moves(world: World, policies: dict[NodeId, Steering], pages: list[SessionCl
     for node in world.running():
         core, here = node.core, node.name
         own = {page: Page(page.name.encode(), here, page.watching) for page in pages if _gateway(page) == here}
-        directory = DocumentDirectory(core.router, core.clients.routes, core.metadata, core.programs, addresses)
+        directory = DocumentDirectory(core.routing, core.clients.routes, core.metadata, core.programs, addresses)
         others = [(address, served[name]) for name, address in addresses.items() if name != here]
         policy = policies.setdefault(here, Steering())
         steps = policy.moves(dict.fromkeys(own, world.now_ms), own, directory, others, world.now_ms, source)

@@ -76,7 +76,7 @@ class Thaws:
         """The document's epoch and checkpoint on each responsive node that has it."""
         found = {}
         for node in self._world.nodes.values():
-            shard = node.core.router.shard_of(space, key) if node.answers else None
+            shard = node.core.routing.shard_of(space, key) if node.answers else None
             replica = node.core.replicas.get(shard) if shard is not None and self._world.accepts_clients(node) else None
             if replica is None or not replica.health.may_compare:
                 continue

@@ -185,7 +185,7 @@ class UploadWorkload(Observer):
     def _record(self, key: str) -> DocumentCheckpoint | None:
         """The album's checkpoint at its leader."""
         for node in self.world.running():
-            replica = node.core.replicas.get(node.core.router.shard_of(SPACE, key))
+            replica = node.core.replicas.get(node.core.routing.shard_of(SPACE, key))
             if replica is not None and replica.serves:
                 with suppress(StorageError):  # the next leader can read it
                     body = replica.cache.record(DocumentId(SPACE, key))

@@ -31,7 +31,7 @@ def warm_up(world: World) -> None:
     """Start the cluster and deploy all code everywhere."""
     for node in world.nodes.values():
         node.boot()
-    shard_map = base64.b64encode(next(iter(world.nodes.values())).core.router.map.encode()).decode()
+    shard_map = base64.b64encode(next(iter(world.nodes.values())).core.routing.map.encode()).decode()
     steps = [("", Kind.CREATE, {"shard_map": shard_map, **world.placement.registry()})]
     spaces = world.spaces = _spaces(world)
     steps += [

@@ -722,7 +722,7 @@ class World:
     def final_view(self, name: Name, client: str) -> Any:
         """What a client sees of a document, at the leader of its shard. None if the document does not exist."""
         for node in self.running():
-            replica = node.core.replicas.get(node.core.router.shard_of(*name))
+            replica = node.core.replicas.get(node.core.routing.shard_of(*name))
             if replica is not None and replica.serves:
                 live = self.final_document(replica, name)
                 if live.instance is not None:

@@ -233,12 +233,12 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
             report(failed, as_json)
             code = failed.code
         except ClusterError as error:
-            told = failure_of(error)
-            told.next_step = _with_names(told.next_step, options)
-            if look and told.code is Exit.UNKNOWN:
-                told.next_step = f"check before you retry: {look.format(**options)}"
-            report(told, as_json)
-            code = told.code
+            failure = failure_of(error)
+            failure.next_step = _with_names(failure.next_step, options)
+            if look and failure.code is Exit.UNKNOWN:
+                failure.next_step = f"check before you retry: {look.format(**options)}"
+            report(failure, as_json)
+            code = failure.code
         except KeyboardInterrupt:
             code = Exit.INTERRUPTED
         except BrokenPipeError:  # the reader closed the pipe, as in `moot ... | head`
@@ -246,13 +246,13 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
             _forget_unwritten(sys.stderr)
             code = Exit.DONE
         except OSError as error:
-            told = _failure_of_system(error, look.format(**options))
+            failure = _failure_of_system(error, look.format(**options))
             try:
-                report(told, as_json)
+                report(failure, as_json)
             except OSError:  # stdout itself is not writable
-                report(told, as_json=False)
+                report(failure, as_json=False)
             _forget_unwritten(sys.stdout)
-            code = told.code
+            code = failure.code
         finally:
             _OutputFormat.as_json = False
         if code:
@@ -408,13 +408,13 @@ def progress(what: str, total: int | None) -> Iterator[Callable[..., None]]:
 
 
 def _counted_in_lines(what: str, total: int | None) -> Callable[..., None]:
-    count, told_s = 0, time.monotonic()
+    count, printed_s = 0, time.monotonic()
 
     def advance(done: int | None = None) -> None:
-        nonlocal count, told_s
+        nonlocal count, printed_s
         count = count + 1 if done is None else done
-        if time.monotonic() - told_s >= LINES_S:
-            told_s = time.monotonic()
+        if time.monotonic() - printed_s >= LINES_S:
+            printed_s = time.monotonic()
             err.print(f"{what} {count:,}" + (f" of {total:,}" if total is not None else ""))
 
     return advance

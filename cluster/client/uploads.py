@@ -72,8 +72,8 @@ async def uploaded(
     for attempt in range(1, ATTEMPTS_MAX + 1):
         try:
             source.seek(start)
-            told = await _attempt(send, source, size, on_progress)
-            return uploaded_blob(told["hash"], size, media_type, told["upload"])
+            response = await _attempt(send, source, size, on_progress)
+            return uploaded_blob(response["hash"], size, media_type, response["upload"])
         except UploadLost:
             if attempt == ATTEMPTS_MAX:
                 raise
@@ -84,8 +84,8 @@ async def _attempt(
     send: Callable[[bytes], Awaitable[Any]], source: BinaryIO, size: int, on_progress: Callable[[int, int], None] | None
 ) -> Any:
     upload = secrets.token_hex(UPLOAD_DIGITS // 2)
-    told = await send(msgspec.json.encode({"id": upload, "size": size}))
-    if type(told) is not dict or told.get("upload") != upload:
+    response = await send(msgspec.json.encode({"id": upload, "size": size}))
+    if type(response) is not dict or response.get("upload") != upload:
         raise InvalidRequest("a node runs a release before 0.3, which does not accept files larger than 256 KiB")
     for offset in range(0, size, PART_BYTES):
         if on_progress is not None:

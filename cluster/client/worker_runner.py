@@ -1,6 +1,6 @@
 """Runs worker functions (`cluster.workers`) to answer the asks from a cluster's documents.
 
-    working = Working(concurrency=50, told=print)
+    working = WorkerPool(concurrency=50, report=print)
     working.serve(client, "shop", functions)      # for each space and principal
     await working.stop(grace_s=30)
 
@@ -51,7 +51,7 @@ def _unix_ms() -> int:
 class WorkerPool:
     """A worker pool that runs functions for asks with bounded concurrency.
 
-    told: called with a message for each failure.
+    report: called with a message for each failure.
     clock_ms: a clock in Unix milliseconds.
     source: the random number generator.
     """
@@ -59,11 +59,11 @@ class WorkerPool:
     def __init__(
         self,
         concurrency: int,
-        told: Callable[[str], None],
+        report: Callable[[str], None],
         clock_ms: Callable[[], int] = _unix_ms,
         source: random.Random | None = None,
     ) -> None:
-        self.told = told
+        self.report = report
         self.clock_ms = clock_ms
         self.source = source or random.Random()
         self.concurrency = concurrency
@@ -96,7 +96,7 @@ class WorkerPool:
     def _done(self, task: asyncio.Task[None]) -> None:
         self._steps.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            self.told(f"a worker has failed: {error!r}")
+            self.report(f"a worker has failed: {error!r}")
 
     async def stop(self, grace_s: float) -> None:
         """Stop accepting asks, wait up to `grace_s` seconds for running work, and release the remaining asks."""
@@ -106,7 +106,7 @@ class WorkerPool:
         while self._steps and (left_s := ends_s - loop.time()) > 0:  # a failing task may start another
             await asyncio.wait(self._steps, timeout=left_s)
         for entry in [entry for ledger in self._ledgers for entry in ledger.entries.values()]:
-            self.told(f"the worker stops with unfinished work for ask {entry.ask.id} of {entry.ask.document}")
+            self.report(f"the worker stops with unfinished work for ask {entry.ask.id} of {entry.ask.document}")
         for task in (*self._steps, *self._streams):
             task.cancel()
         await asyncio.gather(*self._steps, *self._streams, return_exceptions=True)
@@ -122,7 +122,7 @@ class _TaskBackend:
         self._functions = functions
         self._leased: dict[str, LeasedAsk] = {}
         self.ledger = Ledger()
-        self.told = working.told
+        self.report = working.report
 
     async def run(self) -> None:
         """Receive and dispatch asks until cancelled."""
@@ -143,7 +143,7 @@ class _TaskBackend:
             except ClusterError as error:
                 if error.message != refused:  # report a persistent error only once
                     refused = error.message
-                    self.told(f"{self._functions[0].principal} cannot receive asks from {self._space}: {refused}")
+                    self.report(f"{self._functions[0].principal} cannot receive asks from {self._space}: {refused}")
             await asyncio.sleep(AGAIN_S)
 
     async def _work(self, stream: Asks, leased: LeasedAsk, begins_before: datetime) -> None:

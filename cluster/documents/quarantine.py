@@ -33,13 +33,13 @@ class ReadAborted(Exception):
     the abort must not be cached as the read's result.
 
     limit: the limit that was exceeded: `steps`, or one of the values of `Runaway.limit`.
-    told: the author's source line and the cause, for operators.
+    diagnostic: the author's source line and the cause, for operators.
     """
 
-    def __init__(self, limit: str, told: str) -> None:
-        super().__init__(told)
+    def __init__(self, limit: str, diagnostic: str) -> None:
+        super().__init__(diagnostic)
         self.limit = limit
-        self.told = told
+        self.diagnostic = diagnostic
 
 
 class Host(Protocol):
@@ -68,7 +68,7 @@ class _Pause(NamedTuple):
     until_ms: float
     length_ms: float
     limit: str
-    told: str
+    diagnostic: str
 
 
 class Quarantine:
@@ -104,7 +104,7 @@ class Quarantine:
         try:
             return action()
         except Runaway as runaway:
-            aborted = ReadAborted(runaway.limit, runaway.told)
+            aborted = ReadAborted(runaway.limit, runaway.diagnostic)
             if host is not None:
                 host.report(read, runaway, self.add(read, aborted))
         finally:
@@ -123,7 +123,7 @@ class Quarantine:
                 continue
             left_ms = pause.until_ms - self._host.now_ms()
             if left_ms > 0:
-                raise ReadAborted(pause.limit, pause.told)
+                raise ReadAborted(pause.limit, pause.diagnostic)
             if left_ms < -PAUSE_MS_MAX:
                 del self._pauses[name]
 
@@ -135,7 +135,7 @@ class Quarantine:
         pause_ms = pause_ms or (PAUSE_MS if last is None else min(2 * last.length_ms, PAUSE_MS_MAX))
         if len(self._pauses) >= READS_MAX:
             del self._pauses[next(iter(self._pauses))]
-        self._pauses[read] = _Pause(self._host.now_ms() + pause_ms, pause_ms, aborted.limit, aborted.told)
+        self._pauses[read] = _Pause(self._host.now_ms() + pause_ms, pause_ms, aborted.limit, aborted.diagnostic)
         return pause_ms
 
 

@@ -37,7 +37,7 @@ class Runaway(ApplyHalted):
 
     limit: `time`, `memory`, `recursion`, or `crash` if the code crashed the process.
     where: the location in the author's code, as `file.py:12`, or empty if unknown.
-    told: the source line and the cause, for operators.
+    diagnostic: the source line and the cause, for operators.
     """
 
     reason = ApplyHalted.reason
@@ -48,7 +48,9 @@ class Runaway(ApplyHalted):
         self.limit = limit
         self.where = where
         self.source = source
-        self.told = f"  {where}\n    {source}\nBudgetExceeded: {self.message}" if source else f"BudgetExceeded: {self.message}"
+        self.diagnostic = (
+            f"  {where}\n    {source}\nBudgetExceeded: {self.message}" if source else f"BudgetExceeded: {self.message}"
+        )
 
 
 def is_authors(frame: FrameType) -> bool:

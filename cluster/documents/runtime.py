@@ -227,9 +227,11 @@ def refusal_of(body: dict[str, Any]) -> HandlerRefused:
     `names` in the body lists the parameter names of the arguments. It is absent if the class has no parameters, and in format
     1.
     """
-    told: dict[str, Any] = {name: msgspec.json.encode(body[name]).decode() for name in ("arguments", "names") if name in body}
+    details: dict[str, Any] = {
+        name: msgspec.json.encode(body[name]).decode() for name in ("arguments", "names") if name in body
+    }
     name, message = body.get("name", ""), body.get("message", "")
-    return HandlerRefused(reworded(name, message) if name == "BadRequest" else message, name=name, **told)
+    return HandlerRefused(reworded(name, message) if name == "BadRequest" else message, name=name, **details)
 
 
 class Outcome(Struct, gc=False):

@@ -861,9 +861,11 @@ class NodeConfig:
     @property
     def plain_client_hosts(self) -> tuple[str, ...]:
         """The hosts on which a plain node listens for clients, including its advertised host if that is on loopback."""
-        told = self.advertised_host.strip("[]")
-        is_other = told == "::1" or (told.startswith("127.") and told != self.client_host)
-        return (self.client_host, told) if is_other and self.sources()["client_host"] == "default" else (self.client_host,)
+        advertised = self.advertised_host.strip("[]")
+        is_other = advertised == "::1" or (advertised.startswith("127.") and advertised != self.client_host)
+        return (
+            (self.client_host, advertised) if is_other and self.sources()["client_host"] == "default" else (self.client_host,)
+        )
 
     @property
     def secure_client_host(self) -> str:
@@ -933,8 +935,8 @@ def settings() -> list[Setting]:
         legal = item.metadata["legal"]
         shape = str(legal) if legal is not None else _SHAPES[item.name]
         default = None if item.default is dataclasses.MISSING else item.default
-        told = item.metadata
-        described.append(Setting(item.name, told["unit"], shape, default, told["why"], told["change"]))
+        metadata = item.metadata
+        described.append(Setting(item.name, metadata["unit"], shape, default, metadata["why"], metadata["change"]))
     return described
 
 

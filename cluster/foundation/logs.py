@@ -108,8 +108,8 @@ class _RedactingFormatter(JsonFormatter):
 
     def row(self, record: logging.LogRecord) -> dict[str, Any]:
         fields = {name: _discreet(value) for name, value in _fields(record).items()}
-        told = {"exc_info": None, "args": fields, "msg": record.msg if fields else ""}
-        row = super().row(logging.makeLogRecord({**vars(record), **told}))
+        overrides = {"exc_info": None, "args": fields, "msg": record.msg if fields else ""}
+        row = super().row(logging.makeLogRecord({**vars(record), **overrides}))
         row["text"] = row["text"][:TEXT_CHARACTERS_MAX]
         if record.exc_info and record.exc_info[1] is not None:
             error = record.exc_info[1]

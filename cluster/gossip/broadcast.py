@@ -1,4 +1,4 @@
-"""Dissemination: updates (`news` in identifiers) are piggybacked on every packet until they reach their transmit limit.
+"""Dissemination: updates are piggybacked on every packet until they reach their transmit limit.
 
 Each class of update has a reserved share of every packet. Otherwise, in a cluster of a thousand nodes, membership updates would
 fill all packets and starve the routing hints. Other classes may use the unused part of a share.
@@ -57,18 +57,18 @@ class _Queue:
         """Add the updates that fit to `taken`, least often sent first and then newest first. Returns the bytes added."""
         added, misses = 0, 0
         chosen: list[tuple[NodeId, int]] = []
-        for tier, news in enumerate(self._tiers):
-            for node in reversed(news):
+        for tier, updates in enumerate(self._tiers):
+            for node in reversed(updates):
                 if misses > MISSES_MAX or len(taken) >= count_max:
                     break
                 if node in taken:
                     continue
-                size = len(news[node])
+                size = len(updates[node])
                 if added + size > room:
                     misses += 1
                     continue
                 added += size
-                taken[node] = news[node]
+                taken[node] = updates[node]
                 chosen.append((node, tier))
         for node, tier in reversed(chosen):  # reversed, so that the newest stays last in its next tier
             encoded = self._tiers[tier].pop(node)
@@ -94,7 +94,7 @@ class BroadcastQueue:
     __slots__ = ("_queues", "_subjects")
 
     def __init__(self) -> None:
-        self._queues = {news_class: _Queue() for news_class in UpdateClass}
+        self._queues = {update_class: _Queue() for update_class in UpdateClass}
         self._subjects = [queue.tier_of for queue in self._queues.values()]
         """The members with queued updates, per class.
 
@@ -104,18 +104,18 @@ class BroadcastQueue:
     def __len__(self) -> int:
         return sum(map(len, self._subjects))
 
-    def waiting(self, news_class: UpdateClass) -> int:
-        return len(self._queues[news_class])
+    def waiting(self, update_class: UpdateClass) -> int:
+        return len(self._queues[update_class])
 
-    def put(self, news: StateUpdate | MetadataUpdate) -> None:
+    def put(self, update: StateUpdate | MetadataUpdate) -> None:
         """Queue an update. Raises TooLarge if it exceeds the share of its class."""
-        news_class = _class_of(news)
-        encoded = encode_message(news)
-        if len(encoded) > RESERVED_BYTES[news_class]:
+        update_class = _class_of(update)
+        encoded = encode_message(update)
+        if len(encoded) > RESERVED_BYTES[update_class]:
             raise TooLarge(
-                f"a {news_class.name} gossip update must be at most {RESERVED_BYTES[news_class]} bytes, not {len(encoded)}"
+                f"a {update_class.name} gossip update must be at most {RESERVED_BYTES[update_class]} bytes, not {len(encoded)}"
             )
-        self._queues[news_class].put(news.node, encoded)
+        self._queues[update_class].put(update.node, encoded)
 
     def drop(self, node: NodeId) -> None:
         for queue in self._queues.values():
@@ -133,26 +133,26 @@ class BroadcastQueue:
             return []
         count_max = MESSAGES_MAX - 2  # a packet carries up to two messages of its own in addition to the updates
         taken: list[bytes] = []
-        chosen: dict[UpdateClass, dict[NodeId, bytes]] = {news_class: {} for news_class in UpdateClass}
+        chosen: dict[UpdateClass, dict[NodeId, bytes]] = {update_class: {} for update_class in UpdateClass}
         if without is not None:
             chosen[UpdateClass.MEMBERSHIP][without] = b""
-        for news_class, share in (
+        for update_class, share in (
             (UpdateClass.HINTS, True),
             (UpdateClass.LOAD, True),
             (UpdateClass.MEMBERSHIP, False),
             (UpdateClass.HINTS, False),
             (UpdateClass.LOAD, False),
         ):
-            queue = self._queues[news_class]
+            queue = self._queues[update_class]
             if queue:
-                room = min(bytes_max, RESERVED_BYTES[news_class]) if share else bytes_max
-                before = len(chosen[news_class])
-                bytes_max -= queue.take(room, count_max - len(taken) + before, transmits_max, chosen[news_class])
-                taken += [*chosen[news_class].values()][before:]
+                room = min(bytes_max, RESERVED_BYTES[update_class]) if share else bytes_max
+                before = len(chosen[update_class])
+                bytes_max -= queue.take(room, count_max - len(taken) + before, transmits_max, chosen[update_class])
+                taken += [*chosen[update_class].values()][before:]
         return taken
 
 
-def _class_of(news: StateUpdate | MetadataUpdate) -> UpdateClass:
-    if isinstance(news, Hints):
+def _class_of(update: StateUpdate | MetadataUpdate) -> UpdateClass:
+    if isinstance(update, Hints):
         return UpdateClass.HINTS
-    return UpdateClass.LOAD if isinstance(news, Load) else UpdateClass.MEMBERSHIP
+    return UpdateClass.LOAD if isinstance(update, Load) else UpdateClass.MEMBERSHIP

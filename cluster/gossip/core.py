@@ -91,7 +91,7 @@ from cluster.ids import NodeId
 if TYPE_CHECKING:
     import random
 
-NEWS_OF_COMPARISON_MAX: Final = 16
+SYNC_BROADCASTS_MAX: Final = 16
 """If a sync delivers more records than this, they are not rebroadcast."""
 FORGET_INTERVAL_MS: Final = 60_000
 
@@ -119,11 +119,11 @@ class Gossip:
         self._config = config
         self._random = source
         self._cluster = cluster_tag(cluster_id)
-        self._news = BroadcastQueue()
+        self._broadcasts = BroadcastQueue()
         self._health = LocalHealth()
         own = Alive(node, boot_generation, 0, address, tags)
-        self._members = Members(own, config, self._news, self._health)
-        self._outbox = Outbox(self._cluster, node, boot_generation, self._news)
+        self._members = Members(own, config, self._broadcasts, self._health)
+        self._outbox = Outbox(self._cluster, node, boot_generation, self._broadcasts)
         self._prober = Prober(self._members, self._health, self._outbox, config, source, now_ms)
         self._gossip_ms: int | None = None
         self._audience = ProbeSchedule(source)
@@ -188,8 +188,8 @@ class Gossip:
         return self._prober.early_ms
 
     @property
-    def news_waiting(self) -> int:
-        return len(self._news)
+    def updates_waiting(self) -> int:
+        return len(self._broadcasts)
 
     @property
     def live(self) -> int:
@@ -331,12 +331,12 @@ class Gossip:
         packet = self._read(data, PACKET_BYTES_MAX)
         if packet is None:
             return
-        told = self._judge_sender(packet)
-        if told is not None and now_ms >= self._accused_ms.get(packet.sender, now_ms):
+        verdict = self._judge_sender(packet)
+        if verdict is not None and now_ms >= self._accused_ms.get(packet.sender, now_ms):
             if len(self._accused_ms) > MEMBERS_MAX:
                 self._accused_ms.clear()
             self._accused_ms[packet.sender] = now_ms + self._config.accusation_interval_ms
-            self._outbox.send(source, accusation(told))
+            self._outbox.send(source, accusation(verdict))
         if not self._is_heard(packet):
             return
         for message in sorted(packet.messages, key=_opinions_last):
@@ -392,8 +392,8 @@ class Gossip:
             self._outbox.hang_up(stream)
             return
         if not self._is_heard(packet):
-            told = self._judge_sender(packet)
-            self._outbox.reply(stream, *([accusation(told)] if told is not None else []))
+            verdict = self._judge_sender(packet)
+            self._outbox.reply(stream, *([accusation(verdict)] if verdict is not None else []))
             return
         match packet.messages:
             case [Ping() as ping] if (ack := self._prober.answer_to(ping)) is not None:
@@ -446,9 +446,9 @@ class Gossip:
 
     def _merge(self, records: list[SyncRecord], reporter: NodeId, now_ms: int) -> None:
         """Merge the records from a sync. A large batch means that this node was behind, so it is not rebroadcast."""
-        news = len(records) <= NEWS_OF_COMPARISON_MAX
+        broadcast = len(records) <= SYNC_BROADCASTS_MAX
         for record in records:
-            self._members.merge(record, reporter, now_ms, news=news)
+            self._members.merge(record, reporter, now_ms, broadcast=broadcast)
 
     # Timers
 
@@ -463,7 +463,7 @@ class Gossip:
                 member = self._members.get(node)
                 assert member is not None, "the schedule must return only live members"
                 self._outbox.send(endpoint_of(member))
-        if self._gossip_ms is None and self._news and self._members.size > 1:
+        if self._gossip_ms is None and self._broadcasts and self._members.size > 1:
             self._gossip_ms = now_ms + self._config.gossip_interval_ms
 
 

@@ -74,7 +74,7 @@ class Members:
     teller: the sender of the packet being handled, which is recorded with each change of a member's state. The caller sets it.
     """
 
-    def __init__(self, own: Alive, config: GossipConfig, news: BroadcastQueue, health: LocalHealth) -> None:
+    def __init__(self, own: Alive, config: GossipConfig, broadcasts: BroadcastQueue, health: LocalHealth) -> None:
         self.own = own
         self.own_hints: Hints | None = None
         self.own_load: Load | None = None
@@ -90,7 +90,7 @@ class Members:
         self.population = Population()
         self.members_epoch = 0
         self._config = config
-        self._news = news
+        self._broadcasts = broadcasts
         self._health = health
         self._members: dict[NodeId, Member] = {}
         self._suspects: dict[NodeId, Member] = {}
@@ -138,14 +138,14 @@ class Members:
     def set_hints(self, data: bytes) -> None:
         sequence = self.own_hints.sequence + 1 if self.own_hints is not None else 1
         self.own_hints = Hints(self.own.node, self.own.generation, sequence, data)
-        self._news.put(self.own_hints)
+        self._broadcasts.put(self.own_hints)
         self._hash_own()
 
     def set_load(self, load: Load) -> None:
         """Broadcast this node's load, filling in the node, generation and sequence."""
         sequence = self.own_load.sequence + 1 if self.own_load is not None else 1
         self.own_load = replace(load, node=self.own.node, generation=self.own.generation, sequence=sequence)
-        self._news.put(self.own_load)
+        self._broadcasts.put(self.own_load)
 
     def leave(self) -> None:
         """Announce that this node is leaving, and stop refuting accusations.
@@ -153,12 +153,12 @@ class Members:
         Clearing `leaving` and calling `restate` rejoins.
         """
         self.leaving = True
-        self._news.put(Left(*identity_of(self.own)))
+        self._broadcasts.put(Left(*identity_of(self.own)))
         self._hash_own()
 
     def _say(self, own: Alive) -> None:
         self.own = own
-        self._news.put(own)
+        self._broadcasts.put(own)
         self._hash_own()
 
     def _hash_own(self) -> None:
@@ -193,7 +193,7 @@ class Members:
         else:
             self._hear_against(opinion, now_ms)
 
-    def note(self, note: MetadataUpdate, *, news: bool = True) -> None:
+    def note(self, note: MetadataUpdate, *, broadcast: bool = True) -> None:
         """Store a member's hints or load if they are newer and belong to its current generation."""
         member = self._members.get(note.node)
         if member is None or note.generation != member.alive.generation:
@@ -207,14 +207,14 @@ class Members:
             member.load = note
         else:
             return
-        if news:
-            self._news.put(note)
+        if broadcast:
+            self._broadcasts.put(note)
         self.changes.append(MemberChange(member.view(), member.state))
 
-    def _hear_alive(self, alive: Alive, now_ms: int, *, news: bool = True) -> None:
+    def _hear_alive(self, alive: Alive, now_ms: int, *, broadcast: bool = True) -> None:
         member = self._members.get(alive.node)
         if member is None:
-            self._insert(Member(alive, State.ALIVE, now_ms), news=news)
+            self._insert(Member(alive, State.ALIVE, now_ms), broadcast=broadcast)
             return
         if alive.identity <= member.alive.identity or not self._plausible(member, alive.generation, alive.incarnation):
             return
@@ -233,7 +233,7 @@ class Members:
         if restarted or alive.address != member.alive.address:
             member.reach = Reachability()
         self._become(member, alive, State.ALIVE, now_ms)
-        self._news.put(alive)
+        self._broadcasts.put(alive)
         if restarted or changed or before is not State.ALIVE:
             self.changes.append(MemberChange(member.view(), before))
 
@@ -262,7 +262,7 @@ class Members:
             if suspicion.confirm(accusers, now_ms):
                 self._weighed = False
                 self._record(member, Transition.CONFIRMED, now_ms)
-                self._news.put(Suspect(*identity_of(member.alive), member.held_accusers))
+                self._broadcasts.put(Suspect(*identity_of(member.alive), member.held_accusers))
             return
         before = member.state
         self._become(member, raised(member.alive, opinion.incarnation), State.SUSPECT, now_ms)
@@ -277,7 +277,7 @@ class Members:
         self._suspects[opinion.node] = member
         self._record(member, Transition.SUSPECTED, now_ms)
         self.counters.suspected += 1
-        self._news.put(Suspect(*identity_of(member.alive), member.held_accusers))
+        self._broadcasts.put(Suspect(*identity_of(member.alive), member.held_accusers))
         if before is not State.SUSPECT:
             self.changes.append(MemberChange(member.view(), before))
 
@@ -287,7 +287,7 @@ class Members:
         member.accusers = opinion.accusers if isinstance(opinion, Dead) else ()
         self._record(member, Transition.LEFT if state is State.LEFT else Transition.DIED, now_ms)
         self.counters.died += state is State.DEAD
-        self._news.put(opinion)
+        self._broadcasts.put(opinion)
         self.changes.append(MemberChange(member.view(), before))
 
     def accuse(self, node: NodeId, generation: int, paths: Path, now_ms: int) -> None:
@@ -300,7 +300,7 @@ class Members:
         if member is not None and member.alive.generation == generation:
             self.teller = self.own.node
             if member.suspicion is not None and self.own.node in member.suspicion.accusers:
-                self._news.put(Suspect(*identity_of(member.alive), member.held_accusers))
+                self._broadcasts.put(Suspect(*identity_of(member.alive), member.held_accusers))
                 return
             self.hear(Suspect(node, generation, member.alive.incarnation, (Accuser(self.own.node, paths),)), now_ms)
 
@@ -355,8 +355,8 @@ class Members:
 
     # Anti-entropy
 
-    def merge(self, record: SyncRecord, reporter: NodeId, now_ms: int, *, news: bool = True) -> None:
-        """Merge a record from another node's table. `news` selects whether to broadcast a new member and its hints and load.
+    def merge(self, record: SyncRecord, reporter: NodeId, now_ms: int, *, broadcast: bool = True) -> None:
+        """Merge a record from another node's table. `broadcast` selects whether to gossip a new member and its hints and load.
 
         A record of a death only makes a live member a suspect, so that it can refute. This reunites the two sides of a healed
         partition, which considered each other dead.
@@ -369,7 +369,7 @@ class Members:
         if state >= State.DEAD and (member is None or (member.state >= State.DEAD and alive.identity > member.alive.identity)):
             self._learn_gone(member, record, now_ms)
             return
-        self._hear_alive(alive, now_ms, news=news)
+        self._hear_alive(alive, now_ms, broadcast=broadcast)
         if state is State.LEFT:
             self.hear(Left(*identity_of(alive)), now_ms)
         elif state is not State.ALIVE:
@@ -377,13 +377,13 @@ class Members:
             self.hear(Suspect(*identity_of(alive), accusers or (Accuser(reporter),)), now_ms)
         for note in (record.hints, record.load):
             if note is not None and note.node == alive.node:
-                self.note(note, news=news)
+                self.note(note, broadcast=broadcast)
 
     def _learn_gone(self, member: Member | None, record: SyncRecord, now_ms: int) -> None:
         """Store the tombstone of a dead or departed member, preserving its age, without broadcasting it."""
         since_ms = now_ms - record.age_ms
         if member is None:
-            self._insert(Member(record.alive, record.state, since_ms, record.accusers), news=False)
+            self._insert(Member(record.alive, record.state, since_ms, record.accusers), broadcast=False)
         elif self._plausible(member, record.alive.generation, record.alive.incarnation):
             if record.alive.generation > member.alive.generation:
                 member.hints = member.load = None
@@ -395,7 +395,7 @@ class Members:
     def remember(self, alive: Alive, now_ms: int) -> None:
         """Add a member saved by an earlier run of this node, without broadcasting it."""
         if alive.node != self.own.node and alive.node not in self._members and alive.node not in self._removed:
-            self._insert(Member(alive, State.ALIVE, now_ms), news=False)
+            self._insert(Member(alive, State.ALIVE, now_ms), broadcast=False)
 
     # Removal
 
@@ -432,13 +432,13 @@ class Members:
         self._weighed = False
         self._suspects.pop(node, None)
         self._dead.pop(node, None)
-        self._news.drop(node)
+        self._broadcasts.drop(node)
         self.hashes.put(node, 0)
         del self._members[node]
 
     # Table maintenance
 
-    def _insert(self, member: Member, *, news: bool = True) -> None:
+    def _insert(self, member: Member, *, broadcast: bool = True) -> None:
         if member.alive.incarnation > INCARNATION_JUMP_MAX:
             self.refusals[RejectReason.IMPLAUSIBLE_INCARNATION] += 1
             return
@@ -451,8 +451,8 @@ class Members:
         self._weighed = False
         self._hash(member)
         self.profile.adapt(self.size)
-        if news:
-            self._news.put(member.alive)
+        if broadcast:
+            self._broadcasts.put(member.alive)
         self.changes.append(MemberChange(member.view(), None))
 
     def _make_room(self) -> bool:

@@ -20,9 +20,19 @@ class Outbox:
     Invariant: no datagram exceeds PACKET_BYTES_MAX, and no stream frame exceeds STREAM_BYTES_MAX.
     """
 
-    __slots__ = ("_cluster", "_generation", "_last_request", "_news", "_node", "_room", "effects", "requests", "transmits_max")
+    __slots__ = (
+        "_broadcasts",
+        "_cluster",
+        "_generation",
+        "_last_request",
+        "_node",
+        "_room",
+        "effects",
+        "requests",
+        "transmits_max",
+    )
 
-    def __init__(self, cluster: bytes, node: NodeId, generation: int, news: BroadcastQueue) -> None:
+    def __init__(self, cluster: bytes, node: NodeId, generation: int, broadcasts: BroadcastQueue) -> None:
         self.effects = Effects()
         self.requests: dict[int, Endpoint] = {}
         """The target of each outstanding stream request."""
@@ -30,7 +40,7 @@ class Outbox:
         self._cluster = cluster
         self._node = node
         self._generation = generation
-        self._news = news
+        self._broadcasts = broadcasts
         self._room = PACKET_BYTES_MAX - packet_overhead(node)
         self._last_request = 0
 
@@ -47,7 +57,7 @@ class Outbox:
         encoded = [encode_message(message) for message in messages]
         room = self._room - sum(map(len, encoded))
         assert room >= 0, "the messages must fit in one packet"
-        encoded += self._news.take(room, self.transmits_max)
+        encoded += self._broadcasts.take(room, self.transmits_max)
         if encoded:
             self.effects.datagrams.append((target, self._packet(encoded)))
 

@@ -101,7 +101,7 @@ class NodeBackend:
 
     @property
     def parts(self) -> list[int]:
-        return [shard.shard for shard in self._loop.core.router.map.shards if shard.shard != SYSTEM_SHARD]
+        return [shard.shard for shard in self._loop.core.routing.map.shards if shard.shard != SYSTEM_SHARD]
 
     async def admin(self, method: str, request: dict[str, Any], principal: str, node: str = "") -> dict[str, Any]:
         if node:

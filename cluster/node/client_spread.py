@@ -65,5 +65,5 @@ async def keep_clients_spread(
         known = others()
         if known and (core.clients.routes.forwarded > forwarded or is_crowded(len(gateway.clients), known)):
             addresses = {each.node: each.client_address for each in nodes()}
-            directory = DocumentDirectory(core.router, core.clients.routes, core.metadata, core.programs, addresses)
+            directory = DocumentDirectory(core.routing, core.clients.routes, core.metadata, core.programs, addresses)
             await gateway.spread(known, steering, directory)

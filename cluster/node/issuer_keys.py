@@ -82,16 +82,17 @@ async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
 def _place_of_keys(body: bytes, issuer: str) -> str:
     """Return the key set URL from an issuer's discovery document. Raises InvalidRequest."""
     try:
-        told = msgspec.json.decode(body, type=_Discovery)
+        discovery = msgspec.json.decode(body, type=_Discovery)
     except UNDECODABLE:
         raise _failed(issuer, f"{DISCOVERY} is not a valid discovery document") from None
-    if "{" in told.issuer:  # Entra's multi-tenant endpoints
-        raise InvalidRequest(f"this URL is a multi-tenant endpoint; use {told.issuer!r} with the ID of your tenant")
-    if told.issuer != issuer:
+    if "{" in discovery.issuer:  # Entra's multi-tenant endpoints
+        raise InvalidRequest(f"this URL is a multi-tenant endpoint; use {discovery.issuer!r} with the ID of your tenant")
+    if discovery.issuer != issuer:
         raise InvalidRequest(
-            f"the issuer identifies itself as {told.issuer!r} in its discovery document and its tokens; use exactly that URL"
+            f"the issuer identifies itself as {discovery.issuer!r} in its discovery document and its tokens; "
+            "use exactly that URL"
         )
-    return told.jwks_uri
+    return discovery.jwks_uri
 
 
 def _failed(issuer: str, why: str) -> InvalidRequest:

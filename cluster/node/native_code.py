@@ -104,17 +104,17 @@ async def _compile_once(module: bytes, format: int) -> bytes:
     except OSError as error:
         raise _NoRoom(error.strerror) from None
     try:
-        native, told = await child.communicate(module)
+        native, stderr = await child.communicate(module)
     finally:
         if child.returncode is None:
             child.kill()
     if child.returncode == -signal.SIGKILL:
         raise _NoRoom("the compiler process was killed, probably because the machine is out of memory")
     if child.returncode == UNFIT:
-        raise UnfitModule(told.decode())
+        raise UnfitModule(stderr.decode())
     if child.returncode:
         limits = f"{CPU_SECONDS_MAX} seconds and {DATA_BYTES_MAX >> 20} MiB"
-        raise UnfitModule(f"it cannot be compiled within {limits}: {told.decode(errors='replace')[-500:]}")
+        raise UnfitModule(f"it cannot be compiled within {limits}: {stderr.decode(errors='replace')[-500:]}")
     return native
 
 

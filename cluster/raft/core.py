@@ -319,22 +319,22 @@ class Raft:
         leader = state.leader
         configuration = state.configuration
         kind = type(event)
-        may_sleep = False
-        if state.asleep and kind not in _NOT_WAKING:
+        may_quiesce = False
+        if state.quiesced and kind not in _NOT_WAKING:
             quiescence.wake(state, now_ms)
         if type(event) is Receive:
             _receive(state, event.sender, event.message, now_ms)
         elif kind is not Deadline or now_ms >= self.deadline_ms:
             EVENTS[state.role][kind](state, event, now_ms)
-            may_sleep = kind is Deadline or kind is LivenessChanged
+            may_quiesce = kind is Deadline or kind is LivenessChanged
         if state.role is LEADER:
             membership.settle(state, now_ms)
         if state.role is LEADER:
             replication.flush(state, now_ms)
             transfer.tell_successor(state)
         _persist(state, now_ms)
-        if may_sleep:
-            quiescence.sleep_if_idle(state, now_ms)
+        if may_quiesce:
+            quiescence.quiesce_if_idle(state, now_ms)
         effects.role_changed = role is not state.role or term != state.term or leader != state.leader
         if state.configuration is not configuration and state.configuration != configuration:
             effects.configuration = state.configuration
@@ -477,7 +477,7 @@ class Raft:
     def deadline_ms(self) -> float:
         """The time at which to step `Deadline`, or infinity. Any step may change it."""
         state = self._state
-        if state.asleep:
+        if state.quiesced:
             return math.inf
         return replication.deadline_ms(state) if state.role is LEADER else state.deadline_ms
 
@@ -487,9 +487,9 @@ class Raft:
         return bool(self._state.reads_waiting)
 
     @property
-    def asleep(self) -> bool:
+    def quiesced(self) -> bool:
         """Whether this replica is quiesced: it has no deadline, and only an event can wake it."""
-        return self._state.asleep
+        return self._state.quiesced
 
     @property
     def configuration(self) -> Configuration:

@@ -1,6 +1,6 @@
 """Quiescence: an idle replica stops its timer, so an idle group costs its node nothing (traps 50 to 53).
 
-Identifiers call this sleeping. A quiesced replica relies on the node liveness that it last observed, and the owner steps
+A quiesced replica relies on the node liveness that it last observed, and the owner steps
 `LivenessChanged` when that may have changed. Three kinds of replica quiesce:
 
 - a follower that has applied all entries, and whose leader's node lists the group in this term;
@@ -25,19 +25,19 @@ from cluster.raft.progress import Progress, ProgressState
 from cluster.raft.state import State
 
 
-def sleep_if_idle(state: State, now_ms: float) -> None:
+def quiesce_if_idle(state: State, now_ms: float) -> None:
     """Quiesce if the replica has nothing to wait for. Called after a liveness check."""
     if state.writes:
         return
     done = state.last_applied == state.log.last_index
     if state.role is Role.LEADER:
-        state.asleep = done and _leader_may_sleep(state, now_ms)
+        state.quiesced = done and _leader_may_quiesce(state, now_ms)
     elif state.role is Role.FOLLOWER and state.may_campaign:
         if state.leader is None:
-            state.asleep = not election.could_win(state, now_ms)
+            state.quiesced = not election.could_win(state, now_ms)
         else:
-            state.asleep = done and _recent(state, state.liveness.leader_heard_ms(state.leader, state.term), now_ms)
-    if state.asleep:
+            state.quiesced = done and _recent(state, state.liveness.leader_heard_ms(state.leader, state.term), now_ms)
+    if state.quiesced:
         state.log.trim(state.last_applied, 0)  # entries can be reread from disk if needed
         if not state.config.lease_reads:  # with leases, `heard_ms` marks the start of a promise
             state.heard_ms = NEVER  # a quiesced replica gets no `LeaderLost`, so it must rely on node liveness alone
@@ -45,7 +45,7 @@ def sleep_if_idle(state: State, now_ms: float) -> None:
 
 def wake(state: State, now_ms: float) -> None:
     """Restart the timers before an event is handled. A leader without a quorum steps down."""
-    state.asleep = False
+    state.quiesced = False
     if state.role is not Role.LEADER:
         roles.arm_election(state, now_ms)
         return
@@ -54,7 +54,7 @@ def wake(state: State, now_ms: float) -> None:
         roles.become_follower(state, state.term, None, now_ms)
 
 
-def _leader_may_sleep(state: State, now_ms: float) -> bool:
+def _leader_may_quiesce(state: State, now_ms: float) -> bool:
     """Whether nothing is in progress, all live followers are up to date, and a quorum acknowledges heartbeats."""
     if state.reads_waiting or state.transfer_to is not None or state.configuration.outgoing:
         return False

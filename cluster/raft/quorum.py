@@ -8,10 +8,10 @@ Invariant: any two quorums of one configuration intersect.
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TypeVar
 
-from cluster.ids import ReplicaId
+from cluster.ids import NodeId, ReplicaId
 from cluster.raft.messages import Configuration
 
 Value = TypeVar("Value", int, float)
@@ -35,6 +35,11 @@ def majority_value(values: Iterable[Value]) -> Value:
     """Return the highest value that a majority has reached, given one value per voter."""
     ordered = sorted(values)
     return ordered[-majority(len(ordered))]
+
+
+def has_quorum(nodes: frozenset[NodeId], voters: Sequence[NodeId | None], outgoing: Sequence[NodeId | None] = ()) -> bool:
+    """Return whether `nodes` includes a majority of the voters, and also of the outgoing voters in joint consensus."""
+    return all(2 * len(nodes.intersection(half)) > len(half) for half in (voters, outgoing) if half)
 
 
 def tally(voters: Iterable[ReplicaId], votes: Mapping[ReplicaId, bool]) -> VoteResult:

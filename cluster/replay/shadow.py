@@ -25,7 +25,7 @@ from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, FLOWS_FI
 from cluster.documents.handlers.connections import CONNECTIONS_FIELD
 from cluster.documents.handlers.flows.held_answers import ANSWERS_FIELD
 from cluster.documents.handlers.flows.runtime import WAITS_FIELD
-from cluster.documents.handlers.links import LINKS_FIELD, WOKEN_FIELD
+from cluster.documents.handlers.links import LINK_HANDLERS_FIELD, LINKS_FIELD
 from cluster.documents.handlers.outbox import OUTBOX_FIELD, decode_delivery
 from cluster.documents.http.webhooks import DELIVERIES_FIELD
 from cluster.documents.runtime import (
@@ -424,7 +424,7 @@ _KEPT = {
     WAITS_FIELD: "wait conditions of flows",
     LINKS_FIELD: "links",
     OUTBOX_FIELD: "pending outgoing messages",
-    WOKEN_FIELD: "links with handlers",
+    LINK_HANDLERS_FIELD: "links with handlers",
 }
 """Display names for internal fields."""
 

@@ -1,7 +1,7 @@
 """Assembles the handlers that serve documents over HTTP and WebSockets, on the gRPC port or on a separate one.
 
 A request passes through `login_path`, `client_files` and `guard`, and is converted to operations in `http`. Common requests
-take the fast path in `http_direct`.
+take the fast path in `http.fast_path`.
 """
 
 from __future__ import annotations

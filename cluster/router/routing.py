@@ -15,7 +15,7 @@ from cluster.shard.map.map import Placement, ShardMap, Split
 from cluster.shard.map.split import apply_split
 
 
-class Router:
+class RoutingTable:
     """A node's routing state: its copy of the shard map and its cache of leader hints.
 
     map: the newest shard map known to this node.

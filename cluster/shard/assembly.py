@@ -34,7 +34,7 @@ from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader, ReaderDependencies
-from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
+from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
 from cluster.shard.request_tracker import TrackerDependencies
 from cluster.shard.scheduling.read_scheduler import ReadScheduler
@@ -54,7 +54,7 @@ class Dependencies:
     cache_budget: the memory limit of the document caches.
     checkpoints: if False, no checkpoints are written, so a restart replays the whole log. Benchmarks use this.
     commands_max: the maximum number of commands in one log entry.
-    crowds: the limits for watch groups, which serve many viewers together.
+    watch_group_limits: the limits for watch groups, which serve many viewers together.
     power_lost_before: the latest boot generation that followed a power loss, or 0 if there was none.
     """
 
@@ -74,7 +74,7 @@ class Dependencies:
     checkpoints: bool = True
     compaction: CompactionConfig = field(default_factory=CompactionConfig)
     commands_max: int = COMMANDS_MAX
-    crowds: WatchGroupLimits = USUAL_CROWDS
+    watch_group_limits: WatchGroupLimits = DEFAULT_GROUP_LIMITS
     power_lost_before: int = 0
 
 
@@ -177,7 +177,7 @@ def open_replica(
     applier = Applier(shard.shard, cache, history, around.applier, around.on_failure, AppliedDigest(applied))
     cache.observer = applier
     cache.reads = ReadScheduler(around.tracker.scheduler, shard.shard)
-    fanout = Fanout(applier, shard.shard, around.crowds, around.reader.work, cache.reads)
+    fanout = Fanout(applier, shard.shard, around.watch_group_limits, around.reader.work, cache.reads)
     # In a restored cluster, histories start at a base backup.
     begins_late = around.metadata.settings.cuts_history or raft.configuration.recovered
     if begins_late and shard.shard != SYSTEM_SHARD:  # its history is the audit trail of metadata changes

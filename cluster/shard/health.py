@@ -182,8 +182,8 @@ class Health:
         self.may_read = Ability.READ not in forbidden
         self.may_compare = Ability.COMPARE not in forbidden
         wrong = [each for each in Condition if each in reasons and each is not Condition.NO_ROOM]
-        told = [reasons[each] for each in wrong if Ability.PROPOSE in FORBIDS[each]]
-        self.cause = told[0] if told else ""
+        causes = [reasons[each] for each in wrong if Ability.PROPOSE in FORBIDS[each]]
+        self.cause = causes[0] if causes else ""
 
     def after(self, event: HealthEvent, reason: str = "", suspected_offset: int | None = None) -> Health:
         """Return the health that results from `event`. `suspected_offset` is used only with APPLY_FAILED."""

@@ -79,7 +79,7 @@ class Proposer:
                 return  # a recovery may have brought a space back
             space = keys.document_of(first[0][0]).space
             if space not in deleted and space != ACCOUNTS:
-                after = keys.after_prefix(keys.record_name(DocumentId(space, "")))
+                after = keys.after_prefix(keys.checkpoint_name(DocumentId(space, "")))
                 yield 0.0
                 continue
             page = replica.stored.read(replica.cache.generation, after, BYTES_AT_ONCE)[:AT_ONCE]
@@ -243,9 +243,9 @@ class Sweeper:
         shard = self._replica.id
         self._replica.stored.history.delete_space(self._turn.batch, space)
         yield PAUSE_MS
-        generation = keys.records_prefix(shard, self._generation)
+        generation = keys.checkpoints_prefix(shard, self._generation)
         prefixes = {
-            Family.RECORDS: keys.record(generation, DocumentId(space, "")),
+            Family.RECORDS: keys.checkpoint(generation, DocumentId(space, "")),
             Family.HISTORY: keys.history_space(shard, space),
             Family.WAITS: generation,
         }
@@ -253,4 +253,4 @@ class Sweeper:
             self._scrub(family, prefix, keys.after_prefix(prefix))
         if self._generation:  # the replica may have skipped the purges through a snapshot
             for family in (Family.RECORDS, Family.WAITS):
-                self._scrub(family, keys.records_prefix(shard, 0), generation)
+                self._scrub(family, keys.checkpoints_prefix(shard, 0), generation)

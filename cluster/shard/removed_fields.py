@@ -24,7 +24,7 @@ from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import Piece
-from cluster.shard.storage.keys import document_of, record_name
+from cluster.shard.storage.keys import checkpoint_name, document_of
 
 LOOKED_AT_MAX: Final = 10_000
 """The maximum number of documents to search. After that, all remaining fields count as holding values."""
@@ -59,7 +59,7 @@ class FieldValueScan:
         """The pending upgrades that are still unchecked, as the old and the new code hash."""
         self._wanted = wanted
         self._plan = plan
-        self.after = record_name(DocumentId(space.name, ""))
+        self.after = checkpoint_name(DocumentId(space.name, ""))
         self._looked_at = 0
         self._defaults: dict[bytes, dict[str, Any]] = {}
 

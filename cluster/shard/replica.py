@@ -413,17 +413,17 @@ class ShardReplica:
         if now_ms >= self.deadline_ms:
             self.handle(Deadline(), now_ms, turn)
         if self.cache.totals is not None and (self.cache.totals.busy or now_ms >= self.cache.totals.deadline_ms):
-            self._count_on(self.cache.totals, now_ms, turn)
+            self._advance_scans(self.cache.totals, now_ms, turn)
         self.fanout.reads.wake()
         self.request_tracker.take(now_ms, wall_ms, turn)
         self._note_damage(turn)
         self.request_tracker.order_replies(turn)
         self.request_tracker.ask(now_ms, turn)
 
-    def _count_on(self, totals: Totals, now_ms: float, turn: ReadyBuilder) -> None:
+    def _advance_scans(self, totals: Totals, now_ms: float, turn: ReadyBuilder) -> None:
         """Continue computing the aggregates that clients have queried or are watching."""
         try:
-            if totals.count_on(now_ms):
+            if totals.advance_scans(now_ms):
                 self.request_tracker.ask_again()
         except CodeMissing:
             self.request_tracker.ask_again()  # the waiting queries receive the error when they rerun
@@ -493,7 +493,7 @@ class ShardReplica:
             node = self.members.node_of(receiver)
             if node is not None:
                 turn.send_after_sync(node, RaftItem(self.id, self.replica, receiver, message))
-                if type(message) is AppendEntriesReply and self.digest.told != self.digest.index:
+                if type(message) is AppendEntriesReply and self.digest.reported != self.digest.index:
                     turn.send_after_sync(node, self.tell_applied(receiver))
         if self._removed and effects.committed is not None:
             tell_removed(self, self._removed, turn)
@@ -532,7 +532,7 @@ class ShardReplica:
     def tell_applied(self, leader: ReplicaId) -> AppliedItem:
         """Return the digest of this replica's applied entries, for the leader to compare."""
         digest = self.digest
-        digest.told = digest.index
+        digest.reported = digest.index
         return AppliedItem(self.id, self.replica, leader, digest.origin, digest.index, digest.total)
 
     def peer_acked(self, peer: ReplicaId, term: Term, sent_at_ms: float, now_ms: float, turn: ReadyBuilder) -> None:

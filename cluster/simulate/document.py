@@ -593,8 +593,8 @@ class Visitor:
         if len(data) <= BLOB_BYTES_MAX:
             return Blob(data, media_type)
         simulation = self._simulation
-        told = simulation.node.upload(DocumentId(simulation.space, simulation.key), self.who, data)
-        return uploaded_blob(told["hash"], len(data), media_type, told["upload"])
+        response = simulation.node.upload(DocumentId(simulation.space, simulation.key), self.who, data)
+        return uploaded_blob(response["hash"], len(data), media_type, response["upload"])
 
     def watch(self, arguments: Arguments | None = None) -> Screen:
         """Subscribe to the document, and return a `Screen` that updates automatically.

@@ -78,7 +78,7 @@ class _OpenWatch:
         events = [{"name": event.name, "fields": event.value} for event in screen.events[self._events :]]
         self._patches, self._events, self._ended = len(screen.patches), len(screen.events), screen.ended
         errors = {"ended": screen.ended, "failed": _failure_in(screen.view, self._simulation)}
-        return {"view": screen.view, "events": events} | {name: _told(error) for name, error in errors.items() if error}
+        return {"view": screen.view, "events": events} | {name: _error_json(error) for name, error in errors.items() if error}
 
 
 class TestKit:
@@ -91,23 +91,25 @@ class TestKit:
         self._simulations: list[Simulation] = []
         self._screens: list[_OpenWatch] = []
         self._worlds: list[Recording] = []
-        self._failures_told: dict[SimulatedNode, int] = {}
+        self._failures_reported: dict[SimulatedNode, int] = {}
 
     def answer(self, line: bytes) -> bytes:
         """Handle one request line and return the response."""
         try:
-            told: dict[str, Any] = {"ok": self._do(msgspec.json.decode(line, type=Request))}
+            response: dict[str, Any] = {"ok": self._do(msgspec.json.decode(line, type=Request))}
         except Exception as error:
-            told = {"error": _told(error)}
+            response = {"error": _error_json(error)}
         news = {str(number): news for number, shown in enumerate(self._screens) if (news := shown.news())}
-        failures = [text for text in self._new_failures() if text not in told.get("error", {}).get("frames", "")]
-        return msgspec.json.encode(told | ({"screens": news} if news else {}) | ({"failures": failures} if failures else {}))
+        failures = [text for text in self._new_failures() if text not in response.get("error", {}).get("frames", "")]
+        return msgspec.json.encode(
+            response | ({"screens": news} if news else {}) | ({"failures": failures} if failures else {})
+        )
 
     def _new_failures(self) -> Iterator[str]:
         """Yield the tracebacks of the failures since the last call."""
         for node in dict.fromkeys(simulation.node for simulation in self._simulations):
-            yield from (failure.traceback for failure in node.failures[self._failures_told.get(node, 0) :])
-            self._failures_told[node] = len(node.failures)
+            yield from (failure.traceback for failure in node.failures[self._failures_reported.get(node, 0) :])
+            self._failures_reported[node] = len(node.failures)
 
     def _do(self, request: Request) -> Any:
         match request.do:
@@ -207,11 +209,11 @@ def _failure_in(view: dict[str, Any] | None, simulation: Simulation) -> HandlerF
     return error
 
 
-def _told(error: Exception) -> dict[str, Any]:
+def _error_json(error: Exception) -> dict[str, Any]:
     """Encode an error as the browser client receives it, plus its traceback. A refusal's cause is the original ClusterError."""
     known = error if isinstance(error, ClusterError) else error.__cause__
     if not isinstance(known, ClusterError):
         return {"reason": type(error).__name__, "message": str(error)}
     frames = "\n".join(getattr(error, "__notes__", ()))
-    told = {"reason": known.reason, "message": known.message, "applied": known.applied.value, "details": known.details}
-    return told | ({"frames": frames} if frames else {})
+    fields = {"reason": known.reason, "message": known.message, "applied": known.applied.value, "details": known.details}
+    return fields | ({"frames": frames} if frames else {})

@@ -156,6 +156,6 @@ class SimulatedWorkers(NodeTaskBackend):
         """See TaskBackend. The step runs at the test's first action after the thread finishes."""
         self._threads[thread] = step
 
-    def told(self, text: str) -> None:
+    def report(self, text: str) -> None:
         """See TaskBackend. pytest shows the output if the test fails."""
         print(text)

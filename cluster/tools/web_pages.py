@@ -45,26 +45,26 @@ class PageServer(uvicorn.Server):
     def __init__(self, config: uvicorn.Config) -> None:
         super().__init__(config)
         self._loop = asyncio.get_running_loop()
-        self._told = asyncio.Event()
+        self._stop_requested = asyncio.Event()
 
     def handle_exit(self, sig: int, frame: FrameType | None) -> None:
         """Begin shutdown. uvicorn calls this from a signal handler."""
         super().handle_exit(sig, frame)
-        self._loop.call_soon_threadsafe(self._told.set)
+        self._loop.call_soon_threadsafe(self._stop_requested.set)
 
-    async def until_told(self, events: AsyncGenerator[bytes]) -> AsyncIterator[bytes]:
+    async def until_stopped(self, events: AsyncGenerator[bytes]) -> AsyncIterator[bytes]:
         """Yield the events until the server begins to shut down."""
-        told = asyncio.ensure_future(self._told.wait())
+        stop_requested = asyncio.ensure_future(self._stop_requested.wait())
         coming: asyncio.Future[bytes] | None = None
         try:
             while True:
                 coming = asyncio.ensure_future(anext(events))
-                await asyncio.wait((told, coming), return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait((stop_requested, coming), return_when=asyncio.FIRST_COMPLETED)
                 if not coming.done():
                     return
                 yield coming.result()
         finally:
-            told.cancel()
+            stop_requested.cancel()
             if coming is not None:
                 coming.cancel()
                 await asyncio.wait((coming,))

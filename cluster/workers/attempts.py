@@ -74,7 +74,7 @@ async def attempt(functions: Sequence[Function[..., Any]], question: DispatchedA
     found = chosen(functions, question.request["request"] if is_undo else question.request)
     if found is None:
         names = ", ".join(f"{function.name} takes {function.takes.name}" for function in functions)
-        backend.told(f"no worker function accepts the request from {ask.document}: {str(question.request)[:200]}\n{names}")
+        backend.report(f"no worker function accepts the request from {ask.document}: {str(question.request)[:200]}\n{names}")
         backend.give_back(ask, UNKNOWN_AGAIN)
         return
     entry = backend.ledger.acquire(ask)
@@ -154,7 +154,7 @@ async def _failed(job: Job, cause: str, number: int, failures: int, age: timedel
     if pause is not None and age is not None and pause >= ask.deadline - backend.now():
         pause = None
     again = "no more attempts" if pause is None else f"retrying in {pause.total_seconds():.1f} s"
-    backend.told(f"{function.name} failed for {ask.document}, attempt {number}, {again}\n{cause}")
+    backend.report(f"{function.name} failed for {ask.document}, attempt {number}, {again}\n{cause}")
     if pause is None:
         await give_up(job, f"no answer after {number} attempts", undoes=True)
     else:

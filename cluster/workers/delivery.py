@@ -152,7 +152,7 @@ async def _settle(job: Job, value: Any, send: Callable[[], Awaitable[str]], *, u
             backend.give_back(ask, HOLD)  # holding the lease would occupy a slot that other documents' asks need
             if (left := ask.deadline - backend.now()) > timedelta():
                 if number == 1:
-                    backend.told(f"{job.function.name} will retry delivery for ask {ask.id} of {ask.document}: {why}")
+                    backend.report(f"{job.function.name} will retry delivery for ask {ask.id} of {ask.document}: {why}")
                 pause = timedelta(seconds=REDELIVERY.pause_s(number, backend.draw()))
                 backend.later(min(pause, left), job.deferred(partial(step, number + 1)))
                 return
@@ -186,7 +186,7 @@ async def _answer(job: Job, answer: bytes, since: datetime | None) -> str:
             return await _reject(job, error.message)
         case Verdict.FORGOTTEN:  # the document may rely on the answer, so undoing it is unsafe
             shown = answer[:200].decode(errors="replace")
-            backend.told(f"it is unknown whether {ask.document} accepted {shown} for ask {ask.id}, so it is not undone")
+            backend.report(f"it is unknown whether {ask.document} accepted {shown} for ask {ask.id}, so it is not undone")
             return ""
     raise _Postponed(error.message)
 
@@ -195,7 +195,7 @@ async def _reject(job: Job, cause: str) -> str:
     """Close an ask whose answer cannot be delivered, and return the reason. Raises _Postponed."""
     reason = f"the answer could not be delivered: {cause}"
     await _refuse(job, reason)
-    job.backend.told(f"{job.function.name} succeeded for {job.ask.document}, but {reason}")
+    job.backend.report(f"{job.function.name} succeeded for {job.ask.document}, but {reason}")
     return reason
 
 
@@ -223,15 +223,15 @@ async def try_undo(job: Job, value: Any, why: str, number: int) -> timedelta | N
     """Call `undo` once. Returns the delay before a retry, or None if none is needed. number: the attempt number."""
     function, document, backend = job.function, job.ask.document, job.backend
     if function.undoes is None:
-        backend.told(f"{function.name}: the answer to {document} was not applied, and there is no undo function: {why}")
+        backend.report(f"{function.name}: the answer to {document} was not applied, and there is no undo function: {why}")
         return None
     try:
         await call(function.undoes, (value, job.request, job.ask_for(function.undoes)), function.timeout)
     except End as end:
-        backend.told(f"{function.name}: undo failed permanently for {document}: {end}")
+        backend.report(f"{function.name}: undo failed permanently for {document}: {end}")
     except Exception as error:
         pause = timedelta(seconds=function.retry.pause_s(number, backend.draw()))
         again = f"attempt {number}, retrying in {pause.total_seconds():.1f} s"
-        backend.told(f"{function.name}: undo failed for {document}, {again}\n{traceback_of(error)}")
+        backend.report(f"{function.name}: undo failed for {document}, {again}\n{traceback_of(error)}")
         return pause
     return None

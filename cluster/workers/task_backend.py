@@ -68,6 +68,6 @@ class TaskBackend(Protocol):
         """Run a step when a thread finishes, which may never happen. It occupies no concurrency slot until then."""
         ...
 
-    def told(self, text: str) -> None:
+    def report(self, text: str) -> None:
         """Report a failure to the operator of the worker."""
         ...

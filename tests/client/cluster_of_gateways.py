@@ -19,7 +19,7 @@ class Gateways:
     def __init__(self, backend: EchoBackend, cluster_id: str = "") -> None:
         self.backend = backend
         self.cluster_id = cluster_id
-        self.told: list[str] = []
+        self.advertised: list[str] = []
         """What clients are told about other gateways."""
         self.leader = ""
         """The gateway that is reported as the leader of every document."""
@@ -28,7 +28,8 @@ class Gateways:
 
     async def start(self) -> str:
         gateway = Gateway(
-            self.backend, dependencies=lambda: Dependencies(self.cluster_id, self.told, leader_gateway=lambda *_: self.leader)
+            self.backend,
+            dependencies=lambda: Dependencies(self.cluster_id, self.advertised, leader_gateway=lambda *_: self.leader),
         )
         port = await gateway.start()
         self.running.append(gateway)

@@ -31,9 +31,9 @@ def in_a_fork(what: str, action: Callable[[], object]) -> None:
     os.close(writer)
     if not select.select([reader], [], [], WITHIN_S)[0]:
         os.kill(child, signal.SIGKILL)
-    told = os.read(reader, 100).decode()
+    output = os.read(reader, 100).decode()
     code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-    print(f"{what}: {code or told}", flush=True)
+    print(f"{what}: {code or output}", flush=True)
 
 
 async def use_new_client() -> None:

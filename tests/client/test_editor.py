@@ -15,7 +15,7 @@ from cluster.documents.state.patches.patch import apply_patch
 from cluster.errors import Unavailable
 from cluster.ids import Position
 from tests.client.cluster_of_gateways import gateways
-from tests.router.javascript import _told
+from tests.router.javascript import script_output
 
 FIRST = {"cards": {"a": {"body": "x"}, "a/b": {"body": "tea"}}}
 STEPS = [
@@ -67,4 +67,6 @@ async def test_closing_the_client_releases_callers_waiting_on_an_editor() -> Non
 
 
 def test_a_web_page_tracks_the_text_of_a_row_too() -> None:
-    assert _told("row_text.mjs", json.dumps(FIRST), json.dumps([patch for patch, _ in STEPS])) == [text for _, text in STEPS]
+    assert script_output("row_text.mjs", json.dumps(FIRST), json.dumps([patch for patch, _ in STEPS])) == [
+        text for _, text in STEPS
+    ]

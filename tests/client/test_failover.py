@@ -19,7 +19,7 @@ QUICK = Settings(backoff_min_ms=1, backoff_max_ms=20)
 
 async def test_a_client_that_knows_one_address_survives_the_loss_of_that_node() -> None:
     async with gateways(3, "c1") as cluster:
-        cluster.told = cluster.addresses[1:]
+        cluster.advertised = cluster.addresses[1:]
         async with connect(cluster.addresses[0], principal=ALICE, settings=QUICK) as client:
             await client.create("text", "a")
             pending = [client.send_nowait("text", "a", "echo", b"%d" % number) for number in range(50)]
@@ -27,13 +27,13 @@ async def test_a_client_that_knows_one_address_survives_the_loss_of_that_node() 
             assert [(await each).position.index for each in pending] == list(range(2, 52))
             assert client.address in cluster.addresses[1:]
             first = client.address
-            cluster.told = [address for address in cluster.addresses[1:] if address != first]
+            cluster.advertised = [address for address in cluster.addresses[1:] if address != first]
             await client.send("text", "a", "echo")
 
 
 async def test_a_client_keeps_its_configured_gateways_if_discovered_ones_are_unreachable() -> None:
     async with gateways(1, "c1") as cluster, Relay(cluster.addresses[0]) as balancer:
-        cluster.told = [f"{HOST}:1", f"{HOST}:2"]
+        cluster.advertised = [f"{HOST}:1", f"{HOST}:2"]
         async with connect(balancer.address, principal=ALICE, settings=QUICK) as client:
             await client.create("text", "a")
             for number in range(3):
@@ -97,7 +97,7 @@ async def test_a_misspelt_address_does_not_keep_a_client_from_the_others(misspel
 async def test_an_address_that_resolves_to_another_cluster_is_not_used() -> None:
     """The client is at the end of a tunnel, and at the address of the other node a cluster of this machine listens."""
     async with gateways(1, "c1") as cluster, gateways(1, "c2") as stranger, Relay(cluster.addresses[0]) as tunnel:
-        cluster.told = list(stranger.addresses)
+        cluster.advertised = list(stranger.addresses)
         async with connect(tunnel.address, principal=ALICE, settings=QUICK) as client:
             await client.create("text", "a")
             await tunnel.__aexit__()

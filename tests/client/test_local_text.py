@@ -49,13 +49,13 @@ def test_no_character_is_lost_or_duplicated(seed: int) -> None:
                 one.reaches_the_server()
                 one.is_answered()
             if choose.random() < 0.5:
-                one.is_told(reset=False)
+                one.catch_up(reset=False)
     for _ in range(100):
         for one in authors:
             one.sends()
             one.reaches_the_server()
             one.is_answered()
-            one.is_told(reset=False)
+            one.catch_up(reset=False)
     assert Counter(server.text) == typed
 
 

@@ -90,7 +90,7 @@ class Author:
             moved = self.editing.answered(index) if done else self.editing.refused(index)
             self.cursor_text = applied(self.cursor_text, moved)
 
-    def is_told(self, *, reset: bool) -> None:
+    def catch_up(self, *, reset: bool) -> None:
         server = self.server
         if self.seen == server.index:
             return
@@ -119,7 +119,7 @@ def play(seed: int, authors_count: int, steps: int, retained: int, resets: bool)
         elif what == 5:
             author.is_answered()
         else:
-            author.is_told(reset=resets and choose.random() < 0.2)
+            author.catch_up(reset=resets and choose.random() < 0.2)
         assert author.cursor_text == author.editing.text, "what is reported leads from the author's text to the author's text"
     for _ in range(10_000):
         if all(author.editing.settled and author.seen == server.index for author in authors):
@@ -128,5 +128,5 @@ def play(seed: int, authors_count: int, steps: int, retained: int, resets: bool)
             author.sends()
             author.reaches_the_server()
             author.is_answered()
-            author.is_told(reset=False)
+            author.catch_up(reset=False)
     return server, authors

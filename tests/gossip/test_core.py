@@ -87,7 +87,7 @@ def test_received_updates_are_relayed_up_to_the_retransmit_limit() -> None:
 def test_without_updates_only_probes_and_syncs_are_sent() -> None:
     core = Core(0)
     core.pass_time(60_000)
-    assert core.gossip.news_waiting == 1, "nobody to tell"
+    assert core.gossip.updates_waiting == 1, "nobody to tell"
     assert core.pass_time(60_000)
     assert not [data for one in core.pass_time(60_000) for data in one.datagrams]
 
@@ -131,7 +131,7 @@ def test_a_member_believed_dead_that_sends_is_notified_at_a_limited_rate() -> No
     core = Core(2)
     core.hear(2, dead(1, 2))
     core.pass_time(2_000)
-    assert core.gossip.news_waiting == 0, "what follows is not news"
+    assert core.gossip.updates_waiting == 0, "what follows is not news"
     told = 0
     for _ in range(30):
         told += dead(1, 2) in sent(core.hear(1, Nack(1)), 1)
@@ -252,7 +252,7 @@ def test_remembered_members_are_restored_without_broadcasts_except_removed_ones(
     core.step(Removed([node(3)], 1))
     core.step(SavedMembers([alive(0), alive(1), alive(2), alive(3)]))
     assert {view.node for view in core.gossip.members()} == {node(1), node(2)}
-    assert core.gossip.news_waiting == 1
+    assert core.gossip.updates_waiting == 1
 
 
 def test_a_packet_of_another_version_is_reported_to_the_owner() -> None:

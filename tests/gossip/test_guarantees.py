@@ -117,7 +117,7 @@ def test_identities_only_rise_removed_ids_stay_removed_and_all_nodes_reconverge(
                 assert (view.generation, view.incarnation) >= highest.get(key, (0, 0))
                 highest[key] = (view.generation, view.incarnation)
                 assert not (removed and view.node == node(5) and host.name != node(5))
-            assert host.core.news_waiting <= 3 * 6
+            assert host.core.updates_waiting <= 3 * 6
     network.heal()
     for number in gone:
         network.restart(number)

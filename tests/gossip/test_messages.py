@@ -173,9 +173,9 @@ def test_the_largest_update_of_each_class_fits_its_share_and_all_fit_a_datagram_
         UpdateClass.HINTS: [Hints(name, top, top, bytes(HINTS_BYTES_MAX))],
         UpdateClass.LOAD: [Load(name, top, top, count, count, count, count, 1000, 1000, size, size, size, size, count)],
     }
-    for news_class, several in largest.items():
+    for update_class, several in largest.items():
         for message in several:
-            assert len(encode_message(message)) <= RESERVED_BYTES[news_class]
+            assert len(encode_message(message)) <= RESERVED_BYTES[update_class]
             assert isinstance(decode(encode_packet(TAG, name, top, [encode_message(message)]), TAG, PACKET_BYTES_MAX), Packet)
     ping = len(encode_message(Ping(top, name, top)))
     assert packet_overhead(name) + ping + sum(RESERVED_BYTES.values()) <= PACKET_BYTES_MAX

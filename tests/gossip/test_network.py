@@ -215,7 +215,7 @@ def test_an_idle_cluster_sends_less_than_a_kilobyte_per_second_per_node(count: i
     network.run(60_000)
     after = sum(host.bytes_sent for host in network.hosts.values())
     assert (after - before) / count / 60 < 1_000
-    assert all(host.core.news_waiting == 0 for host in network.hosts.values())
+    assert all(host.core.updates_waiting == 0 for host in network.hosts.values())
 
 
 def test_a_run_is_determined_by_its_seed() -> None:

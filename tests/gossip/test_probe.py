@@ -235,13 +235,13 @@ def test_a_ping_carries_the_accusation_of_others_to_its_suspect() -> None:
     core = Core(3)
     core.hear(2, suspect(1, 2))
     for _ in range(100):
-        news_ran_out = core.gossip.news_waiting == 0
+        updates_ran_out = core.gossip.updates_waiting == 0
         effects = core.tick()
         pings = [(target, read(data).messages) for target, data in effects.datagrams]
         for target, messages in pings:
             for ping in [message for message in messages if isinstance(message, Ping)]:
                 core.hear(int(ping.node[1:]), Ack(ping.sequence, ping.node, ping.generation))
-                if news_ran_out and target == endpoint(1):
+                if updates_ran_out and target == endpoint(1):
                     assert suspect(1, 2) in messages
                     return
     raise AssertionError("never pinged")

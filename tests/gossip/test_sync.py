@@ -169,7 +169,7 @@ def test_members_learned_in_the_first_sync_are_not_broadcast() -> None:
     records = [SyncRecord(alive(number), ALIVE, (), 0) for number in range(1, 101)]
     core.step(StreamReplied(asked_to_compare(core), packet(1, SyncReply(0, [], records, False))))
     assert core.gossip.live == 100
-    assert core.gossip.news_waiting == 1, "itself"
+    assert core.gossip.updates_waiting == 1, "itself"
 
 
 def test_old_deaths_are_not_propagated_to_others() -> None:

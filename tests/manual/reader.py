@@ -109,7 +109,7 @@ class Reader:
         found = {"PATH": path, "XDG_CONFIG_HOME": str(self._own), "PYTEST_ADDOPTS": "-p cluster.pytest_plugin"}
         return found if self.local is None else {**found, "MOOT_CLUSTER": str(self.local.folder)}
 
-    def have_running(self, *, dead: tuple[str, ...] = (), told: str = "healthy") -> None:
+    def have_running(self, *, dead: tuple[str, ...] = (), expected: str = "healthy") -> None:
         """Let all nodes of the cluster run but these, and wait until `moot status` knows it, and tells this too."""
         assert self.local is not None
         self.local.refresh()
@@ -122,7 +122,7 @@ class Reader:
             found = self.type("moot status --json").json
             return " ".join([found["state"], *(finding["text"] for finding in found.get("findings", ()))])
 
-        until(status, lambda text: all(each in text for each in (told, *(f"{name} is dead" for name in dead))), TIMEOUT_S)
+        until(status, lambda text: all(each in text for each in (expected, *(f"{name} is dead" for name in dead))), TIMEOUT_S)
         for name in dead:  # the other nodes find out for themselves
             why = f"moot nodes --why {name} --json"
             until(lambda why=why: self.type(why).json, lambda found: {each["state"] for each in found["opinions"]} == {"dead"})

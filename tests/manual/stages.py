@@ -243,9 +243,9 @@ def restored(reader: Reader) -> None:
     until(lambda: load_cluster_file(Path(reader.here("/var/lib/moot/before"))), lambda found: found is not None and found.peers)
 
 
-def without(*dead: str, told: str = "healthy") -> Stage:
-    """All nodes run but these. told: see Reader.have_running."""
-    return lambda reader: reader.have_running(dead=dead, told=told)
+def without(*dead: str, expected: str = "healthy") -> Stage:
+    """All nodes run but these. expected: see Reader.have_running."""
+    return lambda reader: reader.have_running(dead=dead, expected=expected)
 
 
 class Greedy:
@@ -314,16 +314,16 @@ def elsewhere(reader: Reader) -> None:
 STAFF: Final = typing("moot authority add staff --cluster")
 BEFORE: Final[dict[str, Stage]] = {
     # the cluster
-    "moot status\n●": without("n4", told="will be rebuilt in"),
+    "moot status\n●": without("n4", expected="will be rebuilt in"),
     "moot status\nerror  latency is high": GREEDY.begin,
     "moot status": without(),
-    "moot nodes --why n4": without("n4", told="will be rebuilt in"),
+    "moot nodes --why n4": without("n4", expected="will be rebuilt in"),
     "moot shards time": without(),
     "moot node maintenance n3": n3_leads,
     "moot dashboard --context prod": lambda reader: typed(
         reader, f"moot context add prod --address {reader.places['127.0.0.1:7400']}"
     ),
-    "moot shards recover --lost n2,n3 --dry-run": without("n2", "n3", told="no majority"),
+    "moot shards recover --lost n2,n3 --dry-run": without("n2", "n3", expected="no majority"),
     # people, the archive
     "moot token create alice@staff": STAFF,
     "moot token revoke alice@staff": STAFF,

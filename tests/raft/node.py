@@ -245,7 +245,7 @@ class Node:
             self.liveness_changed()
 
     def liveness_changed(self) -> None:
-        if self.core.asleep:
+        if self.core.quiesced:
             self.step(LivenessChanged())
 
     def on_beat(self, sender: ReplicaId, beat: Beat) -> None:

@@ -287,7 +287,7 @@ class Scenario:
     def liveness_changed(self, words: list[str], options: dict[str, str]) -> None:
         """ID...: their nodes tell them, if they sleep, that liveness changed."""
         for replica in self.living(words):
-            if replica.core.asleep:
+            if replica.core.quiesced:
                 replica.step(LivenessChanged())
 
     def elapse(self, words: list[str], options: dict[str, str]) -> None:
@@ -398,8 +398,8 @@ class Scenario:
             core = replica.core
             leader = f" follows {core.leader}" if core.leader not in (None, core.replica) else ""
             line = f"{core.role.value} in term {core.term}{leader}, commit {core.commit_index}, last {core.last_index}"
-            asleep = ", asleep" if core.asleep else ""
-            replica.say(f"{line}, {tell_configuration(core.configuration)}{asleep}")
+            quiesced = ", quiesced" if core.quiesced else ""
+            replica.say(f"{line}, {tell_configuration(core.configuration)}{quiesced}")
             if core.role is Role.LEADER:
                 matches = [f"{peer} has {match}" for peer, match in sorted(core.progress.items())]
                 handing = "" if core.transferring_to is None else f"; hands over to {core.transferring_to}"

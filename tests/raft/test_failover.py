@@ -73,7 +73,7 @@ def test_appends_count_as_contact_without_moving_the_deadline() -> None:
 
 
 def test_idle_replica_answers_votes_at_once() -> None:
-    """Trap 50: a sleeping group that lost its leader must not be asleep to candidates."""
+    """Trap 50: a sleeping group that lost its leader must not ignore candidates."""
     solo = following()
     solo.now_ms += 60_000
     assert to(solo.receive(3, vote_request(2, (0, 0))), 3) == [vote_reply(2, True)]

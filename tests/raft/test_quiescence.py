@@ -44,19 +44,19 @@ def hear(solo: Solo, *peers: int) -> None:
         solo.acked[peer, solo.core.term] = solo.now_ms + TIMEOUT_MS
 
 
-def asleep(core: Raft) -> bool:
-    assert core.asleep == (core.deadline_ms == math.inf), "sleeping is having no deadline"
-    return core.asleep
+def quiesced(core: Raft) -> bool:
+    assert core.quiesced == (core.deadline_ms == math.inf), "sleeping is having no deadline"
+    return core.quiesced
 
 
 def test_an_idle_group_has_no_deadline_anywhere() -> None:
     cluster = Cluster(seed=1)
     cluster.elect(2)
-    cluster.run_until(lambda: all(node.core.asleep for node in cluster.nodes.values()), 5_000)
-    assert all(asleep(node.core) for node in cluster.nodes.values())
+    cluster.run_until(lambda: all(node.core.quiesced for node in cluster.nodes.values()), 5_000)
+    assert all(quiesced(node.core) for node in cluster.nodes.values())
     sent, terms = len(cluster.delivered), [node.core.term for node in cluster.nodes.values()]
     cluster.run_ms(60_000)
-    assert all(asleep(node.core) for node in cluster.nodes.values())
+    assert all(quiesced(node.core) for node in cluster.nodes.values())
     assert (len(cluster.delivered), [node.core.term for node in cluster.nodes.values()]) == (sent, terms)
 
 
@@ -64,7 +64,7 @@ def test_a_deadline_event_does_not_wake_a_quiescent_replica() -> None:
     for solo in (sleeping_follower(), sleeping_leader()):
         solo.now_ms += 1_000_000
         assert not solo.step(Deadline()).role_changed
-        assert asleep(solo.core)
+        assert quiesced(solo.core)
 
 
 def test_a_follower_does_not_quiesce_on_an_append_alone() -> None:
@@ -78,7 +78,7 @@ def test_a_follower_does_not_quiesce_on_an_append_alone() -> None:
     solo.persist()
     solo.at_deadline()
     assert solo.core.leader == 2
-    assert not asleep(solo.core)
+    assert not quiesced(solo.core)
 
 
 @pytest.mark.parametrize("lacks", ["durability", "commit", "apply"])
@@ -91,7 +91,7 @@ def test_a_follower_with_work_in_flight_does_not_quiesce(lacks: str) -> None:
         solo.core.applied_to(LogIndex(1))
     solo.heard[2, 1] = solo.core.deadline_ms
     solo.at_deadline()
-    assert not asleep(solo.core)
+    assert not quiesced(solo.core)
 
 
 def test_a_leader_quiesces_only_when_all_live_followers_are_caught_up_and_know_it() -> None:
@@ -105,16 +105,16 @@ def test_a_leader_quiesces_only_when_all_live_followers_are_caught_up_and_know_i
     solo.core.applied_to(LogIndex(2))
     hear(solo)
     solo.at_deadline()
-    assert not asleep(solo.core), "3 has not acknowledged the entry"
+    assert not quiesced(solo.core), "3 has not acknowledged the entry"
     solo.receive(3, accept(1, 2, 1))
     hear(solo)
     solo.at_deadline()
-    assert not asleep(solo.core), "neither is known to know that it is committed"
+    assert not quiesced(solo.core), "neither is known to know that it is committed"
     solo.receive(2, accept(1, 2, 2))
     solo.receive(3, accept(1, 2, 2))
     hear(solo)
     solo.at_deadline()
-    assert asleep(solo.core)
+    assert quiesced(solo.core)
 
 
 def test_a_leader_quiesces_despite_a_down_follower_and_probes_it_when_it_returns() -> None:
@@ -127,10 +127,10 @@ def test_a_leader_quiesces_despite_a_down_follower_and_probes_it_when_it_returns
     for _ in range(20):
         hear(solo, 2)
         solo.silent = {3}
-        if solo.core.asleep:
+        if solo.core.quiesced:
             break
         solo.at_deadline()
-    assert asleep(solo.core)
+    assert quiesced(solo.core)
     solo.now_ms += 100_000
     hear(solo)
     solo.silent = set()
@@ -140,7 +140,7 @@ def test_a_leader_quiesces_despite_a_down_follower_and_probes_it_when_it_returns
             break
         asked = solo.at_deadline()
     assert appends(asked, 3), "it lacks the entry still"
-    assert not asleep(solo.core)
+    assert not quiesced(solo.core)
 
 
 def test_a_leader_does_not_quiesce_while_a_live_follower_lags() -> None:
@@ -151,7 +151,7 @@ def test_a_leader_does_not_quiesce_while_a_live_follower_lags() -> None:
     for _ in range(20):
         hear(solo, 2)
         solo.at_deadline()
-        assert not asleep(solo.core), "3's node is heard, whatever it says of this group"
+        assert not quiesced(solo.core), "3's node is heard, whatever it says of this group"
 
 
 def test_a_leader_with_a_pending_read_does_not_quiesce() -> None:
@@ -161,7 +161,7 @@ def test_a_leader_with_a_pending_read_does_not_quiesce() -> None:
     for _ in range(3):
         hear(solo)
         solo.at_deadline()
-        assert not asleep(solo.core)
+        assert not quiesced(solo.core)
 
 
 def test_a_leader_does_not_quiesce_until_its_transfer_is_aborted() -> None:
@@ -169,7 +169,7 @@ def test_a_leader_does_not_quiesce_until_its_transfer_is_aborted() -> None:
     hear(solo)
     solo.step(Transfer(ReplicaId(2)))
     while solo.core.transferring_to is not None:
-        assert not asleep(solo.core)
+        assert not quiesced(solo.core)
         hear(solo)
         solo.at_deadline()
 
@@ -183,7 +183,7 @@ def test_a_leader_that_wakes_without_a_quorum_steps_down_before_handling_the_eve
     assert solo.core.role is Role.FOLLOWER
     assert effects.role_changed
     assert (effects.ticket, effects.persist, effects.reads_ready) == (None, None, [])
-    assert not asleep(solo.core) or isinstance(event, LivenessChanged)
+    assert not quiesced(solo.core) or isinstance(event, LivenessChanged)
 
 
 def test_a_quiescent_leader_grants_a_vote_once_its_quorum_is_gone() -> None:
@@ -202,7 +202,7 @@ def test_acknowledgements_of_rounds_do_not_wake_a_leader() -> None:
     solo = sleeping_leader()
     for sent_ms in range(5):
         solo.step(PeerAcked(ReplicaId(2), Term(1), solo.now_ms + sent_ms))
-    assert asleep(solo.core)
+    assert quiesced(solo.core)
 
 
 @pytest.mark.parametrize("pre", [True, False])
@@ -236,11 +236,11 @@ def test_a_replica_stays_quiescent_on_an_unrelated_change() -> None:
     solo.heard[2, 1] = solo.now_ms
     effects = solo.step(LivenessChanged())
     assert not effects.send_now
-    assert asleep(solo.core)
+    assert quiesced(solo.core)
     leader = sleeping_leader()
     hear(leader)
     assert not leader.step(LivenessChanged()).send_now
-    assert asleep(leader.core)
+    assert quiesced(leader.core)
 
 
 def test_followers_that_wake_without_their_leader_campaign_in_rank_order() -> None:
@@ -253,7 +253,7 @@ def test_followers_that_wake_without_their_leader_campaign_in_rank_order() -> No
         solo.core.applied_to(LogIndex(1))
         solo.heard[1, 1] = solo.core.deadline_ms
         solo.at_deadline()
-        assert asleep(solo.core)
+        assert quiesced(solo.core)
         solo.now_ms += 2 * TIMEOUT_MS
         solo.step(LivenessChanged())
         ranks.append(0 if solo.core.role is Role.PRE_CANDIDATE else round(solo.core.deadline_ms - solo.now_ms))
@@ -268,7 +268,7 @@ def test_a_leader_that_was_only_unreachable_is_followed_again() -> None:
     if solo.core.role is Role.PRE_CANDIDATE:
         solo.at_deadline()
     solo.silent = {2, 3}
-    while not solo.core.asleep:
+    while not solo.core.quiesced:
         solo.at_deadline()
     assert solo.core.leader is None
     solo.silent = set()
@@ -285,10 +285,10 @@ def test_a_replica_that_cannot_win_requests_no_votes_and_quiesces() -> None:
     effects = solo.at_deadline()
     assert not effects.send_now
     assert solo.core.role is Role.FOLLOWER
-    assert asleep(solo.core)
+    assert quiesced(solo.core)
     solo.silent = {3}
     solo.step(LivenessChanged())
-    assert not asleep(solo.core)
+    assert not quiesced(solo.core)
     assert to(solo.at_deadline(), 2), "with one other it can win"
 
 
@@ -299,9 +299,9 @@ def test_a_partitioned_follower_drops_its_leader_and_quiesces_until_contact_resu
     solo.silent = {2, 3}
     solo.step(LivenessChanged())
     for _ in range(3):
-        if not solo.core.asleep:
+        if not solo.core.quiesced:
             solo.at_deadline()
-    assert (solo.core.leader, asleep(solo.core)) == (None, True)
+    assert (solo.core.leader, quiesced(solo.core)) == (None, True)
     solo.now_ms += 50
     solo.silent = set()
     solo.heard[2, 1] = solo.now_ms
@@ -315,7 +315,7 @@ def test_a_candidate_whose_voters_vanish_gives_up_for_now() -> None:
     solo.persist()
     solo.at_deadline()
     assert (solo.core.role, solo.core.term, solo.core.vote) == (Role.FOLLOWER, 1, 1)
-    assert asleep(solo.core)
+    assert quiesced(solo.core)
 
 
 def test_a_sole_voter_quiesces_without_peers() -> None:
@@ -326,13 +326,13 @@ def test_a_sole_voter_quiesces_without_peers() -> None:
     solo.persist()
     solo.core.applied_to(LogIndex(1))
     solo.at_deadline()
-    assert asleep(solo.core)
+    assert quiesced(solo.core)
     solo.now_ms += 1_000_000
     assert solo.propose(b"a").ticket is not None
 
 
 def settled(cluster: Cluster, *away: int) -> None:
-    cluster.run_until(lambda: all(node.core.asleep for key, node in cluster.nodes.items() if node.alive and key not in away))
+    cluster.run_until(lambda: all(node.core.quiesced for key, node in cluster.nodes.items() if node.alive and key not in away))
 
 
 @pytest.mark.parametrize("leases", [False, True])

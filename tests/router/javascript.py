@@ -15,7 +15,7 @@ STATIC = Path(frames.__file__).parents[1] / "static"
 SERVED = STATIC / "moot.min.js"
 
 
-def _told(script: str, *arguments: str, client: Path = SERVED) -> Any:
+def script_output(script: str, *arguments: str, client: Path = SERVED) -> Any:
     """What a script says that talks to a server of its own."""
     command = [str(NODE), str(Path(__file__).with_name(script)), client.as_uri(), *arguments]
     return json.loads(subprocess.run(command, capture_output=True, timeout=60, check=True).stdout)

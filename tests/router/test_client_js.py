@@ -51,7 +51,7 @@ from cluster.shard.apply.answers import failure_of_outcome
 from cluster.shard.model.entries import CommandKind
 from cluster.v1 import documents_pb2 as wire
 from tests.client import text_editors
-from tests.router.javascript import NODE, SERVED, STATIC, _told
+from tests.router.javascript import NODE, SERVED, STATIC, script_output
 from tests.router.secure import AUTHORITY, serving_securely, token_of
 
 NEVER_MS = 10**9
@@ -451,40 +451,40 @@ async def test_a_page_of_another_site_uses_a_secure_cluster(tmp_path: Path) -> N
 
 
 def test_a_message_whose_answer_was_lost_is_shown_once() -> None:
-    assert _told("lost_answer.mjs") == {"shown": [[], ["tea"], ["tea"], ["tea"]], "index": 2}
+    assert script_output("lost_answer.mjs") == {"shown": [[], ["tea"], ["tea"], ["tea"]], "index": 2}
 
 
 def test_numbers_of_rejected_writes_with_lost_copies_are_not_reused() -> None:
     """If the next write filled the gap, those copies could run."""
     refused = [["old", 1, "tea"], ["old", 2, "milk"]]
-    written = _told("lost_copies.mjs", client=STATIC / "moot" / "session.js")
+    written = script_output("lost_copies.mjs", client=STATIC / "moot" / "session.js")
     assert written == [*refused, *refused, ["old", 3, "cake"], ["new", 1, "cake"]]
 
 
 def test_a_page_renews_its_token_at_three_quarters_of_the_time() -> None:
     """Browsers would not wait for a year, and a token that has expired must not be asked for without a pause."""
-    assert _told("renewal.mjs") == {"pauses": [2_700_000, 1_000_000_000, 1_000], "sent": ["second", "third"]}
+    assert script_output("renewal.mjs") == {"pauses": [2_700_000, 1_000_000_000, 1_000], "sent": ["second", "third"]}
 
 
 def test_a_clock_that_is_set_does_not_move_the_times_of_a_pages_sessions() -> None:
     """Gateways refuse sessions from the future."""
-    assert _told("set_clock.mjs") == [-1, 0], "the first one is older than what the gateway tells"
+    assert script_output("set_clock.mjs") == [-1, 0], "the first one is older than what the gateway tells"
 
 
 def test_a_page_reads_the_clusters_clock_and_corrects_it_after_sleep() -> None:
-    assert _told("cluster_clock.mjs") == {"times": [5_000, 902_000, 902_000, 962_000], "connections": 2}
+    assert script_output("cluster_clock.mjs") == {"times": [5_000, 902_000, 902_000, 962_000], "connections": 2}
 
 
 def test_a_page_sends_no_frame_that_gateways_refuse_for_its_size() -> None:
     """The gateway would close the connection, and the page would resend the frame forever."""
-    told = _told("large_messages.mjs")
+    told = script_output("large_messages.mjs")
     assert told["large"] == "TOO_LARGE no"
     assert len(told["sizes"]) == 2
     assert max(told["sizes"]) <= limits_of_browsers(Limits()).frame_bytes_max
 
 
 def test_a_page_continues_when_its_listeners_throw() -> None:
-    assert _told("throwing_listeners.mjs") == {
+    assert script_output("throwing_listeners.mjs") == {
         "answer": 6,
         "heard": [6],
         "view": {"log": "six, one"},
@@ -495,14 +495,14 @@ def test_a_page_continues_when_its_listeners_throw() -> None:
 
 def test_half_of_a_character_reaches_the_document_as_a_replacement_character() -> None:
     """No gateway can parse a frame with a lone surrogate."""
-    request, _ = frames.decode_request(_told("half_characters.mjs").encode())
+    request, _ = frames.decode_request(script_output("half_characters.mjs").encode())
     sent = json.loads(request.operations[0].send.payload)
     assert sent == {"half": "tea \ufffd", "typed": '\\ud83d \\\\ud83d "\\n\n\x07', "whole": "\U0001f600"}
 
 
 def test_every_change_of_arguments_is_answered() -> None:
     ends = ["shown", "shown", "shown", "INVALID_ARGUMENTS", "DOCUMENT_DELETED"]
-    assert _told("shown_arguments.mjs") == {"ends": ends, "read": {"found": {"word": "tea"}}}
+    assert script_output("shown_arguments.mjs") == {"ends": ends, "read": {"found": {"word": "tea"}}}
 
 
 @pytest.mark.parametrize(("refusal", "fields"), [(OnLeave("ann", days=3), {"who": "ann", "days": 3}), (Full("no"), {})])
@@ -511,19 +511,19 @@ def test_a_page_reads_what_a_refusal_carries_by_name_and_in_order(refusal: Refus
     failure = failure_of_outcome(CommandKind.SEND, Code.REFUSED, answer)
     frame = frames.encode_events([Reply(1, failure=failure)]).decode()
     arguments = list(fields.values()) or ["no"]
-    assert _told("refusal.mjs", frame) == [type(refusal).__name__, arguments, fields]
+    assert script_output("refusal.mjs", frame) == [type(refusal).__name__, arguments, fields]
 
 
 def test_an_increment_sent_with_a_rejected_open_is_resent() -> None:
-    assert _told("added_at_refusal.mjs") == 1
+    assert script_output("added_at_refusal.mjs") == 1
 
 
 def test_a_refused_connection_says_nothing_about_a_write_on_an_earlier_one() -> None:
-    assert _told("refused_after_loss.mjs") == ["unknown", "no"]
+    assert script_output("refused_after_loss.mjs") == ["unknown", "no"]
 
 
 def test_an_increment_whose_response_was_lost_is_not_retried() -> None:
-    assert _told("added_once.mjs") == {
+    assert script_output("added_once.mjs") == {
         "ended": "OUTCOME_UNKNOWN unknown",
         "wrong": ["RangeError"] * 5,
         "second": {"tally": "plays", "amount": 3},
@@ -533,38 +533,38 @@ def test_an_increment_whose_response_was_lost_is_not_retried() -> None:
 
 def test_large_views_and_messages_arrive_over_a_slow_network() -> None:
     """With a fixed timeout, every attempt would be cut off at the same point."""
-    assert _told("slow_network.mjs") == {"received": 700_000, "answer": "saved", "shown": 800_000, "few": True}
+    assert script_output("slow_network.mjs") == {"received": 700_000, "answer": "saved", "shown": 800_000, "few": True}
 
 
 def test_a_page_leaves_a_gateway_that_hangs_in_time_although_the_network_was_slow_before() -> None:
-    told = _told("hung_gateways.mjs")
+    told = script_output("hung_gateways.mjs")
     assert told["silent"] <= 9_000 + 1_000 + 2_000
     assert told["opening"] == 3_000
 
 
 def test_a_slow_answer_is_no_dead_connection_and_a_hidden_page_notices_one() -> None:
     """A crowd whose pages connect anew instead of waiting never gets an answer."""
-    told = _told("slow_answer.mjs")
+    told = script_output("slow_answer.mjs")
     assert (told["answer"], told["connections"]) == ("tea", 1)
     assert 1_000 <= told["left"] <= 4_000
 
 
 def test_a_page_requests_a_new_token_whenever_one_is_rejected_or_does_not_arrive() -> None:
     stands = ["connecting", "connected", "reconnecting", "connected"]
-    assert _told("second_token.mjs") == {"stands": stands, "asked": 5}
+    assert script_output("second_token.mjs") == {"stands": stands, "asked": 5}
 
 
 def test_a_page_waits_while_its_token_is_not_yet_valid() -> None:
-    assert _told("late_token.mjs") == {"stands": ["connecting"] * 4 + ["connected"], "sent": {"by": 1}}
+    assert script_output("late_token.mjs") == {"stands": ["connecting"] * 4 + ["connected"], "sent": {"by": 1}}
 
 
 def test_a_page_says_to_which_trace_a_message_belongs() -> None:
-    assert _told("traced_page.mjs") == [[0, f"00-{'1' * 32}-{'2' * 16}-01"]]
+    assert script_output("traced_page.mjs") == [[0, f"00-{'1' * 32}-{'2' * 16}-01"]]
 
 
 def test_a_page_has_the_rows_of_a_window_in_the_order_of_the_table() -> None:
     whole = "30 a 7 b 12 c"
-    assert _told("table_order.mjs") == {
+    assert script_output("table_order.mjs") == {
         "seen": [whole, whole, whole, "7 b 12 c 3 d", "3 d", whole, "c 3", "a 1 b 2 c 3", whole],
         "isShared": True,
         "like": {"2": 2, "b": 1},
@@ -578,31 +578,31 @@ def test_a_page_turns_the_pages_of_a_table_like_a_program() -> None:
     windows = [{"rows": rows, "total": 10}, {"rows": rows, "total": 12}, {"rows": {}, "total": 3, "older": 3}]
     windows += [{"rows": rows, "total": 12, "older": older} for older in (0, 1, 2)]
     asked = [[page_before(window, 5), page_after(window, 5)] for window in windows]
-    assert _told("pages.mjs", json.dumps(windows)) == asked
+    assert script_output("pages.mjs", json.dumps(windows)) == asked
     assert asked[4] == [{"latest": 5, "before": [*"abcdefgh"]}, {"first": 5, "after": [*"jihgfedc"]}]
 
 
 def test_the_last_input_is_sent_when_a_page_stops_editing() -> None:
     edits = [[{"at": 0, "delete": 0, "insert": "té"}], [{"at": 2, "delete": 0, "insert": " and tea"}]]
-    assert _told("last_words.mjs") == {"edits": edits, "settled": "té and tea"}
+    assert script_output("last_words.mjs") == {"edits": edits, "settled": "té and tea"}
 
 
 def test_a_message_is_sent_even_if_the_client_closes_right_after() -> None:
-    assert _told("last_message.mjs") == {"ended": "OUTCOME_UNKNOWN", "sent": {"text": "bye"}, "status": "refused"}
+    assert script_output("last_message.mjs") == {"ended": "OUTCOME_UNKNOWN", "sent": {"text": "bye"}, "status": "refused"}
 
 
 def test_a_page_does_not_show_what_a_message_would_do_that_was_never_sent() -> None:
-    assert _told("refused_guess.mjs") == {"ends": ["AbortError", "TypeError"], "view": {"count": 1}}
+    assert script_output("refused_guess.mjs") == {"ends": ["AbortError", "TypeError"], "view": {"count": 1}}
 
 
 def test_a_page_that_deletes_its_document_is_notified() -> None:
-    assert _told("own_deletion.mjs") == {"reason": "DOCUMENT_DELETED"}
+    assert script_output("own_deletion.mjs") == {"reason": "DOCUMENT_DELETED"}
 
 
 def test_input_that_no_gateway_could_parse_is_rejected_in_the_page() -> None:
     """The gateway would close the connection, and the page would resend the input forever."""
     ends = ["TypeError"] * 4 + ["TOO_LARGE"] * 3
-    assert _told("unreadable.mjs") == {
+    assert script_output("unreadable.mjs") == {
         "ends": ends,
         "arguments": {"found": {"word": "tea"}},
         "hidden": True,
@@ -613,18 +613,18 @@ def test_input_that_no_gateway_could_parse_is_rejected_in_the_page() -> None:
 
 def test_listeners_of_a_hidden_page_are_notified_of_changes() -> None:
     """Browsers draw no animation frames for a hidden page."""
-    assert _told("hidden_page.mjs") == {"before": 0, "after": [1], "heard": [1, 2]}
+    assert script_output("hidden_page.mjs") == {"before": 0, "after": [1], "heard": [1, 2]}
 
 
 def test_a_hidden_page_that_waits_for_an_answer_connects_again() -> None:
     """Otherwise an upload would stall until the page is visible again."""
-    assert _told("hidden_read.mjs") == {"count": 1}
+    assert script_output("hidden_read.mjs") == {"count": 1}
 
 
 @pytest.mark.parametrize("loss", ["closes", "hangs", "before the watch"])
 def test_a_hidden_page_with_a_watch_connects_again(loss: str) -> None:
     """Otherwise its room could expire while the player waits in it."""
-    assert _told("hidden_watch.mjs", loss) == {"idle": 1, "watched": "room"}
+    assert script_output("hidden_watch.mjs", loss) == {"idle": 1, "watched": "room"}
 
 
 @pytest.mark.parametrize(
@@ -640,14 +640,14 @@ def test_a_hidden_page_with_a_watch_connects_again(loss: str) -> None:
     ],
 )
 def test_every_reason_for_not_connecting_is_reported_once(fault: str, reason: str, status: str) -> None:
-    told = _told("connection_failures.mjs", fault)
+    told = script_output("connection_failures.mjs", fault)
     assert (told["warnings"], told["status"]) == ([f"moot: cannot connect: {reason}"], status)
     assert told["read"] == (reason if status == "refused" else "pending")
 
 
 def test_no_snapshot_changes_without_a_notification() -> None:
     """React relies on this to avoid endless render loops."""
-    told = _told("snapshots.mjs")
+    told = script_output("snapshots.mjs")
     assert told["silent"] == []
     assert told["changed"] == ["connection", "error", "position", "principal", "status", "unsent", "view"]
     assert told["errors"] == {
@@ -659,11 +659,13 @@ def test_no_snapshot_changes_without_a_notification() -> None:
 
 
 def test_a_page_leaves_a_router_that_names_no_gateway() -> None:
-    assert _told("partitioned_router.mjs") == ["ws://routers.example/-/session"] * 2
+    assert script_output("partitioned_router.mjs") == ["ws://routers.example/-/session"] * 2
 
 
 def test_a_page_learns_why_a_login_failed_and_can_retry() -> None:
-    told = _told("failed_logins.mjs", client=STATIC / "moot" / "moot.js")  # only nodes serve login.js beside the built client
+    told = script_output(
+        "failed_logins.mjs", client=STATIC / "moot" / "moot.js"
+    )  # only nodes serve login.js beside the built client
     causes = {
         "no discovery": "https://id.example/.well-known/openid-configuration returned HTTP 404",
         "no endpoints": "missing authorization_endpoint",

@@ -3,28 +3,28 @@
 from __future__ import annotations
 
 from cluster.ids import LogIndex, NodeId, ShardId
-from cluster.router.routing import Router
+from cluster.router.routing import RoutingTable
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.map.map import Split, bootstrap
 
 A, B, C, D, E = (NodeId(name) for name in "abcde")
 
 
-def router(node: NodeId = E) -> Router:
+def routing(node: NodeId = E) -> RoutingTable:
     """Five nodes, three replicas: shard 1 is on a, b and c, and not on e."""
-    return Router(node, bootstrap([A, B, C, D, E], 5, 3))
+    return RoutingTable(node, bootstrap([A, B, C, D, E], 5, 3))
 
 
 def test_the_leader_that_the_local_replica_knows_comes_first() -> None:
-    assert router(A).node_for(ShardId(1), B, {B, C}) == B
+    assert routing(A).node_for(ShardId(1), B, {B, C}) == B
 
 
 def test_no_other_node_is_tried_when_the_known_leader_cannot_be_reached() -> None:
-    assert router(A).node_for(ShardId(1), B, {C}) is None
+    assert routing(A).node_for(ShardId(1), B, {C}) is None
 
 
 def test_a_hint_is_followed_until_its_node_is_lost() -> None:
-    here = router()
+    here = routing()
     here.hint(ShardId(1), C)
     assert here.node_for(ShardId(1), None, {A, B, C}) == C
     here.forget_node(C)
@@ -33,24 +33,24 @@ def test_a_hint_is_followed_until_its_node_is_lost() -> None:
 
 def test_a_hint_that_names_this_node_is_dropped() -> None:
     """This node led once. Its replica knows that it leads no more, and an operation sent there would wait for ever."""
-    here = router(A)
+    here = routing(A)
     here.hint(ShardId(1), A)
     assert here.node_for(ShardId(1), None, {B, C}) is None
 
 
 def test_without_a_hint_the_connected_replicas_are_tried_in_turn() -> None:
-    here = router()
+    here = routing()
     tried = [here.any_replica_for(ShardId(1), {A, C, D}) for _ in range(4)]
     assert tried == [A, C, A, C]
 
 
 def test_there_is_no_node_for_a_shard_whose_leader_is_unknown() -> None:
-    assert router().node_for(ShardId(1), None, {D}) is None
+    assert routing().node_for(ShardId(1), None, {D}) is None
 
 
 def test_a_refusal_names_a_split_that_no_map_shows_yet() -> None:
     """The leader of the split shard may be cut off from the system shard for a long time."""
-    there, here = router(A), router()
+    there, here = routing(A), routing()
     shard = there.map.shard(there.shard_of("text", "a"))
     split = Split(shard.shard, key_hash("text", "a"), ShardId(6))
     there.apply_split(split, shard.end, LogIndex(9))

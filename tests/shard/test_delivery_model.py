@@ -80,7 +80,7 @@ class Leader:
             return
         if isinstance(answer, DedupState):
             if self.act is DeliveryAction.ASK:
-                self.do(self.machine.told(answer))
+                self.do(self.machine.on_dedup_state(answer))
             elif self.act is DeliveryAction.GLANCE:
                 self.do(self.machine.glanced(answer))
         elif self.act in (DeliveryAction.CREATE, DeliveryAction.DELIVER):
@@ -303,17 +303,17 @@ def refusals_not_remembered(patch: pytest.MonkeyPatch) -> None:
 
 
 def fence_used_at_once(patch: pytest.MonkeyPatch) -> None:
-    told = DeliveryStateMachine.told
+    told = DeliveryStateMachine.on_dedup_state
 
     def used(machine: DeliveryStateMachine, memory: DedupState) -> DeliveryAction:
         act = told(machine, memory)
         return machine.confirmed() if act is DeliveryAction.CONFIRM else act
 
-    patch.setattr(DeliveryStateMachine, "told", used)
+    patch.setattr(DeliveryStateMachine, "on_dedup_state", used)
 
 
 def glance_believed(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(DeliveryStateMachine, "glanced", DeliveryStateMachine.told)
+    patch.setattr(DeliveryStateMachine, "glanced", DeliveryStateMachine.on_dedup_state)
 
 
 def sent_again_after_a_cut(patch: pytest.MonkeyPatch) -> None:

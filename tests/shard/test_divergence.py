@@ -210,7 +210,7 @@ def test_a_log_line_names_no_key_and_an_operator_sees_the_path() -> None:
         Resolution.HEALING,
         1,
     )
-    line = report.told()
+    line = report.describe()
     assert "ann@acme" not in line
     for part in ("clinic/ward", "command 1.5", "'admit'", "'patients'", "n1,n3", "n2", "majority", "healing", "incorrect"):
         assert part in line

@@ -132,4 +132,4 @@ async def test_a_clock_that_is_ahead_is_named_as_the_reason_for_giving_up() -> N
         refuse=AsyncMock(return_value=None), ledger=Ledger(), now=lambda: deadline + timedelta(minutes=1), draw=lambda: 0.5
     )
     await attempt([charge], DispatchedAsk(Ask("1", DocumentId("shop", "a"), deadline, 1), 5), backend)
-    assert "expired 60 s earlier by the local clock" in backend.told.call_args.args[0]
+    assert "expired 60 s earlier by the local clock" in backend.report.call_args.args[0]

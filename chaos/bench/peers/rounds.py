@@ -72,7 +72,7 @@ async def bench_peers(
             except ToolMissing as error:
                 missing |= dict.fromkeys(wanted, str(error))
             except FAILURES as error:
-                failed |= dict.fromkeys(wanted, _told(error))
+                failed |= dict.fromkeys(wanted, _describe(error))
         for turn, calls, level, name in _turns(running, levels, rounds):
             if name in failed:
                 continue
@@ -80,7 +80,7 @@ async def bench_peers(
             try:
                 found = await _one(running[name], name, calls, level, seconds, last)
             except FAILURES as error:
-                failed[name] = _told(error)
+                failed[name] = _describe(error)
             else:
                 measured.append(Measurement(calls, level.name, name, turn, found))
     measured = [each for each in measured if each.way not in failed]
@@ -117,5 +117,5 @@ async def _one(system: System, name: str, calls: str, level: Level, seconds: flo
     return found
 
 
-def _told(error: Exception) -> str:
+def _describe(error: Exception) -> str:
     return f"{type(error).__name__}: {error}".splitlines()[0]

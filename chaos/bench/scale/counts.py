@@ -53,7 +53,7 @@ def measure(size: int, shards: int) -> dict[str, float]:
     cluster.run(QUIET_MS)
 
     core = cluster.system_leader.core
-    groups = [[place.node for place in shard.replicas] for shard in core.router.map.shards]
+    groups = [[place.node for place in shard.replicas] for shard in core.routing.map.shards]
     found["connections"] = 2 * len(Lane) * len(core.connected)
     found["metadata_bytes"] = len(core.metadata.encode())
     found["quorum_loss_percent"] = 100 * quorum_loss_share(cluster.nodes, groups)
@@ -98,7 +98,7 @@ def quorum_loss_share(nodes: Collection[NodeId], groups: Iterable[Collection[Nod
 
 def _use(cluster: VirtualCluster, kind: Kind, channel: str, payload: bytes, count: int) -> None:
     """Run operations on one document, through a gateway that is not its leader and, if possible, has no replica of it."""
-    shard = cluster.system_leader.core.router.shard_of(SPACE, "a")
+    shard = cluster.system_leader.core.routing.shard_of(SPACE, "a")
     gateway = min(cluster.nodes.values(), key=lambda node: (shard in node.core.replicas, bool(node.core.liveness.leads(shard))))
     for _ in range(count):
         cluster.call(gateway, Operation(1, kind, SPACE, "a", "user@bench", channel, payload))

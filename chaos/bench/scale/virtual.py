@@ -196,7 +196,7 @@ class VirtualCluster:
             self._start(name, MemoryEngine())
         cores = [node.core for node in self.nodes.values()]
         self.run_until(lambda: all(core.clients.routes.is_led(SYSTEM_SHARD) for core in cores), "a leader of shard 0")
-        shard_map = base64.b64encode(cores[0].router.map.encode()).decode()
+        shard_map = base64.b64encode(cores[0].routing.map.encode()).decode()
         self.operate(Kind.CREATE, "", {"shard_map": shard_map, "nodes": [_registration(name, b"") for name in self.first]})
         while len(self.nodes) < size:
             self.join()

@@ -67,8 +67,8 @@ def check_machine_loss(status: Status, machine: str, size: int, stopped: Set[Sha
 def check_replay(status: Status, replaying: Set[ShardId]) -> None:
     """Fail unless a status shows the leaders that were replaying throughout its call. One that waits for code is halted."""
     shown = {row["shard"] for row in (*status["replicas_replaying"], *status["halted"])} & set(status["shards_unavailable"])
-    is_told = not status["healthy"] and any(each["about"] in ("replay", "halted") for each in status["findings"])
-    _require(not replaying or (replaying <= shown and is_told), f"shards {sorted(replaying)} are replaying", status)
+    is_reported = not status["healthy"] and any(each["about"] in ("replay", "halted") for each in status["findings"])
+    _require(not replaying or (replaying <= shown and is_reported), f"shards {sorted(replaying)} are replaying", status)
 
 
 def _require(holds: bool, truth: str, status: Status) -> None:

@@ -49,9 +49,9 @@ class RangeOwnershipChecker(Checker):
         if [start for (start, _), _ in served] + [HASH_SPACE] != [0] + [end for (_, end), _ in served]:
             return Violation("owners", f"the ranges of the leaders overlap or have a gap: {shown}")
         for node in self._running():
-            if [((each.start, each.end), each.shard) for each in node.core.router.map.shards[1:]] != served:
+            if [((each.start, each.end), each.shard) for each in node.core.routing.map.shards[1:]] != served:
                 return Violation(
-                    "owners", f"the leaders serve {shown}, but {node.name} has the shard map {node.core.router.map.shards}"
+                    "owners", f"the leaders serve {shown}, but {node.name} has the shard map {node.core.routing.map.shards}"
                 )
         return None
 

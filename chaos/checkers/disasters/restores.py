@@ -143,7 +143,7 @@ def known_history(world: DisasterWorld, leader: NodeCore) -> KnownHistory:
     archivers = [world.nodes[name].core.archiver for name in (leader.node, *leader.connected) if world.nodes[name].up]
     restorable = [replica for each in archivers if each is not None for replica in each.restorable]
     timelines = [(each.id, each.raft.configuration.lineage.timeline) for each in restorable]
-    return KnownHistory.of(leader.router.map.state, leader.metadata.current, timelines)
+    return KnownHistory.of(leader.routing.map.state, leader.metadata.current, timelines)
 
 
 def _first_lost(world: DisasterWorld, contents: Contents, before: Plan, after: Plan, by_ms: float) -> str:

@@ -29,7 +29,7 @@ from cluster.shard.archive.names import LOGS, parse_base_name
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.document import STUB_FORMAT, decode_head
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry
-from cluster.shard.storage.keys import record_name
+from cluster.shard.storage.keys import checkpoint_name
 
 if TYPE_CHECKING:
     from chaos.checkers.disasters.journals import Acknowledged
@@ -134,7 +134,7 @@ class Contents:
         archive, end = Archive(folder, self._cluster), decode_end(folder.read(name), self._cluster, base)
         bodies = dict(each for _, records in sound(archive.records(Base(base, end))) for each in records)
         for key, commands in self._world.journals.commands.items():
-            body = bodies.get(record_name(DocumentId(SPACE, key)), b"")
+            body = bodies.get(checkpoint_name(DocumentId(SPACE, key)), b"")
             if body and decode_head(body).format == STUB_FORMAT:
                 self._stubs.add((name, key))
             yield from [(each, _Copy(name, base.shard, base.timeline)) for each in commands if each.line.encode() in body]

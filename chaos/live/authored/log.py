@@ -80,13 +80,15 @@ class Log:
                         fail_handler(failure)
                     except Violation as broken:
                         position = Position(failure.position.epoch, failure.position.index)
-                        self._findings.add(broken, self._at_s(failure.time_ms), position, before=self._told(position.index))
+                        self._findings.add(
+                            broken, self._at_s(failure.time_ms), position, before=self._last_commands(position.index)
+                        )
 
     def take(self, row: dict[str, Any]) -> None:
         """Replay the next command and check the result."""
         self._rows.append(row)
-        if told := handler_of(self._replay.live, _KINDS.get(row["kind"], 0), row["payload"].encode()):
-            self.ran.append(HandlerRun(what=told, at_s=self._at_s(row["time_ms"])))
+        if handler_run := handler_of(self._replay.live, _KINDS.get(row["kind"], 0), row["payload"].encode()):
+            self.ran.append(HandlerRun(what=handler_run, at_s=self._at_s(row["time_ms"])))
         outcome = self._replay.step(row)
         position = self._replay.live.position
         self.exported["position"] = {"epoch": position.epoch, "index": position.index}
@@ -115,9 +117,9 @@ class Log:
         """Record a violation at the latest position."""
         state = None if self.instance is None else self.instance.state()
         at_s = self._at_s(self._rows[-1]["time_ms"])
-        self._findings.add(broken, at_s, self._replay.live.position, state, self._told(len(self._rows)))
+        self._findings.add(broken, at_s, self._replay.live.position, state, self._last_commands(len(self._rows)))
 
-    def _told(self, index: int) -> list[str]:
+    def _last_commands(self, index: int) -> list[str]:
         """Format the last commands up to an index, one per line."""
         return [
             f"{self._at_s(row['time_ms']):7.1f} s  {row['position']['epoch']}.{row['position']['index']}  {row['sender']}  "

@@ -117,13 +117,13 @@ class Network:
         self._gates = {
             node.node_id: _NodeListeners(node, peer, gossip) for node, (peer, gossip) in zip(local.nodes, ports, strict=True)
         }
-        told = tuple(
+        initial_nodes = tuple(
             InitialNode(NodeId(name), HOST, gate.node.client_port, gate.peer_port, gate.gossip_port)
             for name, gate in self._gates.items()
         )
         for gate in self._gates.values():
             ours = {"advertise_peer_port": gate.peer_port, "advertise_gossip_port": gate.gossip_port}
-            local.configure(gate.node, initial_nodes=told, **ours)
+            local.configure(gate.node, initial_nodes=initial_nodes, **ours)
 
     async def __aenter__(self) -> Network:
         for name in self._gates:
@@ -140,8 +140,8 @@ class Network:
         gate = self._gates[name]
         if gate.datagrams is None:
             listening = ((gate.peer_port, gate.node.peer_port), (gate.gossip_port, gate.node.gossip_port))
-            for told, port in listening:
-                gate.servers.append(await asyncio.start_server(partial(self._accept, gate, port), HOST, told))
+            for advertised_port, port in listening:
+                gate.servers.append(await asyncio.start_server(partial(self._accept, gate, port), HOST, advertised_port))
             loop, address = asyncio.get_running_loop(), (HOST, gate.gossip_port)
             gate.datagrams, _ = await loop.create_datagram_endpoint(lambda: _Datagrams(self, name), local_addr=address)
 

@@ -127,7 +127,7 @@ class LiveRun:
                     client.asks(self._document.space), self._random(worker.principal)
                 )
                 background.append(group.create_task(serving))
-            working = WorkerPool(CONCURRENCY, lambda told: print(in_one_line(told), file=sys.stderr))
+            working = WorkerPool(CONCURRENCY, lambda text: print(in_one_line(text), file=sys.stderr))
             for who in sorted({function.principal for function in self._declaration.functions}):
                 client = await clients.enter_async_context(patient_client(*self._tested.entrance(who)))
                 served = [function for function in self._declaration.functions if function.principal == who]

@@ -106,7 +106,7 @@ def _evict(world: World, subjects: list[Simulation], *, restart: bool) -> None:
         world.staff.restart()
     world.staff.advance(UNTIL_CHECKPOINT)
     core = world.staff.node.core
-    replica = core.replicas[core.router.shard_of(*world.staff.document)]
+    replica = core.replicas[core.routing.shard_of(*world.staff.document)]
     cache, batch = replica.cache, Batch()
     bytes_max, cache.budget.bytes_max = cache.budget.bytes_max, 0
     cache.evict(batch, replica.fanout.documents, lambda: False)

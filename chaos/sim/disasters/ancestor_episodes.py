@@ -48,9 +48,9 @@ async def rerun_after_base_of_parent(stage: EpisodeContext) -> None:
     stage.destroy(N3, N4, N5)
     confirmed = await _interrupt_before_entries(stage, N3, N4, N5)
     rerun = await stage.dry_run(N3, N4, N5, only=ALL)
-    told, kept = (next(each.kept for each in plan.shards if each.shard == child) for plan in (confirmed, rerun))
-    if kept < told and child not in rerun.lowered:
-        raise Violation("losses", f"a rerun keeps shard {child} up to {kept} instead of {told}, without --accept-less")
+    promised, kept = (next(each.kept for each in plan.shards if each.shard == child) for plan in (confirmed, rerun))
+    if kept < promised and child not in rerun.lowered:
+        raise Violation("losses", f"a rerun keeps shard {child} up to {kept} instead of {promised}, without --accept-less")
     await stage.try_recovery(N3, N4, N5)
     stage.resume_uploads(*stage.world.names)
 
@@ -203,9 +203,9 @@ async def rerun_before_unapplied_cession(stage: EpisodeContext) -> None:
     child, number, _ = await _lose_child_before_cession(stage, commands=10)
     confirmed = await _interrupt_after(stage, f"{N4} has fenced the lost nodes", N2, N3, N5)
     rerun = await stage.dry_run(N2, N3, N5, only=ALL)
-    told, kept = (next(each for each in plan.shards if each.shard == child) for plan in (confirmed, rerun))
-    if kept.reach_at(MIDDLE) < told.reach_at(MIDDLE) and not rerun.lowered:
-        less = f"up to {kept.reach_at(MIDDLE)[2]} instead of {told.kept[1]}"
+    promised, kept = (next(each for each in plan.shards if each.shard == child) for plan in (confirmed, rerun))
+    if kept.reach_at(MIDDLE) < promised.reach_at(MIDDLE) and not rerun.lowered:
+        less = f"up to {kept.reach_at(MIDDLE)[2]} instead of {promised.kept[1]}"
         raise Violation("losses", f"a rerun keeps shard {child} {less}, without --accept-less")
     stage.remove_cause(number)
     stage.use_archive()
@@ -423,9 +423,9 @@ async def _recover_beside_abandoned_timeline(stage: EpisodeContext, *, uses_arch
     await work.carry_out(plan, "an episode", lambda _: None)
     await stage.write([LAST_KEY])
     if (logged := world.journals.commands[LAST_KEY][-1].logged) < written:
-        told = [each.caution for each in plan.shards if each.caution] + list(plan.superseded)
+        warnings = [each.caution for each in plan.shards if each.caution] + list(plan.superseded)
         raise Violation(
-            "losses", f"{LAST_KEY} had archived commands up to {written}, but continues at {logged} (reported: {told})"
+            "losses", f"{LAST_KEY} had archived commands up to {written}, but continues at {logged} (reported: {warnings})"
         )
 
 
@@ -553,5 +553,5 @@ async def abandoned_child_beside_short_log(stage: EpisodeContext) -> None:
     await stage.housekeep()
     await stage.write([LAST_KEY])
     if (logged := world.journals.commands[LAST_KEY][-1].logged) < written:
-        told = [each.caution for each in plan.shards if each.caution] + list(plan.superseded)
-        raise Violation("losses", f"{LAST_KEY} had commands up to {written}, but continues at {logged} (reported: {told})")
+        warnings = [each.caution for each in plan.shards if each.caution] + list(plan.superseded)
+        raise Violation("losses", f"{LAST_KEY} had commands up to {written}, but continues at {logged} (reported: {warnings})")

@@ -605,8 +605,8 @@ async def lose_archived_child(stage: EpisodeContext) -> ShardId:
     for name in (N2, N3):  # the split is not reported yet
         setattr(stage.world.nodes[name].core.replica_set.placement.map_sync, "look_at", lambda *_: False)  # noqa: B010
     await stage.begin_split(FIRST, HASH_SPACE // 2)
-    await until(lambda: bool(core.router.map.state.splits))
-    child = core.router.map.state.splits[0].child
+    await until(lambda: bool(core.routing.map.state.splits))
+    child = core.routing.map.state.splits[0].child
     await until(lambda: bool(bases_of(stage, child)))
     stage.destroy(N2, N3)
     return child

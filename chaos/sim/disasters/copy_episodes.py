@@ -176,7 +176,7 @@ async def second_voter_without_history(stage: EpisodeContext) -> None:
     stage.ignore_history(N1)
     await stage.try_recovery(N3)
     await until(
-        lambda: (known := node.core.router.map.get(FIRST)) is not None and {each.node for each in known.replicas} == {N1, N2}
+        lambda: (known := node.core.routing.map.get(FIRST)) is not None and {each.node for each in known.replicas} == {N1, N2}
     )
     await stage.housekeep()  # N1 erases the reserves that it does not need
     if node.core.replicas[FIRST].stored.expects_history and FIRST not in node.core.replica_set.recovery.reserved:
@@ -323,7 +323,7 @@ async def _damage_newer_reserve(stage: EpisodeContext, *, hides_timeline: bool) 
     stage.partition(N4)
     await stage.write()
     await stage.housekeep()  # N1 and N5 have received these entries
-    prefix = keys.records_prefix(FIRST, node.core.replicas[FIRST].cache.generation)
+    prefix = keys.checkpoints_prefix(FIRST, node.core.replicas[FIRST].cache.generation)
     stage.destroy(N2)
     for name in (N1, N4):
         stage.ignore_invitations(name, FIRST)
@@ -351,7 +351,7 @@ async def later_line_hidden(stage: EpisodeContext) -> None:
     await stage.try_recovery(N2, N3)
     await stage.write()
     await stage.housekeep()
-    prefix = keys.records_prefix(FIRST, node.core.replicas[FIRST].cache.generation)
+    prefix = keys.checkpoints_prefix(FIRST, node.core.replicas[FIRST].cache.generation)
     node.kill(1.0)
     _corrupt_copy(stage, prefix, hides_timeline=True)
     node.restart()
@@ -365,7 +365,7 @@ async def later_line_hidden(stage: EpisodeContext) -> None:
 def _corrupt_copy(stage: EpisodeContext, prefix: bytes, *, hides_timeline: bool) -> None:
     """Corrupt a checkpoint with this key prefix on N1, and optionally the metadata of the first shard's log."""
     world, node = stage.world, stage.world.nodes[N1]
-    record = keys.record(prefix, DocumentId(SPACE, KEYS[0]))
+    record = keys.checkpoint(prefix, DocumentId(SPACE, KEYS[0]))
     node.disk.flip_bit(Family.RECORDS, world.streams.named("disasters/damage"), [record])
     if hides_timeline:
         first, last, snapshot = keys.term_start(FIRST, 0), keys.term_start(FIRST, keys.INDEX_MAX), keys.SHARD_SNAPSHOT

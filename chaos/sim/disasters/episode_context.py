@@ -246,7 +246,7 @@ class EpisodeContext:
             with suppress(ClusterError):
                 await self.traffic.split(self._place, shard, at)
             await asyncio.sleep(2 * LOOK_S)
-            shards = (await self.leader(shard)).core.router.map.shards
+            shards = (await self.leader(shard)).core.routing.map.shards
             if child := next((each.shard for each in shards if each.start == at), None):
                 await self.leader(child)
                 return child
@@ -278,7 +278,7 @@ class EpisodeContext:
             with suppress(ClusterError):
                 core.replica_set.changes.move_step(shard, None, name, now_ms)
 
-        while (leader := await self.leader(shard)).core.router.map.shard(shard).replica_on(name) is None:
+        while (leader := await self.leader(shard)).core.routing.map.shard(shard).replica_on(name) is None:
             leader.ask(step)
             await asyncio.sleep(LOOK_S)
 

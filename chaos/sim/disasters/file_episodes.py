@@ -180,7 +180,7 @@ async def _ship_to_previous_archive(stage: EpisodeContext) -> ShardId:
     world = stage.world
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
     await stage.complete_archive()
-    shard_of = partial(world.nodes[N1].core.router.map.shard_of, uploading.SPACE)
+    shard_of = partial(world.nodes[N1].core.routing.map.shard_of, uploading.SPACE)
     kept, moved = shard_of(KEY), next(key for key in map(str, count()) if shard_of(key) != shard_of(KEY))
     await stage.elect(shard_of(moved), N2)
     world.stores.replace()

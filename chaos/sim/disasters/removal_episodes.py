@@ -208,8 +208,8 @@ async def later_line_readable_again(stage: EpisodeContext) -> None:
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.write()
     needed = await save_one_record_ahead(stage)
-    prefix = keys.records_prefix(FIRST, node.core.replicas[FIRST].cache.generation)
-    places = (Family.LOG, keys.log_entry(FIRST, needed)), (Family.RECORDS, keys.record(prefix, DocumentId(SPACE, KEYS[2])))
+    prefix = keys.checkpoints_prefix(FIRST, node.core.replicas[FIRST].cache.generation)
+    places = (Family.LOG, keys.log_entry(FIRST, needed)), (Family.RECORDS, keys.checkpoint(prefix, DocumentId(SPACE, KEYS[2])))
     intact = {place: node.disk.get(*place) for place in places}
 
     def damage() -> None:
@@ -335,7 +335,7 @@ async def unreadable_log_of_lost_child(stage: EpisodeContext) -> None:
     await until(lambda: FIRST in node.core.replicas)
     node.disk.unreadable = None  # the block was erased with the original
     await check_outlasts_notice(stage, N1, as_reserve=True)
-    (child,) = (await stage.leader(FIRST)).core.router.map.starting_in(MIDDLE, HASH_SPACE)
+    (child,) = (await stage.leader(FIRST)).core.routing.map.starting_in(MIDDLE, HASH_SPACE)
     await _check_recoverable(stage, N1, child.shard, N5)
 
 

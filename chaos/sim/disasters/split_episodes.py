@@ -175,14 +175,14 @@ async def base_of(stage: EpisodeContext, shard: ShardId) -> None:
 
 
 async def route_to_lost_child(stage: EpisodeContext) -> None:
-    """A survivor has missed a split, but a rejected request has told its router of the child. Its recovery undoes the split."""
+    """A survivor has missed a split, but has learned of the child from a rejected request. Its recovery undoes the split."""
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(PARENT, N2)
     await stage.write()
     stage.partition(N1)
     await stage.split(PARENT, MIDDLE)
     hint = stage.world.nodes[N2].core.replicas[PARENT].cache.last_split
-    stage.world.nodes[N1].ask(lambda core, now_ms: core.router.learn_split(hint))
+    stage.world.nodes[N1].ask(lambda core, now_ms: core.routing.learn_split(hint))
     stage.destroy(N2, N3)
     await stage.recover()
     await stage.write()

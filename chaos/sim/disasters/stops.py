@@ -52,9 +52,9 @@ class ReplicaStopper:
 
     async def corrupt_document(self, replica: ShardReplica, source: random.Random) -> None:
         """Corrupt a checkpoint of the replica, which notices that only when it reads the document."""
-        prefix = keys.records_prefix(replica.id, replica.cache.generation)
+        prefix = keys.checkpoints_prefix(replica.id, replica.cache.generation)
         documents = [DocumentId(SYSTEM_SPACE, SYSTEM_KEY), *[DocumentId(SPACE, key) for key in KEYS]]
-        self._corrupt(replica, Family.RECORDS, [keys.record(prefix, each) for each in documents], source)
+        self._corrupt(replica, Family.RECORDS, [keys.checkpoint(prefix, each) for each in documents], source)
         await asyncio.sleep(LOOK_S)
 
     def remove_causes(self) -> None:

@@ -16,7 +16,7 @@ from cluster.shard.archive.names import BASES
 from cluster.shard.health import HealthEvent
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import erase_records
+from cluster.shard.storage.checkpoints import erase_checkpoints
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.log import last_stored_entry
 
@@ -76,7 +76,7 @@ async def _lose_whole_log(stage: EpisodeContext, damage: Callable[[], None]) -> 
     def damage_before_checkpoint() -> None:
         if node.disk.get(Family.LOG, keys.log_entry(FIRST, LogIndex(1))) is not None:  # the log alone has everything
             batch = Batch()
-            erase_records(FIRST, batch)  # as if no housekeeping round had run yet
+            erase_checkpoints(FIRST, batch)  # as if no housekeeping round had run yet
             node.disk.lose(batch)
             node.disk.sync()
             damage()
@@ -101,7 +101,7 @@ async def unread_damaged_record(stage: EpisodeContext) -> None:
     await _checkpoint(stage)
     await _outlive_leader(stage)
     generation = stage.world.nodes[N1].core.replicas[FIRST].cache.generation
-    damage_value(stage, Family.RECORDS, keys.record(keys.records_prefix(FIRST, generation), DocumentId(SPACE, KEYS[0])))
+    damage_value(stage, Family.RECORDS, keys.checkpoint(keys.checkpoints_prefix(FIRST, generation), DocumentId(SPACE, KEYS[0])))
     await stage.try_recovery(N3)
     await stage.write(KEYS[:1])  # before a new replica can rebuild the checkpoint from the log
 
@@ -119,7 +119,7 @@ async def damaged_child_beside_parent(stage: EpisodeContext) -> None:
     child = await stage.split(FIRST, HASH_SPACE // 2)
     await stage.move(child, N1, N4)
     node, key = stage.world.nodes[N4], stage.key_in(child)
-    record = keys.record(keys.records_prefix(child, node.core.replicas[child].cache.generation), DocumentId(SPACE, key))
+    record = keys.checkpoint(keys.checkpoints_prefix(child, node.core.replicas[child].cache.generation), DocumentId(SPACE, key))
     stage.destroy(N2, N3)
     node.disk.flip_bit(Family.RECORDS, stage.world.streams.named("disasters/damage"), [record])
     if await stage.try_recovery(N2, N3) is not None:

@@ -10,7 +10,7 @@ from chaos.sim.disasters.draw import ORDINARY
 from chaos.sim.fault_plan import Theme, draw_faults
 from chaos.sim.privacy.actions import ACTIONS, CONTROL, PLACES, Action, write
 from chaos.sim.privacy.model import admits_after, hidden_steps
-from chaos.sim.privacy.visitors import CROWD_CREDIT_BYTES
+from chaos.sim.privacy.visitors import GROUP_CREDIT_BYTES
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import PATIENT_MS, Limits, Scenario, draw_limits, node_names, resized
 from cluster.documents.runtime import Settings
@@ -63,7 +63,7 @@ def _draw_limits(streams: Streams, source: random.Random) -> Limits:
         operation_timeout_ms=PATIENT_MS,
         entry_cost_ms=0.0,
         invariants_checked=False,
-        crowds=WatchGroupLimits(viewers_min=1, joining_bytes=CROWD_CREDIT_BYTES // 2),
+        watch_group_limits=WatchGroupLimits(viewers_min=1, joining_bytes=GROUP_CREDIT_BYTES // 2),
     )
 
 

@@ -44,7 +44,7 @@ class PathCoverage:
     @contextmanager
     def observed(self) -> Iterator[None]:
         """Inside the block the fanouts count into the world's marks."""
-        send, leave_crowd = Fanout._send, WatchedDocument.leave_crowd
+        send, leave_group = Fanout._send, WatchedDocument.leave_group
 
         def observed_send(fanout: Fanout, watched: WatchedDocument, viewer: Viewer, shared: Any, turn: Any, **how: Any) -> None:
             index, version, is_late = viewer.index, viewer.held_version, viewer.late
@@ -58,7 +58,7 @@ class PathCoverage:
                     if index >= 0:
                         self._mark(name, self._circumstance(watched, index, shared, how | {"late": is_late}))
             elif viewer.index != index and any(
-                each.who == VIEWER and each.crowd is viewer for each in watched.members.values()
+                each.who == VIEWER and each.watch_group is viewer for each in watched.members.values()
             ):
                 self._mark(name, Circumstance.IN_A_CROWD)
             if how["opening"]:
@@ -66,15 +66,15 @@ class PathCoverage:
 
         def observed_leave(watched: WatchedDocument, viewer: Viewer) -> None:
             """A change of permissions dissolves a watch group instead of being sent to it."""
-            leave_crowd(watched, viewer)
+            leave_group(watched, viewer)
             if viewer.who == VIEWER and viewer.index < watched.live.index:
                 self._mark(watched.live.id, Circumstance.IN_A_CROWD)
 
-        Fanout._send, WatchedDocument.leave_crowd = observed_send, observed_leave  # type: ignore[method-assign, assignment]
+        Fanout._send, WatchedDocument.leave_group = observed_send, observed_leave  # type: ignore[method-assign, assignment]
         try:
             yield
         finally:
-            Fanout._send, WatchedDocument.leave_crowd = send, leave_crowd  # type: ignore[method-assign]
+            Fanout._send, WatchedDocument.leave_group = send, leave_group  # type: ignore[method-assign]
 
     def _circumstance(self, watched: WatchedDocument, index: int, shared: object, how: dict[str, Any]) -> Circumstance:
         """The circumstance in which the viewer at `index` was sent a delta or the end of its watch."""

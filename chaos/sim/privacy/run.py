@@ -23,7 +23,7 @@ from chaos.plans.privacy import RESUMING, VIEWER, Circumstance, Episode, Interru
 from chaos.sim.clients import UnaryCall
 from chaos.sim.privacy.paths import PathCoverage
 from chaos.sim.privacy.spaces import AGGREGATE, INDEX, UPGRADES
-from chaos.sim.privacy.visitors import CREDIT_BYTES, CROWD_CREDIT_BYTES, ScriptedClient
+from chaos.sim.privacy.visitors import CREDIT_BYTES, GROUP_CREDIT_BYTES, ScriptedClient
 from chaos.sim.privacy.world import PrivacyWorld
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import ShardId
@@ -79,7 +79,7 @@ class _Phases:
         self._viewers: dict[Circumstance, ScriptedClient] = {}
         self._owners: dict[Circumstance, ScriptedClient] = {}
         for each in Circumstance:
-            credit_bytes = CROWD_CREDIT_BYTES if each is Circumstance.IN_A_CROWD else CREDIT_BYTES
+            credit_bytes = GROUP_CREDIT_BYTES if each is Circumstance.IN_A_CROWD else CREDIT_BYTES
             stalls, lags = each is Circumstance.OUT_OF_CREDIT, each is Circumstance.RESUMES_BESIDE_A_LAGGARD
             self._viewers[each] = ScriptedClient(world, next(numbers), VIEWER, credit_bytes=credit_bytes, stalls=stalls)
             self._owners[each] = ScriptedClient(world, next(numbers), OWNER, credit_bytes=credit_bytes, stalls=lags)

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from chaos.sim.privacy.world import PrivacyWorld
 
 CREDIT_BYTES = 1 << 16
-CROWD_CREDIT_BYTES = 1 << 20
+GROUP_CREDIT_BYTES = 1 << 20
 """The credit that a watch needs to join a watch group."""
 
 

@@ -154,8 +154,8 @@ def show_outcomes(declaration: Declaration, ended: Mapping[tuple[str, str], int]
     shown = table("message", ">done", ">no answer", "refused")
     for channel, counts in sorted(ends.items()):
         refused = sorted((-count, name) for name, count in counts.items() if name not in (DONE, UNKNOWN))
-        told = ", ".join(f"{-count:,} {name}" for count, name in refused)
-        shown.add(channel, f"{counts.get(DONE, 0):,}", f"{counts.get(UNKNOWN, 0):,}", told)
+        refusals = ", ".join(f"{-count:,} {name}" for count, name in refused)
+        shown.add(channel, f"{counts.get(DONE, 0):,}", f"{counts.get(UNKNOWN, 0):,}", refusals)
     out.print(shown)
     reached = ChaosCoverage()
     reached.messages = {name for name, counts in ends.items() if counts.get(DONE)}

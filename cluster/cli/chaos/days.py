@@ -79,12 +79,12 @@ def _simulated(chosen: list[Any], seeds: range, jobs: int) -> list[dict[str, Any
     from chaos.sim.report import failure_lines
 
     with progress("runs", len(chosen) * len(seeds) * 2) as advance:
-        told = run_stories(chosen, seeds, jobs, advance)
-    for each in told:
+        results = run_stories(chosen, seeds, jobs, advance)
+    for each in results:
         for outcome in each.failures[:1]:
             for line in failure_lines(outcome, replay_command(each.story, outcome.seed)):
                 say(line)
-    return [each.row() for each in told]
+    return [each.row() for each in results]
 
 
 def _live(chosen: list[Any]) -> list[dict[str, Any]]:

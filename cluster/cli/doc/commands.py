@@ -237,7 +237,7 @@ def _show_change(change: Change, as_json: bool) -> None:
     if change.patch is None:
         out.print(label, Text("the whole view", style="dim"))
         show_json(change.view)
-    lines = [_told(operation) for operation in change.patch or ()]
+    lines = [_format_operation(operation) for operation in change.patch or ()]
     lines += [Text.assemble((each.name, "magenta"), f" {_compact(each.value)}") for each in change.events]
     if not lines and not change.reset:
         lines = [Text("no visible change", style="dim")]
@@ -250,7 +250,7 @@ def _compact(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
-def _told(operation: dict[str, Any]) -> Text:
+def _format_operation(operation: dict[str, Any]) -> Text:
     """Format one patch operation on one line."""
     if operation["op"] == "splice":
         text = Text(f"{operation['path']} at {operation['at']}: ")

@@ -54,24 +54,24 @@ def fork(
         position, _ = position_at(exported, index, epoch)
         forked = cut(exported, position)
         forked, left_out = (forked, []) if who is None else seen_by(forked, who)
-    told: dict[str, Any]
+    result: dict[str, Any]
     if target is not None:
         with reading():
             snapshot = snapshot_at(forked)._replace(seen_by=viewer or "")
         made = cluster.call(lambda client: Restorer(client.admin).create(target, snapshot)).position
         assert made is not None, "a real run has a position"
-        told = {"to": str(target), "made": place(made)}
+        result = {"to": str(target), "made": place(made)}
         text = f"{target} begins at {made} as {forked['document']} was"
     else:
         assert output is not None, "there is --output or --to"
         write_export(forked, output)
         count = len(forked["commands"])
-        told = {"file": str(output), "commands": count}
+        result = {"file": str(output), "commands": count}
         text = f"{counted(count, 'command') if who is None else f'what {who} saw'} of {forked['document']} written to {output}"
-    told = {"document": forked["document"], "position": forked["position"]} | told
+    result = {"document": forked["document"], "position": forked["position"]} | result
     if who is not None:
-        told |= {"as": viewer, "left_out": left_out}
-    if_json(told)
+        result |= {"as": viewer, "left_out": left_out}
+    if_json(result)
     say(text)
     if left_out:
         say(f"these fields were only partly visible and are omitted: {', '.join(left_out)}", "yellow")

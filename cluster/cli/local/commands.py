@@ -316,7 +316,7 @@ def kill(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
     """
     local = LocalCluster.open(folder)
     node = local.find(name)
-    return _told(local, node, "killed", local.kill(node), f"moot restart {_argument(node)} brings it back")
+    return _report(local, node, "killed", local.kill(node), f"moot restart {_argument(node)} brings it back")
 
 
 @command
@@ -331,7 +331,7 @@ def pause(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
     """
     local = LocalCluster.open(folder)
     node = local.find(name)
-    return _told(local, node, "paused", local.pause(node), f"moot restart {_argument(node)} resumes it")
+    return _report(local, node, "paused", local.pause(node), f"moot restart {_argument(node)} resumes it")
 
 
 def _argument(node: LocalNode) -> str:
@@ -339,7 +339,7 @@ def _argument(node: LocalNode) -> str:
     return node.node_id if node.is_router else str(node.number)
 
 
-def _told(local: LocalCluster, node: LocalNode, what: str, done: bool, hint: str) -> Exit:
+def _report(local: LocalCluster, node: LocalNode, what: str, done: bool, hint: str) -> Exit:
     if_json({"node_id": node.node_id, what: done, "state": local.state(node)})
     if done:
         say(f"{node.node_id} {what}", hint=hint)

@@ -30,10 +30,10 @@ def has_workers(folder: Path) -> bool:
 
 
 @contextlib.asynccontextmanager
-async def project_workers(local: LocalCluster, told: Callable[[str], None]) -> AsyncIterator[None]:
+async def project_workers(local: LocalCluster, report: Callable[[str], None]) -> AsyncIterator[None]:
     """Run the project's worker functions, if any, while the block runs.
 
-    Workers restart when a file changes, and finish their current calls on exit. `told` receives each line of their output.
+    Workers restart when a file changes, and finish their current calls on exit. `report` receives each line of their output.
     """
     if not has_workers(Path()):
         yield
@@ -46,7 +46,7 @@ async def project_workers(local: LocalCluster, told: Callable[[str], None]) -> A
     process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=STDOUT, env=environment)
     assert process.stdin is not None, "stdin is a pipe"
     assert process.stdout is not None, "stdout is a pipe"
-    reading = asyncio.ensure_future(_pass_on(process.stdout, told))
+    reading = asyncio.ensure_future(_pass_on(process.stdout, report))
     try:
         yield
     finally:
@@ -58,8 +58,8 @@ async def project_workers(local: LocalCluster, told: Callable[[str], None]) -> A
         await reading
 
 
-async def _pass_on(lines: asyncio.StreamReader, told: Callable[[str], None]) -> None:
-    """Forward each line to `told`. A line longer than the reader's buffer is split."""
+async def _pass_on(lines: asyncio.StreamReader, report: Callable[[str], None]) -> None:
+    """Forward each line to `report`. A line longer than the reader's buffer is split."""
     while not lines.at_eof():
         try:
             line = await lines.readuntil()
@@ -68,4 +68,4 @@ async def _pass_on(lines: asyncio.StreamReader, told: Callable[[str], None]) -> 
         except asyncio.IncompleteReadError as error:
             line = error.partial
         if line:
-            told(line.decode(errors="replace").rstrip("\n"))
+            report(line.decode(errors="replace").rstrip("\n"))

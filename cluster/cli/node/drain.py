@@ -129,7 +129,7 @@ async def until_left(addresses: list[NodeRoute], subject: NodeTarget, key: str, 
 
     key: "shards_led" or "shards_held".
     """
-    deadline, told = time.monotonic() + timeout_s, ""
+    deadline, last_text = time.monotonic() + timeout_s, ""
     while True:
         row = await _ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED)
         left = row[key]
@@ -139,9 +139,9 @@ async def until_left(addresses: list[NodeRoute], subject: NodeTarget, key: str, 
             text = f"{counted(len(left), 'shard')} left on {subject}: {listed(left)}"
         else:
             text = _retired_text(subject, await _retired_copies(addresses, row)) or f"nothing is left on {subject}"
-        if text != told:
+        if text != last_text:
             say(text)
-            told = text
+            last_text = text
         if time.monotonic() >= deadline:
             return {**row, "done": False}
         await asyncio.sleep(LOOK_EVERY_S)
@@ -188,7 +188,7 @@ def drain(
     if undo:
         say(f"{subject} is active: it may lead and get replicas")
     elif row["standing"] in ("decommissioning", "removed") and not host:
-        say(_told(subject, row, dry_run=False, cancel=False))
+        say(_summary(subject, row, dry_run=False, cancel=False))
     elif row["done"]:
         kept = counted(len(row["shards_held"]), "replica")
         say(f"{subject} is drained: it leads no shard and keeps {kept}; --undo reverts this")
@@ -237,11 +237,11 @@ def decommission(
         cluster.forget(row["nodes"] if host else [node])
     row["retired_copies"] = run(_retired_copies(others, row))
     if_json({**row, "done": done})
-    say(_told(subject, row, dry_run=dry_run, cancel=cancel))
+    say(_summary(subject, row, dry_run=dry_run, cancel=cancel))
     return Exit.DONE if done else Exit.NO
 
 
-def _told(subject: NodeTarget, row: dict[str, Any], *, dry_run: bool, cancel: bool) -> str:
+def _summary(subject: NodeTarget, row: dict[str, Any], *, dry_run: bool, cancel: bool) -> str:
     held = len(row["shards_held"])
     if row["standing"] == "removed":
         return f"{subject} is permanently removed from the cluster"

@@ -90,7 +90,7 @@ def maintenance(
             row["maintenance"] = None
     if_json(row)
     if row["done"]:
-        say(_told(subject, row, dry_run=dry_run))
+        say(_summary(subject, row, dry_run=dry_run))
     return Exit.DONE if row["done"] else Exit.NO
 
 
@@ -134,7 +134,7 @@ async def _missing(addresses: list[NodeRoute], subject: NodeTarget, before: dict
         await asyncio.sleep(LOOK_EVERY_S)
 
 
-def _told(subject: NodeTarget, row: dict[str, Any], *, dry_run: bool) -> str:
+def _summary(subject: NodeTarget, row: dict[str, Any], *, dry_run: bool) -> str:
     if dry_run:
         return f"no blockers: every shard stays available without {subject}"
     if row["maintenance"] is None or not subject.fields.items() <= row["maintenance"].items():

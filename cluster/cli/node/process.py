@@ -135,18 +135,20 @@ async def _serve(configuration: NodeConfig, tied: bool, supervised: bool, remove
 
     kind: type[Node | RouterNode] = RouterNode if configuration.is_router else Node
     node = kind(configuration, owns_process=True)
-    told, hurried = asyncio.Event(), asyncio.Event()
+    stop_requested, hurried = asyncio.Event(), asyncio.Event()
 
     def hurry() -> None:
-        told.set()
+        stop_requested.set()
         hurried.set()
 
     loop = asyncio.get_running_loop()
-    loop.add_signal_handler(signal.SIGTERM, told.set)  # a second one changes nothing, as systemd and a supervisor both send it
+    loop.add_signal_handler(
+        signal.SIGTERM, stop_requested.set
+    )  # a second one changes nothing, as systemd and a supervisor both send it
     loop.add_signal_handler(signal.SIGINT, hurry)
     if tied:
         loop.add_reader(sys.stdin.fileno(), _end_of_stdin, loop, hurry)
-    started, stopped = asyncio.ensure_future(node.start()), asyncio.ensure_future(told.wait())
+    started, stopped = asyncio.ensure_future(node.start()), asyncio.ensure_future(stop_requested.wait())
     await asyncio.wait((started, stopped), return_when=asyncio.FIRST_COMPLETED)
     if not started.done():  # the node is still waiting to join a cluster
         started.cancel()
@@ -162,7 +164,7 @@ async def _serve(configuration: NodeConfig, tied: bool, supervised: bool, remove
             "the disk is full; the node will restart when space is available: %(why)s",
             log_event("start_waits_for_disk", why=error),
         )
-        if await _has_room(configuration, told):
+        if await _has_room(configuration, stop_requested):
             _begin_again(configuration.invitation)
         return
     ended = asyncio.ensure_future(node.wait())
@@ -174,7 +176,13 @@ async def _serve(configuration: NodeConfig, tied: bool, supervised: bool, remove
         await asyncio.wait((ended, cut_short), timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
     if ended.done():
         await asyncio.sleep(0)  # let a simultaneous signal be handled first
-        _end(configuration.node_id, ended, told=told.is_set(), supervised=supervised, removed_code=removed_code)
+        _end(
+            configuration.node_id,
+            ended,
+            stop_requested=stop_requested.is_set(),
+            supervised=supervised,
+            removed_code=removed_code,
+        )
     await node.stop()
     await ended
 
@@ -183,12 +191,12 @@ def _is_full(error: BaseException) -> bool:
     return isinstance(error, StorageFull) or (isinstance(error, OSError) and error.errno in FULL)
 
 
-async def _has_room(configuration: NodeConfig, told: asyncio.Event) -> bool:
+async def _has_room(configuration: NodeConfig, stop_requested: asyncio.Event) -> bool:
     """Wait until the free disk space is at least the disk reserve. Returns False if the node is stopped first."""
     least = max(reserve_bytes(configuration.disk_free_bytes_min), ROOM_BYTES_MIN)
     while True:
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(told.wait(), ROOM_LOOK_S)
+            await asyncio.wait_for(stop_requested.wait(), ROOM_LOOK_S)
             return False
         if shutil.disk_usage(configuration.data_dir).free >= least:
             return True
@@ -215,7 +223,7 @@ def _end(
     node_id: str,
     ended: asyncio.Future[None],
     *,
-    told: bool = False,
+    stop_requested: bool = False,
     supervised: bool = False,
     removed_code: int = Exit.OPERATOR,
 ) -> NoReturn:
@@ -230,7 +238,7 @@ def _end(
     error = ended.exception()
     assert error is not None, "the node stopped without being signaled"
     if _is_full(error) or isinstance(error, Overloaded):
-        if told:
+        if stop_requested:
             queued_output.flush()
             os._exit(Exit.DONE)
         _begin_again()

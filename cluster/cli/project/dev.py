@@ -78,10 +78,10 @@ def dev(
         return _checked(node.code())
     from cluster.cli.project.module_builder import ModuleBuilder
 
-    def told(line: str) -> None:
+    def report(line: str) -> None:
         out.print(line, style="dim")
 
-    with contextlib.suppress(KeyboardInterrupt), ModuleBuilder(node, told) as builder:
+    with contextlib.suppress(KeyboardInterrupt), ModuleBuilder(node, report) as builder:
         builder.look_at_files(wait=True)
         guard.install(supervisor.stack_file)
         try:
@@ -95,8 +95,8 @@ def _tell_stuck(where: str) -> None:
     if wants_json():
         print_line({"stuck": where})
     else:
-        told = f"{where or 'your code'}: stuck in one call that cannot be interrupted"
-        err.print(f"{told}\nthe server restarts without its documents", style="red")
+        message = f"{where or 'your code'}: stuck in one call that cannot be interrupted"
+        err.print(f"{message}\nthe server restarts without its documents", style="red")
 
 
 def _checked(code: dict[str, Any]) -> Exit:
@@ -112,7 +112,7 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Super
     from cluster.router.http_server import HOST, listen
     from cluster.tools.devserver.server import DevelopmentServer
 
-    def told(code: dict[str, Any]) -> None:
+    def report_code(code: dict[str, Any]) -> None:
         if wants_json():
             print_line({name: code[name] for name in ("saves", "findings")})
         elif code["findings"]:
@@ -130,7 +130,7 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Super
     url = f"{site}/?as=alice&as=ben"
     if wants_json():
         print_line({"url": url})
-    told(node.code())
+    report_code(node.code())
     say(Text.assemble("try it at ", (url, "bold")), hint="Ctrl-C ends it")
     say("it shows the document `main`; to select another, add &key=NAME", "dim")
     if node.pin_advice:
@@ -144,4 +144,4 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Super
         else:
             out.print(text, soft_wrap=True)
 
-    await DevelopmentServer(node, told, look_at_files, printed, webhooks).serve(listening)
+    await DevelopmentServer(node, report_code, look_at_files, printed, webhooks).serve(listening)

@@ -41,8 +41,8 @@ class Supervisor:
     @classmethod
     def inherited(cls) -> Supervisor | None:
         """Return the supervisor of this process, or None if this process is not the server."""
-        told = os.environ.pop(VARIABLE, "")
-        return cls(*map(int, told.split())) if told else None
+        value = os.environ.pop(VARIABLE, "")
+        return cls(*map(int, value.split())) if value else None
 
     def listens_on(self, port: int) -> None:
         """Report the port, so that a restarted server reuses it and open pages can reconnect."""

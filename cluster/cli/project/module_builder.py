@@ -38,12 +38,12 @@ class ModuleBuilder:
 
     Exiting the context manager kills running compilers.
 
-    told: called with a status line about each build.
+    report: called with a status line about each build.
     """
 
-    def __init__(self, node: DevelopmentNode, told: Callable[[str], None]) -> None:
+    def __init__(self, node: DevelopmentNode, report: Callable[[str], None]) -> None:
         self._node = node
-        self._told = told
+        self._report = report
         self._builds: dict[Path, _Build] = {}
         self._has_built = False
         """Whether a build has run since the node last read the files."""
@@ -75,13 +75,13 @@ class ModuleBuilder:
             return self._node.refuse("\n".join(failures))
         is_new = self._node.look_at_files()
         if built and not is_new:
-            self._told("built: the module is the same as before")
+            self._report("built: the module is the same as before")
         return is_new
 
     def _watch(self, paths: list[Path]) -> None:
         for path in self._builds.keys() - paths:
             self._builds[path].close()
-        self._builds = {path: self._builds.get(path) or _Build(path, self._node.path, self._told) for path in paths}
+        self._builds = {path: self._builds.get(path) or _Build(path, self._node.path, self._report) for path in paths}
 
 
 class _Build:
@@ -90,10 +90,10 @@ class _Build:
     failure: the errors of the last build; empty if it succeeded.
     """
 
-    def __init__(self, path: Path, project: Path, told: Callable[[str], None]) -> None:
+    def __init__(self, path: Path, project: Path, report: Callable[[str], None]) -> None:
         self._path = path
         self._project = project
-        self._told = told
+        self._report = report
         self._built: dict[Path, int] | None = None
         """The modification times of the sources at the last build, as in `_Source.saved`."""
         self._building: subprocess.Popen[bytes] | None = None
@@ -141,7 +141,7 @@ class _Build:
         if source.saved == self._built:
             return
         self._built = source.saved
-        self._told(f"building {source.name}")
+        self._report(f"building {source.name}")
         self._output.seek(0)
         self._output.truncate()
         self._building = subprocess.Popen(

@@ -51,7 +51,7 @@ def build(folder: Folder = HERE) -> None:
     out.print(shlex.join(arguments), style="dim", soft_wrap=True)
     if subprocess.run(arguments, stdout=STDERR, check=False).returncode:
         raise WrongUsage(f"the build of {source.name} failed", next_step="fix the compiler errors")
-    _told(_manifest(folder), {"command": arguments})
+    _print_summary(_manifest(folder), {"command": arguments})
 
 
 @command
@@ -62,7 +62,7 @@ def check(folder: Folder = HERE) -> None:
 
     Example: moot wasm check
     """
-    _told(_manifest(folder), {})
+    _print_summary(_manifest(folder), {})
 
 
 def module_of(manifest: Path) -> Path:
@@ -91,7 +91,7 @@ def _schema(manifest: Path) -> dict[str, Any]:
     return choose(from_path(manifest), load).program.schema()
 
 
-def _told(manifest: Path, more: dict[str, Any]) -> None:
+def _print_summary(manifest: Path, more: dict[str, Any]) -> None:
     schema = _schema(manifest)
     if_json({"document": schema["document"], "version": schema["version"], **more})
     say(f"{manifest}: {schema['document']}, version {schema['version']}: can be deployed")

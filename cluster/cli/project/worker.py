@@ -135,7 +135,7 @@ async def _work(order: _WorkerConfig) -> None:
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, _stop, stop, number)
 
-    def told(text: str) -> None:
+    def report(text: str) -> None:
         if wants_json():
             print_line({"failed": text})
         else:
@@ -145,7 +145,7 @@ async def _work(order: _WorkerConfig) -> None:
     for function in project.functions:
         principals.setdefault(function.principal, []).append(function)
     async with contextlib.AsyncExitStack() as stack:
-        working = WorkerPool(order.concurrency, told)
+        working = WorkerPool(order.concurrency, report)
         for principal, functions in principals.items():
             client = await stack.enter_async_context(_client_of(order.way, principal))
             for space in spaces:
@@ -155,12 +155,12 @@ async def _work(order: _WorkerConfig) -> None:
             if not principals:
                 client = await stack.enter_async_context(reached(order.way))
             listed = partial(_tell_typescript, spaces) if order.first else lambda _: None
-            node_workers = NodeWorkers(file, spaces, order.concurrency, partial(_access, order.way), listed, told)
+            node_workers = NodeWorkers(file, spaces, order.concurrency, partial(_access, order.way), listed, report)
             node = asyncio.ensure_future(node_workers.run(stop))
             node.add_done_callback(lambda _: stop.set())
         if order.first:
             _tell(project, spaces)
-            stack.callback(asyncio.ensure_future(_tell_missing(client, spaces, told)).cancel)
+            stack.callback(asyncio.ensure_future(_tell_missing(client, spaces, report)).cancel)
         while not stop.is_set() and order.parent in (0, os.getppid()):
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), LOOK_S)
@@ -182,8 +182,8 @@ def _loaded(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
     try:
         project = Project((), ()) if typescript == order.path else load(order.path)
     except Exception as error:
-        told = str(error) if type(error) is ValueError else traceback_of(error)
-        raise WrongUsage(told, state="no function runs") from None
+        message = str(error) if type(error) is ValueError else traceback_of(error)
+        raise WrongUsage(message, state="no function runs") from None
     spaces = order.spaces or project.spaces
     root = typescript.parent if typescript else order.path
     if not order.spaces and (is_project(root) or (typescript and not spaces)):
@@ -229,13 +229,13 @@ def _tell_function(name: str, principal: str, takes: str, spaces: tuple[str, ...
     sys.stdout.flush()
 
 
-async def _tell_missing(client: Client, spaces: tuple[str, ...], told: Callable[[str], None]) -> None:
+async def _tell_missing(client: Client, spaces: tuple[str, ...], report: Callable[[str], None]) -> None:
     """Warn about spaces that are not deployed. If a space name is wrong, the functions would wait indefinitely."""
     for space in spaces:
         try:
             await client.admin("GetSpace", space=space)
         except UnknownSpace:
-            told(
+            report(
                 f"{space} is not deployed yet. If it is deployed under another name, pass --space NAME, or set"
                 ' space="NAME" in the class'
             )

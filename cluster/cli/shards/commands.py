@@ -162,23 +162,23 @@ def _print_configuration(row: dict[str, Any]) -> None:
 
 
 def _what_is_under_way(row: dict[str, Any]) -> list[str]:
-    told = []
+    notes = []
     learners = [member["node_id"] for member in row["members"] if member["role"] == "learner" and not member["outgoing"]]
     if row["joint"]:
-        told.append("voters are being replaced (joint consensus); the leader completes this automatically")
+        notes.append("voters are being replaced (joint consensus); the leader completes this automatically")
     elif not row["committed"]:
-        told.append(f"the configuration of entry {row['configuration_index']} is not committed yet")
+        notes.append(f"the configuration of entry {row['configuration_index']} is not committed yet")
     voter = next((member["node_id"] for member in row["members"] if member["role"] != "learner"), "NODE")
-    told += [
+    notes += [
         f"{learner} is a learner: a move is incomplete. Repeat `moot shards move` to finish it, or undo it with: moot"
         f" shards move {row['shard']} --from {learner} --to {voter}"
         for learner in learners
     ]
     if row["split"]:
-        told.append(planned(row["shard"], row["split"]))
+        notes.append(planned(row["shard"], row["split"]))
     if row["transferring_to"]:
-        told.append(f"leadership is being transferred to {row['transferring_to']}")
-    return told
+        notes.append(f"leadership is being transferred to {row['transferring_to']}")
+    return notes
 
 
 # transfer

@@ -38,12 +38,12 @@ def time(
 
     Example: moot shards time --speed 50
     """
-    lacking, told = run(_ask(cluster, speed))
-    if_json({**told, "nodes_lacking": lacking})
-    if told["documents_ahead_ms"] <= DOCUMENTS_AHEAD_MS_MAX:
+    lacking, status = run(_ask(cluster, speed))
+    if_json({**status, "nodes_lacking": lacking})
+    if status["documents_ahead_ms"] <= DOCUMENTS_AHEAD_MS_MAX:
         say("document time matches the clocks")
     else:
-        ahead, left = duration(told["documents_ahead_ms"]), duration(told["documents_right_in_ms"])
+        ahead, left = duration(status["documents_ahead_ms"]), duration(status["documents_right_in_ms"])
         say(f"document time is {ahead} ahead of the clocks, and will match them in {left}")
     if lacking:
         say(f"{', '.join(lacking)}: no response, or an older release; the correction is slower for shards led there")

@@ -263,14 +263,14 @@ def print_differences(found: list[ShadowResult], skipped: dict[str, str], droppe
 
 def _print_rows(differences: list[Difference], heading: str = "") -> None:
     if differences:
-        told = table("document", ">position", "what", "where", "now", "then")
+        listing = table("document", ">position", "what", "where", "now", "then")
         for each in differences:
             now, then = shortened_apart(each.before, each.after, 48)
-            told.add(each.document, each.position, each.what, each.where, now, then)
+            listing.add(each.document, each.position, each.what, each.where, now, then)
         out.print()
         if heading:
             say(heading, "bold")
-        out.print(told)
+        out.print(listing)
 
 
 def _reasons(differences: list[Difference]) -> dict[str, list[str]]:

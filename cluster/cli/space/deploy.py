@@ -213,12 +213,12 @@ async def _is_replaced(client: Client, space: str, bundle: bytes, **_: Any) -> b
     """Whether this code may have been deployed and since superseded. A retry would then undo the newer deployment."""
     wanted = code_hash(bundle)
     try:
-        told: Any = await client.admin("GetSpace", space=space)
+        response: Any = await client.admin("GetSpace", space=space)
     except UnknownSpace:
         return False
     except ClusterError:
         return True
-    return told.space.code_hash != wanted and any(each.code_hash == wanted for each in told.timeline)
+    return response.space.code_hash != wanted and any(each.code_hash == wanted for each in response.timeline)
 
 
 def may_drop(judged: Any, drop_fields: bool, force: bool, was: str) -> bool:
@@ -229,16 +229,18 @@ def may_drop(judged: Any, drop_fields: bool, force: bool, was: str) -> bool:
     """
     loses = bool(judged.fields_dropped) and not drop_fields
     # Nodes of earlier releases return only the field names.
-    told = "\n".join(judged.warnings) or f"documents would lose {', '.join(judged.fields_dropped)}; a renamed field needs {was}"
+    warning = (
+        "\n".join(judged.warnings) or f"documents would lose {', '.join(judged.fields_dropped)}; a renamed field needs {was}"
+    )
     if not loses and not judged.warnings:
         return drop_fields
     asks = not wants_json() and in_terminal() and (loses or not force)
     if asks or not loses:
-        say(told, "yellow")
+        say(warning, "yellow")
         if not asks or typer.confirm("Deploy anyway?", err=True):
             return drop_fields or loses
     raise CommandFailed(
-        f"the code was not deployed:\n{told}" if not asks else "the code was not deployed",
+        f"the code was not deployed:\n{warning}" if not asks else "the code was not deployed",
         state="nothing was changed",
         next_step=f"write {was} on renamed fields; or --drop-fields" if loses else "",
         code=Exit.REFUSED,

@@ -71,7 +71,7 @@ def _show(node: str, opinions: list[dict[str, Any]]) -> None:
         since = "" if itself else duration(each["in_state_ms"])
         held.add(styled(each["observer"], "bold"), state(each["state"]), since, rtt, _ways(each, itself), _health(each))
     out.print(held)
-    told = table(">ago", "seen from", "", "accused by", "reported by")
+    history = table(">ago", "seen from", "", "accused by", "reported by")
     episodes = sorted(
         ((episode, each["observer"]) for each in opinions for episode in each["episodes"]), key=lambda pair: -pair[0]["ago_ms"]
     )
@@ -81,10 +81,10 @@ def _show(node: str, opinions: list[dict[str, Any]]) -> None:
             for accuser in episode["accusers"]
         )
         saying = _SAYINGS.get(episode["what"], episode["what"])
-        told.add(duration(episode["ago_ms"]), observer, saying, accusers, episode["teller"])
+        history.add(duration(episode["ago_ms"]), observer, saying, accusers, episode["teller"])
     if episodes:
         out.print("")
-        out.print(told)
+        out.print(history)
 
 
 def _ways(row: dict[str, Any], itself: bool) -> str:

@@ -86,8 +86,8 @@ def routers_table(rows: list[dict[str, Any]]) -> RenderableType:
     return shown
 
 
-def _known(figure: Any, told: Any) -> Any:
-    return styled("?", "dim") if figure is None else told(figure)
+def _known(figure: Any, render: Any) -> Any:
+    return styled("?", "dim") if figure is None else render(figure)
 
 
 def _condition(row: dict[str, Any]) -> Any:

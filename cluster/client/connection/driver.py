@@ -695,12 +695,12 @@ class Connection:
             if self._near is not None and response.leader_gateway and self._is_stable:
                 self._redirects.approach(response.leader_gateway, address)
             if response.HasField("goaway"):
-                told = response.goaway
-                if told.reason != BALANCING:
-                    return Unavailable(f"{address} is closing the stream: {told.reason}")
-                if self._line is not None and address in told.gateways:
+                goaway = response.goaway
+                if goaway.reason != BALANCING:
+                    return Unavailable(f"{address} is closing the stream: {goaway.reason}")
+                if self._line is not None and address in goaway.gateways:
                     self._line.failed = True  # behind a load balancer, only a new connection can reach another gateway
-                self._redirects.go_on(told.gateways, address, "this gateway serves more clients than others")
+                self._redirects.go_on(goaway.gateways, address, "this gateway serves more clients than others")
         return Unavailable("the stream ended: OK")
 
     async def _write(self, call: SessionCall, *, runs: bool) -> None:

@@ -105,10 +105,10 @@ async def _untrusted(address: str, credentials: Credentials, error: ssl.SSLCertV
             "node's client_names setting",
         )
     if credentials.ca:
-        told = "was not signed by the configured CA, which may belong to another cluster or have been rotated"
+        problem = "was not signed by the configured CA, which may belong to another cluster or have been rotated"
     else:
-        told = "was signed by an unknown CA: configure the client with the cluster's CA certificate"
-    return _failed("authority", address, f"the certificate of {address} {told}")
+        problem = "was signed by an unknown CA: configure the client with the cluster's CA certificate"
+    return _failed("authority", address, f"the certificate of {address} {problem}")
 
 
 def _failed(cause: str, address: str, message: str) -> HandshakeFailed:

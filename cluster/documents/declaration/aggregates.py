@@ -363,8 +363,8 @@ def _check_public(declared: Declared, exported: StateType) -> None:
     """Raise ValueError if a measure would reveal a non-public field without `disclose=True`."""
     kind, by = exported.without_none, declared.by
     if isinstance(kind, MembersType) and by in kind.fields and not (declared.disclose or is_public(kind, by)):
-        told = f"{declared.kind} cannot use {by}: it is not public, and repeated queries could reveal its values"
-        raise ValueError(f"{told}. If everyone who may query the aggregate may see these values, write disclose=True")
+        problem = f"{declared.kind} cannot use {by}: it is not public, and repeated queries could reveal its values"
+        raise ValueError(f"{problem}. If everyone who may query the aggregate may see these values, write disclose=True")
     if declared.of is not None:
         _check_public(declared.of, exported)
 

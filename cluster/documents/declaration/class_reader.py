@@ -56,7 +56,7 @@ from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.state import Event, FieldOptions, FieldSpec, Record, Refused, StateType, field_spec, state_type
 from cluster.documents.state.blob_store import BlobFields, hidden_store, holds_blobs
 from cluster.documents.state.fields import default_in
-from cluster.documents.state.values.annotations import told_of, unresolved
+from cluster.documents.state.values.annotations import cause_and_fix, unresolved
 from cluster.documents.state.values.table import SentTableType, TableType, ViewedTableType
 from cluster.documents.state.values.tally import ADDED
 from cluster.documents.views.projection import sources_of
@@ -194,7 +194,7 @@ class _ClassReader:
         declaration.links = read_links(cls, self._result_of, self._refuse)
         self._tell_of_links()
         if declaration.links:
-            declaration.fields |= link_fields(told=any(link.handler for link in declaration.links))
+            declaration.fields |= link_fields(has_handlers=any(link.handler for link in declaration.links))
             if declaration.semantics < 4:
                 declaration.exposures.append("a link that returns to an earlier key shows its stale value")
         declaration.blobs = BlobFields(declaration.fields)
@@ -307,7 +307,7 @@ class _ClassReader:
                 value = FieldOptions(default=default_in(value))
             spec = field_spec(name, annotation, value, owner=owner)
         except (TypeError, ValueError) as error:
-            reason, instead = told_of(error)
+            reason, instead = cause_and_fix(error)
             self._refuse((owner, name), "annotation", f"field {reason}", instead)
             return
         is_shown = spec.visibility != "private" and self.declaration.semantics >= 2
@@ -662,7 +662,7 @@ class _ClassReader:
         try:
             found = state_type(annotation, owner=self._cls, sent=what == "result")
         except (TypeError, ValueError) as error:
-            reason, instead = told_of(error)
+            reason, instead = cause_and_fix(error)
             self._refuse(function, "annotation", f"{what} {name}: {reason}", instead)
             return None
         if name == "return":

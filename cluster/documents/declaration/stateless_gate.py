@@ -51,7 +51,7 @@ class StatelessGate:
         try:
             return QUARANTINE.run((type(self._owner).__module__, ALL_DOCUMENTS, self._what), partial(self._run, who))
         except ReadAborted as aborted:
-            return self._failed(aborted.told, 0)
+            return self._failed(aborted.diagnostic, 0)
 
     def _run(self, who: Principal) -> Verdict:
         """Evaluate the policy under a budget. Raises Runaway or another ApplyHalted."""

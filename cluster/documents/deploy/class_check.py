@@ -21,7 +21,7 @@ from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.sandbox.constants import is_sealed
 from cluster.documents.state import Event, Record, Refused
 from cluster.documents.state.record_redaction import redactor_of
-from cluster.documents.state.values.annotations import told_of
+from cluster.documents.state.values.annotations import cause_and_fix
 from cluster.documents.state.values.record import record_type_of
 
 
@@ -100,7 +100,7 @@ def _unsuitable_record(modules: BundleModules, record: type[Record]) -> list[Fin
         options = record_type_of(record).options
     except (TypeError, ValueError) as error:
         name = str(error).partition(":")[0].rpartition(".")[2]
-        reason, instead = told_of(error)
+        reason, instead = cause_and_fix(error)
         return [Finding(*modules.place_of(record, name), "annotation", f"field {reason}", instead)]
     findings = []
     constructor = vars(record).get("__init__")

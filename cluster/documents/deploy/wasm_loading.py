@@ -236,8 +236,8 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
         made = read_class(found.document, found.refusals, found.events, aggregates, bundle.semantics, lambda cls: ClassSource())
     except InvalidDeclaration as error:
         advised = _ADVISED_IN_TYPESCRIPT if module.is_generated else ()
-        told = [(_place_of(where, found), why, how if code in advised else "") for where, code, why, how in error.findings]
-        raise invalid([module.finding(*each) for each in told]) from None
+        findings = [(_place_of(where, found), why, how if code in advised else "") for where, code, why, how in error.findings]
+        raise invalid([module.finding(*each) for each in findings]) from None
     made.documents = (found.document,)
     made.warnings += found.warnings
     made.doubts += map(str, unknown)

@@ -512,13 +512,13 @@ class DocumentInstance:
         id, sent = self.outbox.find(conclusion.item)
         self._caused = (invocation.index, sent.hops)
         answer = canonical_json.decode(bytes(conclusion.answer))
-        told = {"ask": id, "value": answer} if conclusion.code == Code.OK else {"ask": id}
+        arguments = {"ask": id, "value": answer} if conclusion.code == Code.OK else {"ask": id}
         refused = answer["name"] if conclusion.code == Code.REFUSED else ""
         unheard = None
         if not sent.then or shows_fault(conclusion):
             unheard = partial(dead_letter, to=sent.to, channel=sent.channel, conclusion=conclusion, invocation=invocation)
         trigger = Trigger(id, partial(self.outbox.remove, id), refused=refused, unheard=unheard)
-        run = msgspec.structs.replace(invocation, channel=sent.then or SENT_CHANNEL, payload=canonical_json.encode(told))
+        run = msgspec.structs.replace(invocation, channel=sent.then or SENT_CHANNEL, payload=canonical_json.encode(arguments))
         return self._program.declaration.answers.get(sent.then) if sent.then else _TELLS_NOBODY, run, trigger
 
     def exported(self, name: str, who: Principal, *, related: bool = True) -> bytes | None:
@@ -858,8 +858,10 @@ class DocumentInstance:
         return self._refused(METER.refusal, invocation, trigger)
 
     def _exhausted(self, error: Exhausted, invocation: Invocation) -> Outcome:
-        told = budget_error(error, self._program.files, self._settings_of(invocation))
-        return Outcome(Code.BUDGET, canonical_json.encode({"limit": error.limit}), error=told, error_id=error_id_of(invocation))
+        diagnostic = budget_error(error, self._program.files, self._settings_of(invocation))
+        return Outcome(
+            Code.BUDGET, canonical_json.encode({"limit": error.limit}), error=diagnostic, error_id=error_id_of(invocation)
+        )
 
     def _refused(self, refusal: Exception, invocation: Invocation, trigger: Trigger | None) -> Outcome:
         """Return the outcome for a declared refusal, whose arguments must be encodable as JSON.
@@ -882,8 +884,8 @@ class DocumentInstance:
             return self._exhausted(Exhausted("answer"), invocation)
         if trigger is None or trigger.tells_refusal:
             return Outcome(Code.REFUSED, answer)
-        told = traceback_of(refusal, self._program.files)
-        return Outcome(Code.REFUSED, answer, error=told, error_id=error_id_of(invocation))
+        diagnostic = traceback_of(refusal, self._program.files)
+        return Outcome(Code.REFUSED, answer, error=diagnostic, error_id=error_id_of(invocation))
 
     def _failed(self, error: Exception, invocation: Invocation, handler: Callable[..., Any] | None = None) -> Outcome:
         error_id = error_id_of(invocation)
@@ -959,10 +961,10 @@ class DocumentInstance:
             return Outcome(Code.DENIED, answer)
         files, error_id = self._program.files, error_id_of(invocation)
         settings = self._settings_of(invocation)
-        told = budget_error(error, files, settings) if isinstance(error, Exhausted) else traceback_of(error, files)
+        diagnostic = budget_error(error, files, settings) if isinstance(error, Exhausted) else traceback_of(error, files)
         if METER.semantics >= 2:
             answer = canonical_json.encode({**canonical_json.decode(answer), "error_id": error_id})
-        return Outcome(Code.DENIED, answer, error=told, error_id=error_id)
+        return Outcome(Code.DENIED, answer, error=diagnostic, error_id=error_id)
 
     def admits(self, who: Principal, channel: str = "") -> bool:
         """See runtime.Instance."""

@@ -132,10 +132,10 @@ def _with_new_classes(before: DocumentProgram, after: DocumentProgram) -> Docume
 
 def _ended(outcome: Outcome) -> str:
     """Explain to operators why the hooks did not succeed."""
-    told = canonical_json.decode(outcome.answer)
+    answer = canonical_json.decode(outcome.answer)
     if outcome.code is Code.BUDGET:
-        return f"the hook exceeded its budget of {told.get('limit', 'steps')}\n{outcome.error}"
-    return f"the hook refused: {told.get('name', '')} {told.get('message', '')}"
+        return f"the hook exceeded its budget of {answer.get('limit', 'steps')}\n{outcome.error}"
+    return f"the hook refused: {answer.get('name', '')} {answer.get('message', '')}"
 
 
 def _refused(invocation: Invocation, why: str, steps: int = 0) -> Outcome:

@@ -23,7 +23,7 @@ import msgspec
 from cluster.documents import canonical_json
 from cluster.documents.handlers.connections import CONNECTIONS_FIELD
 from cluster.documents.handlers.cron_calls import CRON, CronCall, decode_cron_call
-from cluster.documents.handlers.links import WOKEN_FIELD
+from cluster.documents.handlers.links import LINK_HANDLERS_FIELD
 from cluster.documents.handlers.messages import bound
 from cluster.documents.handlers.open_asks import ASK_BYTES, OpenAsks
 from cluster.documents.handlers.outbox import MADE_ID, OUTBOX_FIELD
@@ -116,7 +116,7 @@ _FIELDS: Final = {
     "alarms": ALARMS_FIELD,
     "asks": ASKS_FIELD,
     "connections": CONNECTIONS_FIELD,
-    "woken": WOKEN_FIELD,
+    "has_link_handlers": LINK_HANDLERS_FIELD,
     "outbox": OUTBOX_FIELD,
     "flows": FLOWS_FIELD,
 }
@@ -128,7 +128,7 @@ class _StoredWork(msgspec.Struct, rename=_FIELDS):
     alarms: dict[str, _StoredAlarm] = {}
     asks: dict[str, _StoredAsk] = {}
     connections: dict[str, str] = {}
-    woken: bool = False
+    has_link_handlers: bool = False
     outbox: dict[str, _StoredItem] = {}
     flows: dict[str, _StoredFlow] = {}
 
@@ -172,7 +172,7 @@ class WorkSummary:
     handlers: the handlers that will be called, the time zones of alarms, and the names that flows depend on (see `needed_by`).
     The document cannot be upgraded to code that is missing any of them.
     connected: whether the document has open connections.
-    woken: whether the node must keep the document's links up to date even while the document is not in memory.
+    has_link_handlers: whether the node must keep the document's links up to date even while the document is not in memory.
     sends: whether its outbox has undelivered messages.
     """
 
@@ -180,7 +180,7 @@ class WorkSummary:
     asked: tuple[str, ...]
     handlers: frozenset[str]
     connected: bool = False
-    woken: bool = False
+    has_link_handlers: bool = False
     sends: bool = False
 
 
@@ -210,7 +210,7 @@ def waits_of(state: bytes) -> WorkSummary:
     handlers |= _zones_needed(held.alarms.values())
     if held.flows:
         handlers |= needed_by((flow.at, flow.classes) for flow in held.flows.values())
-    return WorkSummary(due_ms, asked, handlers, bool(held.connections), held.woken, bool(held.outbox))
+    return WorkSummary(due_ms, asked, handlers, bool(held.connections), held.has_link_handlers, bool(held.outbox))
 
 
 def needed_by(flows: Iterable[tuple[str, Iterable[str]]]) -> frozenset[str]:
@@ -354,18 +354,18 @@ class PendingHandlers:
         if type(to) is not Principal:
             raise TypeError(f"the recipient of an ask must be a Principal, not {type(to).__name__}")
         charge_traversal(request)
-        told = canonical_json.encode(json_form(request))
-        charge_items(len(told) + 64)
-        if len(told) > self._settings.answer_bytes_max:
+        encoded = canonical_json.encode(json_form(request))
+        charge_items(len(encoded) + 64)
+        if len(encoded) > self._settings.answer_bytes_max:
             METER.exhaust("request")
         asks, settings = self._asks, self._settings
         old = self._declaration.semantics < 3
         if len(asks) >= (settings.asks_max or (ASKS_MAX_BEFORE_3 if old else sys.maxsize)):
             METER.exhaust("asks")
         bytes_max = (limits and limits.asks_bytes_max) or settings.asks_bytes_max
-        if not old and (0 if self._open is None else self._open.bytes) + ASK_BYTES + len(told) > bytes_max:
+        if not old and (0 if self._open is None else self._open.bytes) + ASK_BYTES + len(encoded) > bytes_max:
             METER.exhaust("asks")
-        self._put_ask(asks, id, Ask(to, channel.name, told, due_ms))
+        self._put_ask(asks, id, Ask(to, channel.name, encoded, due_ms))
         if self._declaration.gates_asks:
             made = self._made = self._made or {}
             made[id] = to

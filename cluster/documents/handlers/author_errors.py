@@ -106,9 +106,9 @@ def budget_error(error: Exhausted, files: Mapping[str, str], settings: Settings,
     most = (
         steps if steps and error.limit == "steps" else getattr(settings, _LIMITS.get(error.limit, ""), _FIXED.get(error.limit))
     )
-    told = f"the {error.limit} limit was reached" + ("" if most is None else f": {most}")
+    message = f"the {error.limit} limit was reached" + ("" if most is None else f": {most}")
     where = [f"  in {error.inside}"] if error.inside else _frames(error, files)
-    return "\n".join([*where, f"BudgetExceeded: {told}"])
+    return "\n".join([*where, f"BudgetExceeded: {message}"])
 
 
 def returned_by(function: Callable[..., Any], error: Exception) -> None:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 LINKS_FIELD: Final = "-links"
 """This is not a valid attribute name, so document code can neither declare nor access it."""
-WOKEN_FIELD: Final = "-woken"
+LINK_HANDLERS_FIELD: Final = "-woken"
 """Marks documents with `@on.link` handlers, so that a node can follow their links without loading them or their code."""
 KEYS_MAX: Final = 256
 """The maximum number of keys that `links` may select."""
@@ -92,10 +92,12 @@ def decode_update(payload: bytes) -> Update:
         raise InvalidPayload(f"invalid link update: {error}") from None
 
 
-def link_fields(*, told: bool) -> dict[str, FieldSpec]:
-    """The hidden fields of classes with links: the received values by source. told: whether there are `@on.link` handlers."""
+def link_fields(*, has_handlers: bool) -> dict[str, FieldSpec]:
+    """The hidden fields of classes with links: the received values by source, and a flag for `@on.link` handlers."""
     fields = {LINKS_FIELD: field_spec(LINKS_FIELD, dict[str, Received], owner=Received)}
-    return fields | {WOKEN_FIELD: field_spec(WOKEN_FIELD, bool, True, owner=Received)} if told else fields
+    return (
+        fields | {LINK_HANDLERS_FIELD: field_spec(LINK_HANDLERS_FIELD, bool, True, owner=Received)} if has_handlers else fields
+    )
 
 
 class DocumentLinks:

@@ -5,7 +5,7 @@ command. Only allowlisted headers are included, and none of them carries secrets
 document's history readable.
 
 Invariant: a request has one canonical encoding, and everything derived from it here (forms, JSON, text) is identical in every
-Python version. This module performs no I/O; the gateway builds the requests (gateway/http.py).
+Python version. This module performs no I/O; the gateway builds the requests (router/http/app.py).
 """
 
 from __future__ import annotations

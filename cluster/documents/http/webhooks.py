@@ -1,7 +1,7 @@
 """Webhook deliveries as documents see them: their path, their sender, and the IDs of those that have run.
 
-A gateway verifies a delivery (gateway/webhooks.py), and sends it as an HTTP request from a principal that no client or document
-can use. That principal is the proof of verification, so replicas and replays need neither the secret nor the signature.
+A gateway verifies a delivery (router/http/webhooks.py), and sends it as an HTTP request from a principal that no client or
+document can use. That principal proves the verification, so replicas and replays need neither the secret nor the signature.
 
 Providers redeliver for days, which outlasts idempotency keys, and they expect a failed delivery to run again. Delivery IDs are
 therefore stored in a hidden state field, and commit or roll back with the handler's own writes.

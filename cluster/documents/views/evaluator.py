@@ -632,7 +632,7 @@ class Evaluator:
         function: the document function to name if the failure was caused by its return value rather than by one of its lines.
         """
         if isinstance(error, ReadAborted):
-            text = error.told
+            text = error.diagnostic
         elif isinstance(error, Exhausted):
             text = budget_error(error, self._files, self._settings, steps)
         else:
@@ -660,7 +660,7 @@ class Evaluator:
         try:
             text, _, _ = self._run_guarded(what, partial(traceback_of, error, self._files, function), ROW_STEPS_MAX)
         except ReadAborted as aborted:
-            return aborted.told
+            return aborted.diagnostic
         return shortened(text or type(error).__name__)
 
 

@@ -418,10 +418,10 @@ class AggregateTotal:
     def changes(self, before: AggregateTotal) -> list[dict[str, Any]]:
         """See runtime.LiveResult."""
         new, old = self.result(), before.result()
-        told = [("/value/", new.pop("value"), old.pop("value")), ("/", new, old)]
+        levels = [("/value/", new.pop("value"), old.pop("value")), ("/", new, old)]
         return [
             {"op": "replace", "path": path + name, "value": value}
-            for path, now, was in told
+            for path, now, was in levels
             for name, value in now.items()
             if value != was[name]
         ]

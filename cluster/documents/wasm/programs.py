@@ -61,10 +61,10 @@ class ProgramFunction(GuestFunction):
             if ctx is not None and (asked := ASKED.get((field, key))) is not None:
                 return asked(ctx).encode(), READ_STEPS * PROGRAM_FUEL_PER_STEP
             steps_left = METER.steps_left
-            told = self._read(document, field, key)
-            steps = READ_STEPS + len(told) // ITEMS_PER_STEP + steps_left - METER.steps_left
+            encoded = self._read(document, field, key)
+            steps = READ_STEPS + len(encoded) // ITEMS_PER_STEP + steps_left - METER.steps_left
             METER.steps_left = steps_left
-            return told, steps * PROGRAM_FUEL_PER_STEP
+            return encoded, steps * PROGRAM_FUEL_PER_STEP
 
         program: Any = self.declared.guest  # always a Program, because other guests use GuestFunction
         return program.call(request, fuel, read)  # type: ignore[no-any-return]

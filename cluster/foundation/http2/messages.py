@@ -126,12 +126,12 @@ def outcome_of(response: ResponseHead, trailers: ResponseHead) -> Outcome:
         found = dict(trailers.headers)
         if b"grpc-status" not in found:
             return without_status(response)
-        trailers.context = _told(found, trailers.headers)
+        trailers.context = _outcome_of(found, trailers.headers)
     outcome: Outcome = trailers.context
     return outcome
 
 
-def _told(found: dict[bytes, bytes], headers: Iterable[Header]) -> Outcome:
+def _outcome_of(found: dict[bytes, bytes], headers: Iterable[Header]) -> Outcome:
     code = _CODES.get(found[b"grpc-status"], StatusCode.UNKNOWN)
     try:
         metadata = metadata_of(each for each in headers if each[0] not in _NO_METADATA)

@@ -158,8 +158,8 @@ def _for_audience(candidates: Iterable[tuple[Authority, Issuer]], claims: _Claim
         if issuer.audience in named:
             return authority, issuer
         wanted.append(repr(issuer.audience))
-    told = ", ".join(repr(each) for each in named if each) or f"missing ({_how_to_name_one(claims)})"
-    refuse("audience", f"this token's audience is {told}, but this cluster requires {' or '.join(wanted)}")
+    actual = ", ".join(repr(each) for each in named if each) or f"missing ({_how_to_name_one(claims)})"
+    refuse("audience", f"this token's audience is {actual}, but this cluster requires {' or '.join(wanted)}")
 
 
 def _how_to_name_one(claims: _Claims) -> str:

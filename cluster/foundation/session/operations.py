@@ -49,7 +49,7 @@ COMMAND_KINDS = frozenset(
 """The operations that go through the log. All others are read-only."""
 
 
-TAKES_CROWDS = 1
+SUPPORTS_WATCH_GROUPS = 1
 """A capability flag: the gateway's node supports watch groups (`cluster.node.core.clients.watch_groups`). Nodes of
 0.1 do not.
 """
@@ -160,7 +160,7 @@ class Operation(Struct, array_like=True, gc=False):
     arguments = cast(bytes, _Alias("payload"))
     version = cast(int, _Alias("sequence"))
 
-    # WATCH of a document: the viewer's presence as JSON, or empty; and TAKES_CROWDS if the sender's node supports watch groups.
+    # WATCH of a document: the viewer's presence as JSON, or empty; and SUPPORTS_WATCH_GROUPS if the sender's node does.
     presence = cast(str, _Alias("channel"))
     sender_takes = cast(int, _Alias("acked_through"))
 

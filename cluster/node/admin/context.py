@@ -205,7 +205,7 @@ def serving_replica(core: NodeCore, shard: ShardId) -> ShardReplica:
 
 def no_replica(core: NodeCore, shard: ShardId) -> NoReplica:
     """Return the error for a request that requires a local replica of the shard."""
-    holders = ",".join(place.node for place in core.router.map.shard(shard).replicas)
+    holders = ",".join(place.node for place in core.routing.map.shard(shard).replicas)
     return NoReplica(f"node {core.node} has no replica of shard {shard}; its replicas are on {holders}", holders=holders)
 
 

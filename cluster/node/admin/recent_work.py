@@ -36,7 +36,7 @@ def recent_work(context: AdminContext, caller: str) -> Row:
     now_ms, wall_ms = context.monotonic_ms(), context.wall_ms()
     calls, p99_ms = context.times.percentile(SLOWEST, now_ms)
     syncs, sync_ms = context.loop.sync_times.percentile(MEDIAN, now_ms)
-    told: Row = {
+    report: Row = {
         "window_ms": round(found.window_s * 1000),
         "busy_ms": round(found.busy_s * 1000),
         "calls": calls,
@@ -48,23 +48,23 @@ def recent_work(context: AdminContext, caller: str) -> Row:
     }
     access = context.core.metadata.current.access
     sees_names = not access.secure or access.allows(Principal.parse(caller), Role.OPERATOR)
-    told["failures"] = list(_failures(context, wall_ms, sees_names=sees_names))
+    report["failures"] = list(_failures(context, wall_ms, sees_names=sees_names))
     looping = [(each.document, {"hops": each.hops}) for each in context.core.context.chains.looping()]
-    told["looping"] = _some_per_space(looping, sees_names=sees_names)
-    told["backing_off"] = _some_per_space(_backing_off(context.core, sees_names=sees_names), sees_names=sees_names)
-    told["stalled_asks"] = _some_per_space(_stalled_asks(context.core, wall_ms, sees_names=sees_names), sees_names=sees_names)
+    report["looping"] = _some_per_space(looping, sees_names=sees_names)
+    report["backing_off"] = _some_per_space(_backing_off(context.core, sees_names=sees_names), sees_names=sees_names)
+    report["stalled_asks"] = _some_per_space(_stalled_asks(context.core, wall_ms, sees_names=sees_names), sees_names=sees_names)
     if found.longest is not None:
         took_s, part = found.longest
-        told["longest"] = _document_row(part, took_s) if sees_names else {"ms": took_s * 1000}
+        report["longest"] = _document_row(part, took_s) if sees_names else {"ms": took_s * 1000}
     if sees_names:
-        told["documents"] = [_whose(found, name, took_s) for name, took_s in found.most(lambda part: part[0], SHOWN_MAX)]
-        told["spaces"] = [_row(name, took_s) for name, took_s in found.most(lambda part: part[0][0], SHOWN_MAX)]
-        told["shards"] = [_row(name, took_s) for name, took_s in found.most(partial(_shard, context), SHOWN_MAX)]
-        told["principals"] = [_row(name, took_s) for name, took_s in found.most(lambda part: part[1], SHOWN_MAX)]
-        told["handlers"] = _handlers(found)
-        told["workers"] = _workers(context.core, wall_ms)
-        told |= {"clients": _clients(context), "streams_max": context.streams_max, "watches_max": WATCHES_PER_STREAM_MAX}
-    return told
+        report["documents"] = [_whose(found, name, took_s) for name, took_s in found.most(lambda part: part[0], SHOWN_MAX)]
+        report["spaces"] = [_row(name, took_s) for name, took_s in found.most(lambda part: part[0][0], SHOWN_MAX)]
+        report["shards"] = [_row(name, took_s) for name, took_s in found.most(partial(_shard, context), SHOWN_MAX)]
+        report["principals"] = [_row(name, took_s) for name, took_s in found.most(lambda part: part[1], SHOWN_MAX)]
+        report["handlers"] = _handlers(found)
+        report["workers"] = _workers(context.core, wall_ms)
+        report |= {"clients": _clients(context), "streams_max": context.streams_max, "watches_max": WATCHES_PER_STREAM_MAX}
+    return report
 
 
 def workers_at_work(core: NodeCore, wall_ms: float) -> dict[QueueName, Progress]:
@@ -154,7 +154,7 @@ def _handler(channel: str) -> str:
 def _shard(context: AdminContext, part: Part) -> str:
     """Return the shard of a work item's document, or an empty string for lists and aggregates, which span all shards."""
     (space, key), _, _ = part
-    return str(context.core.router.shard_of(space, key)) if key else ""
+    return str(context.core.routing.shard_of(space, key)) if key else ""
 
 
 def _row(name: str, took_s: float) -> Row:

@@ -47,7 +47,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     """AdminService.GetStatus."""
     core = context.core
     nodes = context.nodes()
-    shards = core.router.map.shards
+    shards = core.routing.map.shards
     alive = {node.node for node in nodes if node.state is State.ALIVE}
     leaderless, under_replicated = [], []
     async for shard in in_pieces(shards):
@@ -105,7 +105,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "data_directory_missing": is_store_missing,
         "shards_led_without_space": sorted(each.id for each in core.replicas.values() if each.leads) if is_full else [],
         "failure_domains": _failure_domains(nodes, useful, _misplaced(context, alive, tolerance)),
-        "shard_map_version": core.router.map.version,
+        "shard_map_version": core.routing.map.version,
         "healthy": served and not lagging and not replaying and not problems and not is_store_missing,
         "documents_in_memory": sum(len(replica.cache) for replica in core.replicas.values()),
         "uptime_ms": int(context.monotonic_ms() - context.started_ms),
@@ -129,7 +129,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
 async def list_nodes(context: AdminContext, request: Row) -> Row:
     """AdminService.ListNodes."""
     core = context.core
-    shards = core.router.map.shards
+    shards = core.routing.map.shards
     led = Counter([core.clients.routes.leader(shard.shard) async for shard in in_pieces(shards)])
     held = Counter([place.node for shard in shards for place in shard.replicas])
     clocks = _clocks_ahead_ms(core)
@@ -198,7 +198,7 @@ def peer_problems(context: AdminContext) -> list[tuple[NodeId, str]]:
 def voters_by_shard(core: NodeCore) -> Iterator[tuple[ShardId, Voters]]:
     """Yield each shard's voter nodes, according to the latest configuration that this node knows."""
     known: dict[object, Voters] = {}
-    for shard in core.router.map.shards:
+    for shard in core.routing.map.shards:
         replica = core.replicas.get(shard.shard)
         newer = replica is not None and replica.raft.configured_index >= shard.configured and replica.raft.configuration.places
         source = replica.raft.configuration if replica is not None and newer else shard.replicas
@@ -308,8 +308,8 @@ def _secrets_status(context: AdminContext) -> Row | None:
     if context.security is None or context.security.secrets is None:
         return None
     wanted, number = context.core.metadata.current.access.secrets, context.security.secrets.number
-    told = {"number": number, "wanted": wanted.number, "made_by": wanted.made_by}
-    return {**told, "theft": wanted.safe_from > 0, "stolen": number < wanted.safe_from}
+    row = {"number": number, "wanted": wanted.number, "made_by": wanted.made_by}
+    return {**row, "theft": wanted.safe_from > 0, "stolen": number < wanted.safe_from}
 
 
 def _misplaced(context: AdminContext, alive: set[NodeId], tolerance: Tolerance) -> dict[str, set[ShardId]]:

@@ -82,9 +82,9 @@ class ArchiveReads:
         if not answer.done():
             self._tell(_answer, answer, _outcome(lambda: question(self._store)))
 
-    def _tell(self, told: Callable[..., None], *what: object) -> None:
+    def _tell(self, callback: Callable[..., None], *what: object) -> None:
         with contextlib.suppress(RuntimeError):  # the event loop has been closed
-            self._event_loop.call_soon_threadsafe(told, *what)
+            self._event_loop.call_soon_threadsafe(callback, *what)
 
     def _answered(self, download: Download, content: object) -> None:
         self._loop.on_stored(lambda now_ms: self._archiver.downloads.answered(download, content, now_ms))

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from cluster.router.http.guard import App
     from cluster.router.http_server import HttpGateway, HttpServer
 
-GATEWAYS_TOLD_MAX = 8
+GATEWAYS_ADVERTISED_MAX = 8
 PRINCIPAL_OPERATIONS_PER_SECOND = 5_000
 PRINCIPAL_BYTES_PER_SECOND = 16 * 1024 * 1024
 """The default rate limits per principal in a secure cluster."""
@@ -106,12 +106,12 @@ class _SessionSource:
             ]
             self._addresses_until_ms = monotonic_ms() + ADDRESSES_KEPT_MS
         others = self._addresses_alive
-        told = self._source.sample(others, min(len(others), GATEWAYS_TOLD_MAX))
+        advertised = self._source.sample(others, min(len(others), GATEWAYS_ADVERTISED_MAX))
         metadata, sites = self._core.metadata.current, self._core.metadata.settings.sites
         logins = providers(metadata.access, metadata.logins)
         return Dependencies(
             self._core.context.cluster_id.hex(),
-            told,
+            advertised,
             self._addresses,
             sites,
             logins,
@@ -125,7 +125,7 @@ class _SessionSource:
 
     def _leader_gateway(self, space: str, key: str) -> str:
         core = self._core
-        leader = core.clients.routes.leader(core.router.shard_of(space, key))
+        leader = core.clients.routes.leader(core.routing.shard_of(space, key))
         return "" if leader is None or leader == core.node else core.metadata.current.client_address(leader)
 
 

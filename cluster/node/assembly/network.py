@@ -149,7 +149,7 @@ def build_network(
         generation=storage.generation,
         first_nodes=peers,
         load=load,
-        map_version=lambda: core.router.map.version,
+        map_version=lambda: core.routing.map.version,
         heard_ago_ms=lambda peer: monotonic_ms() - core.liveness.alive_ms(peer),
         probe=probe,
         seal=security.seal if security is not None else None,

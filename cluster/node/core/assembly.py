@@ -29,7 +29,7 @@ from cluster.node.core.snapshot.transfers import TransferConfig, Transfers
 from cluster.node.core.subsystems.replica_set import ReplicaStorage
 from cluster.raft.config import RaftConfig
 from cluster.raft.configuration import highest_of
-from cluster.router.routing import Router
+from cluster.router.routing import RoutingTable
 from cluster.shard.accounting.fair_shares import FairShareAccounting
 from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.accounting.traces import Traces
@@ -56,7 +56,7 @@ from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.proposals.batcher import BatcherDependencies
 from cluster.shard.reads.connections import GRACE_MS
 from cluster.shard.reads.reader import ReaderDependencies
-from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
+from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
 from cluster.shard.request_tracker import TrackerDependencies
 from cluster.shard.scheduling.scheduler import Scheduler
@@ -114,7 +114,7 @@ class CoreDependencies:
     connection_grace_ms: int = GRACE_MS
     first_hosts: Mapping[NodeId, str] = field(default_factory=dict)
     peers: list[NodeId] | None = None
-    crowds: WatchGroupLimits = USUAL_CROWDS
+    watch_group_limits: WatchGroupLimits = DEFAULT_GROUP_LIMITS
     cluster_id: bytes = b""
     run_clock: Callable[[], float] | None = None
     power_lost_before: int = 0
@@ -197,7 +197,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         checkpoints=around.checkpoints,
         compaction=around.compaction,
         commands_max=around.commands_max,
-        crowds=around.crowds,
+        watch_group_limits=around.watch_group_limits,
         power_lost_before=around.power_lost_before,
     )
     promise_ms = int(around.raft.election_timeout_ms_min) if around.raft.lease_reads else 0
@@ -206,11 +206,11 @@ def open_core(around: CoreDependencies) -> NodeCore:
     shared_groups: Counter[NodeId] = Counter()
     system = _SystemShardListener(programs, bundles)
 
-    router = Router(around.node, ShardMap(decided) if decided is not None else first_map)
+    routing = RoutingTable(around.node, ShardMap(decided) if decided is not None else first_map)
 
     def open_held(one: ReplicaRecord, now_ms: float) -> ShardReplica:
         number = one.shard.shard
-        mapped = router.map.get(number)
+        mapped = routing.map.get(number)
         if mapped is not None and mapped == one.shard:
             # Share equal objects to save memory, because there can be thousands of shards.
             first = node_metadata.first_configuration(mapped)
@@ -224,7 +224,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
     context = CoreContext(
         node=around.node,
         peers=peers,
-        router=router,
+        routing=routing,
         cluster_id=around.cluster_id,
         metadata=metadata,
         programs=programs,

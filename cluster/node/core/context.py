@@ -12,7 +12,7 @@ from cluster.node.core.containment import Containment, FaultBoundary
 from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.node.core.peers.pacing import Pacer
 from cluster.node.core.schedule import Schedule
-from cluster.router.routing import Router
+from cluster.router.routing import RoutingTable
 from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.files.state import Files
@@ -65,7 +65,7 @@ class CoreContext:
     barred: set[NodeId]
     liveness: NodeLiveness
     pacer: Pacer
-    router: Router
+    routing: RoutingTable
     metadata: MetadataCache
     programs: ProgramCache
     files: Files

@@ -45,7 +45,7 @@ from cluster.node.core.snapshot.retired_history import RetiredHistory
 from cluster.node.core.snapshot.transfers import NUMBER_MAX, Transfers
 from cluster.raft.configuration import without_configurations
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, SnapshotOffer
-from cluster.router.routing import Router
+from cluster.router.routing import RoutingTable
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.apply.aborts import TEXT_CHARACTERS_MAX
 from cluster.shard.divergence import DOCUMENTS_COMPARED_MAX
@@ -360,7 +360,7 @@ class Inbox:
             if replica.health.stalled and replica.give_way(item.sender, item.index, now_ms, self._context.turn):
                 self._context.replica_changed(replica, now_ms)
             return
-        check_comparison(item, self._context.router)
+        check_comparison(item, self._context.routing)
         if isinstance(item, HealedItem):
             self._divergences.on_healed(replica, item, self._context.turn)
         else:
@@ -385,7 +385,7 @@ class Inbox:
         sound = []
         for operation in item.operations:
             try:
-                check_forwarded(operation, item.shard, self._context.router)
+                check_forwarded(operation, item.shard, self._context.routing)
                 if routed:
                     check_routed(operation)
                 if silent and operation.kind == Kind.WATCH:
@@ -529,7 +529,7 @@ def check_report(item: ReportItem) -> None:
     check_numbers(numbers)
 
 
-def check_forwarded(operation: Operation, shard: int, router: Router) -> None:
+def check_forwarded(operation: Operation, shard: int, routing: RoutingTable) -> None:
     """Check that a gateway could have sent this operation to `shard`. Raises StaleRoute if its shard map may be stale."""
     if operation.kind not in _KINDS:
         raise InvalidRequest(f"unknown operation kind {operation.kind}")
@@ -541,15 +541,15 @@ def check_forwarded(operation: Operation, shard: int, router: Router) -> None:
     ):
         return  # these address a whole shard, not a document
     check_key(operation.key)
-    if router.shard_of(operation.space, operation.key) != shard:
+    if routing.shard_of(operation.space, operation.key) != shard:
         raise StaleRoute(
             f"{operation.space}/{operation.key} does not belong to shard {shard}",
-            shard_map_version=router.map.version,
-            split=router.early_split_of(ShardId(shard)),
+            shard_map_version=routing.map.version,
+            split=routing.early_split_of(ShardId(shard)),
         )
 
 
-def check_comparison(item: DivergenceItem | HealedItem, router: Router) -> None:
+def check_comparison(item: DivergenceItem | HealedItem, routing: RoutingTable) -> None:
     """Check that the item's numbers are in range and that its documents belong to the shard."""
     documents: list[tuple[str, str, int]] = []  # space, key and epoch
     numbers: list[int] = []
@@ -575,7 +575,7 @@ def check_comparison(item: DivergenceItem | HealedItem, router: Router) -> None:
     for space, key, epoch in documents:
         check_space(space)
         check_key(key)
-        if router.shard_of(space, key) != item.shard:
+        if routing.shard_of(space, key) != item.shard:
             raise InvalidRequest(f"{space}/{key} does not belong to shard {item.shard}")
         if not 0 <= epoch <= EPOCH_MAX:
             raise InvalidRequest(f"an epoch must be between 0 and {EPOCH_MAX}")

@@ -75,7 +75,7 @@ class NodeCore:
         self.replicas = context.replicas
         self.peers = context.peers
         self.connected = context.connected
-        self.router = context.router
+        self.routing = context.routing
         self.metadata = context.metadata
         self.programs = context.programs
         self.files = context.files
@@ -224,7 +224,7 @@ class NodeCore:
             except Exception as error:
                 self.failures.contain(replica, error)
             if context.traces.shown and not replica.fanout.unfinished:
-                context.traces.told(shard, replica.fanout.documents)
+                context.traces.sent_to_viewers(shard, replica.fanout.documents)
             context.cluster_time.raise_to(replica.time_ms, now_ms)
             if replica.sessions_refused_ms:
                 context.cluster_time.sessions_refused(replica.sessions_refused_ms, now_ms)

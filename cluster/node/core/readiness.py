@@ -93,7 +93,7 @@ def observe(core: NodeCore, *, replicas: bool) -> Observation:
     def has_leader(shard: ShardId) -> bool:
         return routes.is_led(shard) and routes.reached(shard) is not None
 
-    in_contact = core.metadata.current.version > 0 and any(has_leader(each.shard) for each in core.router.map.shards)
+    in_contact = core.metadata.current.version > 0 and any(has_leader(each.shard) for each in core.routing.map.shards)
     behind = blocked = probed = False
     for replica in core.replicas.values() if replicas and in_contact else ():
         target, health = replica.raft.catch_up_index, replica.health

@@ -34,38 +34,38 @@ class AddressOverrides:
     """A table of temporary address overrides for nodes whose registered address is out of date."""
 
     def __init__(self) -> None:
-        self._told: dict[NodeId, _ReportedAddress] = {}
+        self._reported: dict[NodeId, _ReportedAddress] = {}
 
-    def learn(self, registered: RegisteredNode, told: RegisteredNode) -> bool:
+    def learn(self, registered: RegisteredNode, reported: RegisteredNode) -> bool:
         """Record a node's reported address, and return whether the address to dial has changed."""
         before = self.address_of(registered)
-        after = told.host, told.peer_port
-        self._told[told.node] = _ReportedAddress((registered.host, registered.peer_port), after, after)
+        after = reported.host, reported.peer_port
+        self._reported[reported.node] = _ReportedAddress((registered.host, registered.peer_port), after, after)
         return after != before
 
     def address_of(self, registered: RegisteredNode) -> PeerAddress:
         """Return the address at which to dial a node."""
         address = registered.host, registered.peer_port
-        told = self._told.get(registered.node)
-        if told is None or told.registered != address:  # the registry has changed since the report
-            self._told.pop(registered.node, None)
+        reported = self._reported.get(registered.node)
+        if reported is None or reported.registered != address:  # the registry has changed since the report
+            self._reported.pop(registered.node, None)
             return address
-        return told.dialled
+        return reported.dialled
 
     def look(self, node: NodeId, *, reached: bool) -> None:
         """Record whether a node is reachable. After two consecutive failures, switch to its other address."""
-        told = self._told.get(node)
-        if told is None:
+        reported = self._reported.get(node)
+        if reported is None:
             return
-        if reached and told.dialled == told.registered:
-            del self._told[node]
-        elif not reached and told.failed:
-            told.dialled = told.registered if told.dialled == told.new else told.new
-            told.failed = False
+        if reached and reported.dialled == reported.registered:
+            del self._reported[node]
+        elif not reached and reported.failed:
+            reported.dialled = reported.registered if reported.dialled == reported.new else reported.new
+            reported.failed = False
         else:
-            told.failed = not reached
+            reported.failed = not reached
 
     @property
     def addresses(self) -> list[PeerAddress]:
         """The reported addresses."""
-        return [told.new for told in self._told.values()]
+        return [reported.new for reported in self._reported.values()]

@@ -146,7 +146,7 @@ class NodeMetrics:
         core, nodes = self._sources.loop.core, self._sources.nodes()
         alive = [view.node for view in nodes if view.state is State.ALIVE]
         voters = [each async for each in in_pieces(voters_by_shard(core))]
-        led = [core.clients.routes.is_led(shard.shard) async for shard in in_pieces(core.router.map.shards)]
+        led = [core.clients.routes.is_led(shard.shard) async for shard in in_pieces(core.routing.map.shards)]
         health: dict[str, float] = {
             "moot_nodes_alive": len(alive),
             "moot_nodes_known": len(nodes),

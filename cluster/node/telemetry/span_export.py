@@ -106,8 +106,8 @@ class _Exporter(OTLPSpanExporter):
         works = result is SpanExportResult.SUCCESS
         if works != self._works:
             self._works = works
-            told = "is accepting traces again" if works else "is not accepting traces; dropping them"
-            _log.warning(f"%(collector)s {told}", log_event("traces_exported", collector=self._url, works=works))
+            status = "is accepting traces again" if works else "is not accepting traces; dropping them"
+            _log.warning(f"%(collector)s {status}", log_event("traces_exported", collector=self._url, works=works))
         return result
 
 

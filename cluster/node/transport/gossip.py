@@ -174,7 +174,7 @@ class GossipTransport:
         self.step(Leave())
         until_ms = clock_ms() + LEAVE_MS_MAX
         core = self.core
-        while core.news_waiting and not core.alone and clock_ms() < until_ms:  # noqa: ASYNC110 - the core's own timer drains it
+        while core.updates_waiting and not core.alone and clock_ms() < until_ms:  # noqa: ASYNC110 - the core's own timer drains it
             await asyncio.sleep(0.02)
 
     def awake(self) -> None:

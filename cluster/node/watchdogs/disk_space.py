@@ -101,7 +101,7 @@ class DiskSpace:
         """Count written bytes toward the next check."""
         self._written += count
 
-    def told_mib(self, free_mib: int | None) -> int | None:
+    def advertised_mib(self, free_mib: int | None) -> int | None:
         """Return the free space to gossip. Peers infer from it whether this node accepts commands, so the rounded value is
         clamped to agree with the node's behaviour.
         """

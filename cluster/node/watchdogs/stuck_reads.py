@@ -75,7 +75,7 @@ class StuckReads:
     def attach(self) -> None:
         """Register as the host of this process's quarantine, and add the reads that crashed earlier processes."""
         QUARANTINE.attach(self)
-        aborted = ReadAborted("crash", Runaway("crash").told)
+        aborted = ReadAborted("crash", Runaway("crash").diagnostic)
         for record in self._records.values():
             left_s = record.until_s - self._wall_s()
             if left_s > 0:

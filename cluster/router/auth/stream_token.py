@@ -61,12 +61,12 @@ class StreamToken:
         self._timer = asyncio.get_running_loop().call_later(self._identity.seconds_left(self._proof.token), self._expired)
         return caller
 
-    def expires_ms(self, told_ms: int) -> int:
+    def expires_ms(self, clock_ms: int) -> int:
         """When the client needs a new token, on the clock that is reported to it.
 
-        told_ms: the current time on that clock, which never goes back and therefore stays ahead after any forward clock jump.
+        clock_ms: the current time on that clock, which never goes back and therefore stays ahead after any forward clock jump.
         """
-        ahead_ms = told_ms - self._identity.now_ms()
+        ahead_ms = clock_ms - self._identity.now_ms()
         return self._proof.token.expires_s * 1000 + (ahead_ms if ahead_ms > AHEAD_MS else 0)
 
     def renew(self, token: str) -> None:

@@ -286,8 +286,10 @@ class TokenIdentity:
         if heard:
             spaces = spaces & heard if spaces else heard
             if not spaces:  # an empty set would mean all spaces
-                told = ", ".join(sorted(heard))
-                raise PermissionDenied(f"users of {authority} may use only these spaces: {told}", spaces=told)
+                allowed_spaces = ", ".join(sorted(heard))
+                raise PermissionDenied(
+                    f"users of {authority} may use only these spaces: {allowed_spaces}", spaces=allowed_spaces
+                )
         return spaces
 
     def _acting_for(self, user: str, caller: Caller) -> Caller:
@@ -298,8 +300,8 @@ class TokenIdentity:
         authority = client_principal(user).rpartition("@")[2]
         if authority not in self._delegates[delegate] or authority not in self._authorities:
             role = f"delegate:{authority}"
-            told = f"{delegate} may not act for {user}; an operator can allow it: moot access grant {delegate} {role}"
-            raise PermissionDenied(told, role=role)
+            message = f"{delegate} may not act for {user}; an operator can allow it: moot access grant {delegate} {role}"
+            raise PermissionDenied(message, role=role)
         if user in self._with_role:
             raise PermissionDenied(f"a delegate cannot act for {user}, who has a role in this cluster")
         return Caller(user, self._heard(authority, caller.spaces), delegate=delegate)

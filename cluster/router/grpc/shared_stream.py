@@ -284,9 +284,9 @@ class SharedStream(GrpcStream):
     def leave(self, reason: str) -> None:
         """Redirect all users to other gateways, and end the stream once the GoAways are written."""
         self._leaving = True
-        told = goaway(reason, self.entrance.dependencies().gateways)
+        message = goaway(reason, self.entrance.dependencies().gateways)
         for user in self._users.values():
-            user.goodbye = told
+            user.goodbye = message
             user.leave()
         self._arrived.set()
 

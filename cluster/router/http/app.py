@@ -388,12 +388,12 @@ class HttpEdge:
         asked: a read, used because it runs the gate first. For a write method, its error lists the methods of the path.
         """
         asked.payload = payload_of(Request("POST", path, query))
-        told: Outcome = yield asked
-        if not isinstance(told, Failure):
+        outcome: Outcome = yield asked
+        if not isinstance(outcome, Failure):
             raise UnknownRoute(f"the document has no handler for POST {path}")
-        methods = told.details.get("allow", "") if told.reason == UnknownRoute.reason else ""
+        methods = outcome.details.get("allow", "") if outcome.reason == UnknownRoute.reason else ""
         if "POST" not in methods.split(", "):
-            return error_answer((yield from self._visible_failure(told, asked)))
+            return error_answer((yield from self._visible_failure(outcome, asked)))
         return 200, [(b"allow", methods.encode()), *CONSENT, (b"cache-control", b"no-store"), (b"content-length", b"0")], b""
 
     def _add(self, operation: Operation) -> Steps:

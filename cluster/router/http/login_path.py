@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from cluster.router.sessions.session import Dependencies
 
 PATH: Final = "/-/login"
-TOLD: Final = ("authority", "issuer", "client_id", "audience")
+PUBLIC_FIELDS: Final = ("authority", "issuer", "client_id", "audience")
 
 
 class LoginPath:
@@ -53,12 +53,12 @@ class LoginPath:
             await send_whole(send, 303, headers)
             return
         dependencies = self._dependencies()
-        told = [{name: getattr(each, name) for name in TOLD} for each in dependencies.logins if each.client_id]
+        providers = [{name: getattr(each, name) for name in PUBLIC_FIELDS} for each in dependencies.logins if each.client_id]
         shared = shared_with(dict(scope["headers"]), self._site, dependencies.sites)
         if shared is None:
             await self._app(scope, receive, send)
             return
-        body = msgspec.json.encode({"secure": self._secure, "providers": told})
+        body = msgspec.json.encode({"secure": self._secure, "providers": providers})
         headers += [
             *shared,
             (b"vary", b"origin"),

@@ -32,7 +32,7 @@ def redirect(raw_path: bytes, query: bytes) -> HttpResponse:
     return 307, [(b"location", location), (b"content-length", b"0"), (b"cache-control", b"no-store")], b""
 
 
-def _told_to_page(code: str, *, known: bool) -> tuple[bytes, bytes]:
+def _code_version_header(code: str, *, known: bool) -> tuple[bytes, bytes]:
     """Build the header that gives a page its code version, and whether the request carried credentials, as from a proxy.
 
     Server-Timing is the only response header that a page's own scripts can read.
@@ -46,5 +46,5 @@ def answer_of(reply: Reply, asked: Mapping[str, str], *, reads: bool) -> HttpRes
     status, headers, body = response_of(plain, asked.get("if-none-match", ""), reads=reads)
     lines = [(name.encode(), value.encode("ascii")) for name, value in headers.items()]
     if "code" in plain and (status == 304 or headers.get("content-type", "").startswith("text/html")):
-        lines.append(_told_to_page(plain["code"], known=TOKEN_METADATA in asked))
+        lines.append(_code_version_header(plain["code"], known=TOKEN_METADATA in asked))
     return status, [*lines, (b"moot-position", b"%d.%d" % (reply.epoch, reply.index))], body

@@ -557,8 +557,8 @@ class WebSocketConnection:
             self._gone()
         else:
             self.is_leaving = True
-            told = goaway(reason, self._dependencies().gateways if self.is_open else (), retry_after_ms)
-            self._write(Opcode.TEXT, frames.encode_message(told))
+            message = goaway(reason, self._dependencies().gateways if self.is_open else (), retry_after_ms)
+            self._write(Opcode.TEXT, frames.encode_message(message))
             self._loop.call_later(CLOSING_S, self._dismiss)
 
     def _dismiss(self) -> None:

@@ -36,7 +36,7 @@ NOT_ASKED: Final = failure_of(AskClosed())
 """The failure for answers to asks. The addressee may have no access to the document, so its existence stays hidden."""
 
 _SHOW_A_DOCUMENT: Final = frozenset(error.reason for error in (PermissionDenied, UnknownDocument, DocumentDeleted))
-_TOLD: Final = {
+_REPLACEMENTS: Final = {
     Kind.ADD: (_SHOW_A_DOCUMENT | {UnknownChannel.reason, DocumentFrozen.reason}, NO_TALLY),
     Kind.ANSWER: (_SHOW_A_DOCUMENT | {AskClosed.reason}, NOT_ASKED),
 }
@@ -87,10 +87,10 @@ class RedactingBackend:
             audit.refused(who, Kind(kind).name.capitalize(), f"{space}/{key}" if key else space)
         if "by" in failure.details or not key:  # the gate admitted the caller, or no gate was involved
             return failure
-        reasons, told = _TOLD.get(Kind(kind), (_SHOW_A_DOCUMENT, ABSENT))
+        reasons, replacement = _REPLACEMENTS.get(Kind(kind), (_SHOW_A_DOCUMENT, ABSENT))
         if failure.reason not in reasons or self._access().allows(Principal.parse(who), Role.OWNER, space):
             return failure
-        return replace(told, applied=failure.applied)
+        return replace(replacement, applied=failure.applied)
 
 
 class _RedactingStream:
@@ -132,8 +132,8 @@ class _RedactingStream:
             if type(event) is Reply:
                 asked = take(event.id, None)
                 if event.failure is not None and asked is not None:
-                    told = self._discreet.redact(asked, event.failure)
-                    if told is not event.failure:
-                        event.failure, event.payload = told, b""
+                    redacted = self._discreet.redact(asked, event.failure)
+                    if redacted is not event.failure:
+                        event.failure, event.payload = redacted, b""
                         event.epoch = event.index = 0
         self._deliver(batch)

@@ -325,7 +325,7 @@ class Traces:
         context = self._asked.get(ask)
         return "" if context is None else text_of(context)
 
-    def told(self, shard: ShardId, watched: Container[Name]) -> None:
+    def sent_to_viewers(self, shard: ShardId, watched: Container[Name]) -> None:
         """Record that a shard's changes have been sent to all viewers."""
         for parent, document, since_ms in self.shown.pop(shard, ()):
             if document in watched:

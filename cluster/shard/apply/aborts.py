@@ -46,7 +46,7 @@ def abort(live: LiveDocument, cause: Abort, epoch: int, now_ms: int) -> Outcome:
         if len(live.aborted_ms) == ABORTS_TO_FREEZE:
             live.frozen, live.aborted_ms = live.frozen or FREEZE_AFTER_POISON, ()
     answer = canonical_json.encode({"limit": cause.limit, "where": cause.where})
-    return Outcome(Code.BUDGET, answer, error=Runaway(cause.limit, cause.where, cause.source).told)
+    return Outcome(Code.BUDGET, answer, error=Runaway(cause.limit, cause.where, cause.source).diagnostic)
 
 
 def isolate(live: LiveDocument, epoch: int) -> Outcome:

@@ -210,11 +210,11 @@ class CommandRunner:
             ran.outcomes.append(outcome)
             size += len(payload) + 64
             if origins is not None:
-                told = answers.redact(command.channel, payload, outcome.code, outcome.answer)
-                failure = None if outcome.code is _OK else failure_of_outcome(command.kind, outcome.code, told)
+                redacted = answers.redact(command.channel, payload, outcome.code, outcome.answer)
+                failure = None if outcome.code is _OK else failure_of_outcome(command.kind, outcome.code, redacted)
                 if outcome.code is Code.DENIED and command.kind == _DELETE and _of_stranger(live, command) is not None:
                     failure = failure_of_outcome(_SEND, Code.DENIED, b"")  # report it as a denial by the gate
-                task.replies[offset] = Reply(origins[offset][1], live.epoch, live.index, told, failure)
+                task.replies[offset] = Reply(origins[offset][1], live.epoch, live.index, redacted, failure)
         if size and rules.limits_answers:
             live.sessions.limit_answers(bodies_alone=not many_sessions)
         if size and self._cache.changed(live, index, size, existence_touched=existence_touched):

@@ -24,11 +24,11 @@ from cluster.shard.storage.engine import Batch
 StreamKey = tuple[NodeId, int]
 """The ID of a client stream: the node whose gateway holds it, and its positive number on that node.
 
-A node's watch groups (`cluster.shard.reads.viewers`) use one additional stream per shard. See `crowds_of`.
+A node's watch groups (`cluster.shard.reads.viewers`) use one additional stream per shard. See `group_stream_of`.
 """
 
 
-def crowds_of(shard: int) -> int:
+def group_stream_of(shard: int) -> int:
     """Return the negative stream number on which a shard's leader addresses a node's watch groups.
 
     The function is its own inverse, so it also maps such a stream number to its shard.
@@ -478,7 +478,7 @@ class ReadyBuilder(Struct):
     def delta(self, stream: StreamKey, delta: Delta) -> None:
         self.deltas.setdefault(stream, []).append(delta)
 
-    def crowd_delta(self, stream: StreamKey, delta: Delta) -> None:
+    def group_delta(self, stream: StreamKey, delta: Delta) -> None:
         """Add a delta for a whole watch group. It stays ordered with the deltas for individual viewers, which join and leave
         groups.
         """

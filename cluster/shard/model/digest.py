@@ -32,10 +32,10 @@ class AppliedDigest:
     """One replica's running hash sums over its applied entries, which the leader compares across replicas to detect divergence.
 
     origin: the sums cover only the entries after this index.
-    told: the latest entry whose sum has been sent to the leader.
+    reported: the latest entry whose sum has been sent to the leader.
     """
 
-    __slots__ = ("_first", "_sums", "origin", "told")
+    __slots__ = ("_first", "_sums", "origin", "reported")
 
     def __init__(self, origin: LogIndex) -> None:
         self.restart(origin)
@@ -43,7 +43,7 @@ class AppliedDigest:
     def restart(self, origin: LogIndex) -> None:
         """Restart the sums after `origin`, because the effects of the individual entries up to it are unknown."""
         self.origin = origin
-        self.told = origin
+        self.reported = origin
         self._first = origin
         self._sums = _NO_SUMS
 
@@ -59,13 +59,13 @@ class AppliedDigest:
         self._sums = [0, *(difference(each, before) for each in later)]
         self._first = place
         self.origin = place
-        self.told = place
+        self.reported = place
         return True
 
     def retell(self) -> bool:
         """Mark all sums as unsent, because the leader may have missed them. Return whether there is anything to resend."""
-        self.told = self.origin
-        return self.told != self.index
+        self.reported = self.origin
+        return self.reported != self.index
 
     @property
     def first(self) -> LogIndex:

@@ -152,7 +152,9 @@ def waiting_of(body: bytes) -> PendingWork:
         return PendingWork(ended_ms=record.ended_ms)
     waits = waits_of(record.state)
     due_ms = first_due_ms(waits.due_ms, record.lifetime)
-    return PendingWork(due_ms, waits.asked, waits.connected, waits.woken, waits.sends or bool(record.parting), files)
+    return PendingWork(
+        due_ms, waits.asked, waits.connected, waits.has_link_handlers, waits.sends or bool(record.parting), files
+    )
 
 
 def _sorted(files: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
@@ -404,9 +406,11 @@ class LiveDocument:
             return PendingWork(ended_ms=self.ended_ms)
         if instance is None:
             return PendingWork(sends=True) if self.parting else NOT_WAITING
-        woken = instance.links is not None and instance.links.wakes
+        has_link_handlers = instance.links is not None and instance.links.wakes
         due_ms, asked = (None, ()) if instance.pending is None else (instance.pending.due_ms, instance.pending.asked)
-        return PendingWork(first_due_ms(due_ms, self.lifetime), asked, bool(instance.connections), woken, self.sends, files)
+        return PendingWork(
+            first_due_ms(due_ms, self.lifetime), asked, bool(instance.connections), has_link_handlers, self.sends, files
+        )
 
     def open_asks(self, who: Principal) -> list[OpenAsk]:
         """Return the open asks that a principal may answer, oldest first."""

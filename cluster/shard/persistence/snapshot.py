@@ -35,7 +35,13 @@ from cluster.shard.persistence.history_truncation import HistoryTruncator
 from cluster.shard.persistence.last_rows import as_first
 from cluster.shard.persistence.split_data import NO_HEIR, MayDelete, SplitChild, SplitCleanup, SplitStaging
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import NOT_WAITING, CheckpointStore, PendingWork, erase_records, found_records
+from cluster.shard.storage.checkpoints import (
+    NOT_WAITING,
+    CheckpointStore,
+    PendingWork,
+    erase_checkpoints,
+    initialize_checkpoints,
+)
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore, erase_history
 from cluster.shard.storage.log import ShardLog, erase_log, found_log
@@ -363,7 +369,7 @@ class StoredShard:
         assert partial.generation != self._cache.generation, "the live generation is not overwritten"
         _check_rising(partial.after, pieces)
         for name, _ in pieces:
-            keys.check_record_name(name)
+            keys.check_checkpoint_name(name)
         for name, body in pieces:
             document = keys.document_of(name)
             if not (self._cache.owns(document.space, document.key) or owned[0] <= key_hash(*document) < owned[1]):
@@ -588,13 +594,13 @@ def found_stored(
     """
     found_log(shard, hard_state, meta, batch)
     metadata, lacking = ShardMetadata(now_ms), MissingHistory(LogIndex(0), history_last, b"", now_ms)
-    found_records(shard, generation, msgspec.msgpack.encode(metadata), msgspec.msgpack.encode(lacking), batch)
+    initialize_checkpoints(shard, generation, msgspec.msgpack.encode(metadata), msgspec.msgpack.encode(lacking), batch)
 
 
 def erase_stored(shard: ShardId, batch: Batch) -> None:
     """Erase all stored data of a shard, readable or not, because this node no longer hosts a replica of it."""
     erase_log(shard, batch)
-    erase_records(shard, batch)
+    erase_checkpoints(shard, batch)
     erase_history(shard, batch)
 
 

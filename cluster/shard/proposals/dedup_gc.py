@@ -123,15 +123,15 @@ class DedupGC:
                 crowded.missing = len(senders)
                 self._asked += len(senders)
                 for heard in senders:
-                    told = partial(self._told, crowded, heard)
-                    self._ask(Kind.READ, heard.sender, str(live.id), WAITS_CHANNEL, encode(PendingQuery(heard.item)), told)
+                    on_reply = partial(self._on_reply, crowded, heard)
+                    self._ask(Kind.READ, heard.sender, str(live.id), WAITS_CHANNEL, encode(PendingQuery(heard.item)), on_reply)
             elif _remembers(live, FORGETS_FROM):  # all senders have been queried
                 crowded.stay, crowded.due_ms = 0, now_ms + LATER_MS
             else:
                 del self._crowded[name]
         return commands, causes
 
-    def _told(self, crowded: _GcState, heard: DedupEntry, reply: Reply, now_ms: float) -> None:
+    def _on_reply(self, crowded: _GcState, heard: DedupEntry, reply: Reply, now_ms: float) -> None:
         """Handle the response from a sender's shard."""
         crowded.missing -= 1
         self._asked -= 1

@@ -59,7 +59,7 @@ class DeliveryStateMachine:
     ending: the result of the current item.
     """
 
-    __slots__ = ("_creates", "_cut", "_item", "_told", "ending", "fence")
+    __slots__ = ("_creates", "_cut", "_dedup_state", "_item", "ending", "fence")
 
     def __init__(self) -> None:
         self.fence: Fence | None = None
@@ -67,7 +67,7 @@ class DeliveryStateMachine:
         self._item: ItemId = (0, 0, 0)
         self._cut = False
         self._creates = False
-        self._told: DedupState | None = None
+        self._dedup_state: DedupState | None = None
 
     def begin(self, item: ItemId, *, cut: bool, creates: bool) -> DeliveryAction:
         """Start delivering the first pending item.
@@ -92,9 +92,9 @@ class DeliveryStateMachine:
             or (memory.item is not None and memory.item >= self._item)
         ):
             return DeliveryAction.ASK
-        return self.told(memory)
+        return self.on_dedup_state(memory)
 
-    def told(self, memory: DedupState) -> DeliveryAction:
+    def on_dedup_state(self, memory: DedupState) -> DeliveryAction:
         """Handle the response to ASK, which must be at least as recent as the query."""
         if memory.item == self._item:
             return self._conclude(DeliveryOutcome(memory.code, memory.answer))
@@ -102,12 +102,12 @@ class DeliveryStateMachine:
             return self._conclude(DeliveryOutcome(LOST))
         if memory.standing is TargetStatus.DELETED or (memory.standing is TargetStatus.NEVER and not self._creates):
             return self._conclude(DeliveryOutcome(ABSENT, b"" if memory.item else memory.answer))
-        self._told = memory
+        self._dedup_state = memory
         return DeliveryAction.CONFIRM
 
     def confirmed(self) -> DeliveryAction:
         """Handle the confirmation that this replica is still the leader and that the item is still pending."""
-        memory, self._told = self._told, None
+        memory, self._dedup_state = self._dedup_state, None
         assert memory is not None, "the target has reported a fence"
         if memory.standing is not TargetStatus.ALIVE:
             return DeliveryAction.CREATE

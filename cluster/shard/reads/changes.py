@@ -164,8 +164,8 @@ class ChangeIndex:
     def between(self, cursor: Cursor, last: int) -> Iterator[ChangeKey]:
         """Return the changes after a cursor and up to entry `last`, in order."""
         after, end = (cursor.index, cursor.key, True), (last + 1,)
-        told = max(after, (cursor.since + 1,))
-        return merge(self._taking.irange(after, end, (False, False)), self._others.irange(told, end, (False, False)))
+        others_after = max(after, (cursor.since + 1,))
+        return merge(self._taking.irange(after, end, (False, False)), self._others.irange(others_after, end, (False, False)))
 
 
 class PublishedDocuments:

@@ -36,7 +36,15 @@ from cluster.errors import (
 from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.foundation.payloads import Payload, Relayed, Stateless, Unredacted
 from cluster.foundation.session.failures import failure_of
-from cluster.foundation.session.operations import COMMAND_KINDS, TAKES_CROWDS, Consistency, Kind, Operation, Reply, code_name
+from cluster.foundation.session.operations import (
+    COMMAND_KINDS,
+    SUPPORTS_WATCH_GROUPS,
+    Consistency,
+    Kind,
+    Operation,
+    Reply,
+    code_name,
+)
 from cluster.ids import DocumentId, Position, Principal, check_key
 from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.apply.answers import of_stranger
@@ -422,9 +430,18 @@ class Reader:
                 self._fanout.admit(live, who, seen, operation.arguments)
                 if not doorkeeper.lets_in(live, stream, operation, who):
                     return None
-            crowds, credit = operation.sender_takes == TAKES_CROWDS, operation.credit
+            supports_groups, credit = operation.sender_takes == SUPPORTS_WATCH_GROUPS, operation.credit
             self._fanout.open(
-                live, stream, operation.id, who, seen, credit, turn, *given, takes_crowds=crowds, session=operation.session
+                live,
+                stream,
+                operation.id,
+                who,
+                seen,
+                credit,
+                turn,
+                *given,
+                supports_groups=supports_groups,
+                session=operation.session,
             )
         except ClusterError:
             if doorkeeper is not None:

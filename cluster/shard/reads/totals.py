@@ -1,6 +1,6 @@
 """Computes one shard's part of each aggregate from the exports of its documents.
 
-The first query on a space triggers a full scan, which the code calls counting. Each checkpoint includes its document's exports
+The first query on a space triggers a full scan. Each checkpoint includes its document's exports
 (`DocumentCheckpoint.shown`), so the scan loads no documents. The totals are then maintained incrementally: each changed
 document's previous contribution is replaced. All of this state is in memory, so a new leader scans again, as do both shards
 after a split.
@@ -263,10 +263,10 @@ class Totals:
 
     __slots__ = (
         "_awaited",
+        "_by_space",
         "_cache",
         "_changes",
         "_clock",
-        "_counts",
         "_doubted",
         "_metadata",
         "_programs",
@@ -291,7 +291,7 @@ class Totals:
         self._programs = programs
         self._clock = clock
         self._watched = watched
-        self._counts: dict[str, _SpaceTotals] = {}
+        self._by_space: dict[str, _SpaceTotals] = {}
         self._published: dict[tuple[str, str], PublishedDocuments] = {}
         """What the public feeds have shown, by space and aggregate."""
         self._doubted: dict[bytes, float] = {}
@@ -305,7 +305,7 @@ class Totals:
     def answer(self, operation: Operation) -> bytes | None:
         """Return this shard's part of an aggregate or page, or None if documents must be counted or searched first.
 
-        In the latter case, `count_on` signals when to retry. A query waits only for the changes that precede it, so it
+        In the latter case, `advance_scans` signals when to retry. A query waits only for the changes that precede it, so it
         completes however fast documents change.
 
         Raises StaleRoute if the shard was split, Unavailable if the nodes disagree on the space's code, UnknownSpace,
@@ -316,51 +316,51 @@ class Totals:
             raise Unavailable("the latest code of this space has not reached all nodes yet", retry_after_ms=20)
         if operation.shard_end != self._cache.interval[1]:  # otherwise documents would be missed or counted twice
             raise self._cache.moved_away(f"shard with hashes up to {operation.shard_end - 1:08x}")
-        count = self._counts.get(space.name)
-        if count is None or count.deployments != space.deployments:
-            count = self._begin(space)
+        state = self._by_space.get(space.name)
+        if state is None or state.deployments != space.deployments:
+            state = self._begin(space)
         feed, _, index = operation.aggregate.partition(".")
         follows = bool(operation.page) and not index
         name = feed.removesuffix(PUBLIC) if follows else feed
-        if name not in count.totals:
+        if name not in state.totals:
             raise InvalidRequest(f"{space.name} has no aggregate {name!r}")
-        count.unasked = 0
-        if follows and feed not in count.followed:
-            count = self._begin(space, feed)
+        state.unasked = 0
+        if follows and feed not in state.followed:
+            state = self._begin(space, feed)
         operation.last_change = operation.last_change or self._changes
         if feed != name:  # or the first cursor could precede what the scan has found, and be rejected
             operation.last_change = max(operation.last_change, self._published[space.name, name].unknown)
-        if count.after is None and count.awaits_links(operation.last_change):
+        if state.after is None and state.awaits_links(operation.last_change):
             return None
-        needed = max(operation.last_change, count.confirmed_at)
-        if count.after is None and count.lacks(needed):
-            self._look_at_changed(space, count)
-            count = self._counts[space.name]
-        if count.lacks(needed):
-            count.wanted = max(count.wanted, needed)
-            self._awaited |= not count.deferred
+        needed = max(operation.last_change, state.confirmed_at)
+        if state.after is None and state.lacks(needed):
+            self._look_at_changed(space, state)
+            state = self._by_space[space.name]
+        if state.lacks(needed):
+            state.wanted = max(state.wanted, needed)
+            self._awaited |= not state.deferred
             return None
-        self._check_code_known(space, count)
-        total = count.totals[name]
+        self._check_code_known(space, state)
+        total = state.totals[name]
         part: bytes | None
         if follows:
-            part = self._next_changes(space, count, feed, cursor_of(operation.page))
+            part = self._next_changes(space, state, feed, cursor_of(operation.page))
         else:
             part = total.page(index, operation.page, operation.principal) if index else total.partial()
         if part is None:
             self._awaited = True
             return None
         return msgspec.json.encode(
-            PartialResult(count.complete and (follows or not count.stale), Raw(part), total.left_out if index else 0)
+            PartialResult(state.complete and (follows or not state.stale), Raw(part), total.left_out if index else 0)
         )
 
-    def _check_code_known(self, space: Space, count: _SpaceTotals) -> None:
+    def _check_code_known(self, space: Space, state: _SpaceTotals) -> None:
         """Raise Unavailable or CodeMissing if the totals may omit documents only because this node is behind."""
-        if count.doubted_until_ms is None:
+        if state.doubted_until_ms is None:
             return
-        if any(map(self._has_arrived, count.unloaded)):
+        if any(map(self._has_arrived, state.unloaded)):
             self._begin(space)
-        elif self._clock() >= count.doubted_until_ms:
+        elif self._clock() >= state.doubted_until_ms:
             return
         raise Unavailable("the code of some documents has not reached their shard's leader yet", retry_after_ms=50)
 
@@ -381,34 +381,34 @@ class Totals:
         """
         if not operation.waits or operation.known != mark_of(part):
             return False
-        if sum([len(count.standing) for count in self._counts.values()]) >= STANDING_MAX:
+        if sum([len(state.standing) for state in self._by_space.values()]) >= STANDING_MAX:
             raise Overloaded(f"at most {STANDING_MAX} live queries are allowed per shard", retry_after_ms=1_000)
-        count = self._counts[operation.space]
+        state = self._by_space[operation.space]
         name, _, index = operation.aggregate.partition(".")
-        reach = count.totals[name].reach(index, operation.page, operation.principal) if index else EVERYWHERE
+        reach = state.totals[name].reach(index, operation.page, operation.principal) if index else EVERYWHERE
         operation.last_change = SOON
-        count.standing.add(stream, operation, reach)
+        state.standing.add(stream, operation, reach)
         self._watched.add(self)
         return True
 
     @property
     def standing(self) -> list[StreamKey]:
         """The streams that have live queries."""
-        return [stream for count in self._counts.values() for stream in count.standing.streams]
+        return [stream for state in self._by_space.values() for stream in state.standing.streams]
 
     @property
     def stands(self) -> bool:
         """Whether there are any live queries."""
-        return any(len(count.standing) for count in self._counts.values())
+        return any(len(state.standing) for state in self._by_space.values())
 
     def close_stream(self, stream: StreamKey) -> None:
         """Drop the live queries of a closed stream."""
-        for count in self._counts.values():
-            count.standing.drop(stream)
+        for state in self._by_space.values():
+            state.standing.drop(stream)
 
     def end(self) -> list[Waiting]:
         """Remove and return all waiting queries, which another replica must serve."""
-        for name in list(self._counts):
+        for name in list(self._by_space):
             self._drop(name)
         due, self.due = self.due, []
         self._watched.discard(self)
@@ -416,11 +416,11 @@ class Totals:
 
     def _drop(self, name: str) -> _SpaceTotals | None:
         """Discard and return a space's aggregation state, and mark its live queries for reevaluation."""
-        count = self._counts.pop(name, None)
-        if count is not None:
-            self.due += count.standing.take_all()
-            self._awaited |= bool(count.unconfirmed)
-        return count
+        state = self._by_space.pop(name, None)
+        if state is not None:
+            self.due += state.standing.take_all()
+            self._awaited |= bool(state.unconfirmed)
+        return state
 
     def _begin(self, space: Space, follow: str = "") -> _SpaceTotals:
         """Start a full scan of a space. Raises CodeMissing, in which case no scan starts.
@@ -435,10 +435,10 @@ class Totals:
         for name, each in aggregates.items():
             if name + PUBLIC in followed:
                 feeds[name + PUBLIC] = PublicChangeIndex(each, self._published_by(space, name, each))
-        count = _SpaceTotals(space.deployments, {name: each.total() for name, each in aggregates.items()}, feeds)
-        count.declared[space.code_hash], count.links = aggregates, program.link_uses.counted
-        self._counts[space.name] = count
-        return count
+        state = _SpaceTotals(space.deployments, {name: each.total() for name, each in aggregates.items()}, feeds)
+        state.declared[space.code_hash], state.links = aggregates, program.link_uses.counted
+        self._by_space[space.name] = state
+        return state
 
     # -- feeds -------------------------------------------------------------------------------------------------------
 
@@ -450,13 +450,13 @@ class Totals:
         published.code_hash, published.is_open = space.code_hash, aggregate.is_open
         return published
 
-    def _next_changes(self, space: Space, count: _SpaceTotals, feed: str, cursor: Cursor) -> bytes:
+    def _next_changes(self, space: Space, state: _SpaceTotals, feed: str, cursor: Cursor) -> bytes:
         """Return a page of the changes after a cursor, as `ChangePage` in JSON. Raises HistoryTrimmed or StorageDamaged."""
-        changes = count.followed[feed]
+        changes = state.followed[feed]
         changes.unasked = 0
-        basis = changes.basis(self._cache.lineage.timeline, space.code_hash, count.unloaded)
+        basis = changes.basis(self._cache.lineage.timeline, space.code_hash, state.unloaded)
         purged = self._cache.floor(space.name).changed
-        last = next(iter(count.changed.values()))[0] - 1 if count.changed else max(changes.newest, purged)
+        last = next(iter(state.changed.values()))[0] - 1 if state.changed else max(changes.newest, purged)
         changes.check(cursor, basis)
         cursor = cursor.resumed(basis, last, purged)
         found: list[Raw] = []
@@ -466,10 +466,10 @@ class Totals:
                 more = True
                 break
             value = None
-            if takes_part and feed.removesuffix(PUBLIC) not in count.withheld.get(key, ()):
+            if takes_part and feed.removesuffix(PUBLIC) not in state.withheld.get(key, ()):
                 stands = self._stands(space, key)
                 assert stands is not None, "a deleted document keeps its checkpoint"
-                value = changes.given(count.changed[key][1] if key in count.changed else stands.shown)
+                value = changes.given(state.changed[key][1] if key in state.changed else stands.shown)
                 size += len(stands.state) if isinstance(stands, DocumentCheckpoint) else 0
             found.append(Raw(msgspec.json.encode({"document": key, "value": Raw(value or b"null")})))
             size += len(found[-1])
@@ -482,10 +482,10 @@ class Totals:
 
     def changed(self, live: LiveDocument) -> None:
         """Record that commands changed this document. It must be called before the document is saved."""
-        count = self._counts.get(live.id.space)
-        if count is not None and (count.after is None or live.id.key <= count.after):
+        state = self._by_space.get(live.id.space)
+        if state is not None and (state.after is None or live.id.key <= state.after):
             self._changes = live.applied_through
-            count.changed.setdefault(live.id.key, (self._changes, live.shown))
+            state.changed.setdefault(live.id.key, (self._changes, live.shown))
 
     def replaced(self, document: DocumentId) -> None:
         """Discard the totals of a space because this document's history was replaced."""
@@ -496,71 +496,71 @@ class Totals:
         for (space, _), published in self._published.items():
             if space == document.space:
                 published.keys.discard(document.key)
-        count = self._counts.get(document.space)
-        if count is None or not ended or document.key in count.changed:
+        state = self._by_space.get(document.space)
+        if state is None or not ended or document.key in state.changed:
             self._drop(document.space)
             return
-        for changes in count.followed.values():
+        for changes in state.followed.values():
             changes.remove(document.key)
 
-    def _look_at_changed(self, space: Space, count: _SpaceTotals) -> None:
+    def _look_at_changed(self, space: Space, state: _SpaceTotals) -> None:
         """Process a batch of changed documents, and start a full rescan if a total has too few values left."""
         clock = self._clock
-        began_ms, lacked, size = clock(), count.lacking, 0
-        for key in list(islice(count.changed, CHANGED_AT_ONCE)):
-            if size >= CHANGED_BYTES or not self._export(count, (space.name, key)):
+        began_ms, lacked, size = clock(), state.lacking, 0
+        for key in list(islice(state.changed, CHANGED_AT_ONCE)):
+            if size >= CHANGED_BYTES or not self._export(state, (space.name, key)):
                 break
-            index, before = count.changed.pop(key)
-            was_outdated = count.more or key in count.outdated
-            was_withheld = count.withheld.get(key, ())
+            index, before = state.changed.pop(key)
+            was_outdated = state.more or key in state.outdated
+            was_withheld = state.withheld.get(key, ())
             stands = self._stands(space, key)
-            shown = self._look_at(space, count, key, before, stands)
+            shown = self._look_at(space, state, key, before, stands)
             size += len(before or b"") + len(shown or b"")
-            withheld = count.withheld.get(key, ())
+            withheld = state.withheld.get(key, ())
             # Feed consumers hold the value as older code interpreted it, so after an upgrade it may differ undetectably.
-            upgraded = was_outdated and key not in count.outdated
+            upgraded = was_outdated and key not in state.outdated
             older = stands is not None and stands.code_hash != space.code_hash
             may_differ = upgraded or older or (shown, withheld) != (before, was_withheld)
-            for name, changes in count.followed.items() if may_differ else ():
+            for name, changes in state.followed.items() if may_differ else ():
                 given = changes.given(_unless(withheld, name, shown))
                 was_given = changes.given(_unless(was_withheld, name, before))
-                masked = given is None and count.masks(name, key, stands, shown)
+                masked = given is None and state.masks(name, key, stands, shown)
                 if upgraded or (given, given is not None or masked) != (was_given, changes.takes_part(key)):
                     changes.record(key, index, included=given is not None, masked=masked)
                 changes.masked |= masked
-            for changes in count.followed.values():
+            for changes in state.followed.values():
                 if stands is not None and stands.erased_ms:  # cursors must pass the erasure, or its purge would invalidate them
                     changes.place(key, stands.applied_through, takes_part=False)
                 elif stands is not None and (stands.ended_ms or isinstance(changes, PublicChangeIndex)):
                     # Likewise, but without revealing a key. A public cursor must pass every change to suit the next leader.
                     changes.passed = max(changes.passed, stands.applied_through)
-        if count.lacking != lacked:  # this is part of every response
-            self.due += count.standing.take_all()
+        if state.lacking != lacked:  # this is part of every response
+            self.due += state.standing.take_all()
         now_ms = clock()
         rest_ms = REST_FACTOR * (now_ms - began_ms) * len(self._watched)
-        count.rests_until_ms = now_ms + max(LOOK_EVERY_MS, rest_ms)
-        if any(total.spent for total in count.totals.values()):
+        state.rests_until_ms = now_ms + max(LOOK_EVERY_MS, rest_ms)
+        if any(total.spent for total in state.totals.values()):
             self._begin(space)
 
-    def _export(self, count: _SpaceTotals, name: Name) -> bool:
+    def _export(self, state: _SpaceTotals, name: Name) -> bool:
         """Compute a changed document's exports if the scheduler allows it. Return False if the space must wait for that."""
         live, reads = self._cache.peek(*name), self._cache.reads
-        exported, count.exported = count.exported == name[1], ""
+        exported, state.exported = state.exported == name[1], ""
         if exported or live is None or live.instance is None or live.instance.exports is None or not live.first_unsaved:
             return True
-        count.deferred = not reads.start(name, EXPORTS)
-        if count.deferred:
+        state.deferred = not reads.start(name, EXPORTS)
+        if state.deferred:
             reads.defer(name, self._continue, EXPORTS)
         else:
             live.instance.exports.shown()
             reads.stop(name, what=EXPORTS)
-        return not count.deferred
+        return not state.deferred
 
     def _continue(self, name: Name, turn: ReadyBuilder) -> bool:
-        """Compute the exports that a space waits for. The document caches them for `count_on`. See `read_scheduler.Task`."""
-        count, self._awaited = self._counts.get(name[0]), True
-        if count is not None and self._export(count, name):
-            count.deferred, count.exported = False, name[1]
+        """Compute the exports that a space awaits. The document caches them for `advance_scans`. See `read_scheduler.Task`."""
+        state, self._awaited = self._by_space.get(name[0]), True
+        if state is not None and self._export(state, name):
+            state.deferred, state.exported = False, name[1]
         return False
 
     def _stands(self, space: Space, key: str) -> LiveDocument | DocumentCheckpoint | None:
@@ -571,7 +571,7 @@ class Totals:
     def _look_at(
         self,
         space: Space,
-        count: _SpaceTotals,
+        state: _SpaceTotals,
         key: str,
         before: bytes | None,
         stands: LiveDocument | DocumentCheckpoint | None,
@@ -584,138 +584,138 @@ class Totals:
         else:
             shown = stands.show()
             self._cache.exported(stands)
-        was_withheld = count.withheld.pop(key, ())
-        withheld = self._withheld(space, count, stands.code_hash, shown) if stands is not None and shown else ()
+        was_withheld = state.withheld.pop(key, ())
+        withheld = self._withheld(space, state, stands.code_hash, shown) if stands is not None and shown else ()
         if withheld:
-            count.withheld[key] = withheld
-        if key in count.stale:
+            state.withheld[key] = withheld
+        if key in state.stale:
             if shown is None:
-                count.stale.remove(key)
-                self.due += count.replace(key, _withheld_from, lambda name: None)
+                state.stale.remove(key)
+                self.due += state.replace(key, _withheld_from, lambda name: None)
         elif shown != before or withheld != was_withheld:
-            self.due += count.replace(
+            self.due += state.replace(
                 key, partial(_unless, was_withheld, shown=before), partial(_unless, withheld, shown=shown)
             )
-        count.outdated.pop(key, None)
+        state.outdated.pop(key, None)
         if (
             stands is not None
             and stands.alive
             and next_code(space, key, stands, self._metadata.unlisted, self._programs) is not None
         ):
-            if len(count.outdated) < OUTDATED_MAX:
-                count.outdated[key] = None
+            if len(state.outdated) < OUTDATED_MAX:
+                state.outdated[key] = None
             else:
-                count.more = True
+                state.more = True
         return shown
 
-    def _withheld(self, space: Space, count: _SpaceTotals, code_hash: bytes, shown: bytes) -> tuple[str, ...]:
+    def _withheld(self, space: Space, state: _SpaceTotals, code_hash: bytes, shown: bytes) -> tuple[str, ...]:
         """Return the aggregates that would reveal more about a document than the code that produced `shown` declares."""
         if code_hash == space.code_hash:
             return ()
-        if code_hash not in count.declared:
+        if code_hash not in state.declared:
             try:
-                count.declared[code_hash] = self._programs.get(code_hash).aggregates
+                state.declared[code_hash] = self._programs.get(code_hash).aggregates
             except CodeMissing:  # the code is being fetched, so rescan later
-                count.declared[code_hash], count.more = {}, True
-                count.unloaded.append(code_hash)
-                self._doubt(count, code_hash)
-        own, newest = count.declared[code_hash], count.declared[space.code_hash]
+                state.declared[code_hash], state.more = {}, True
+                state.unloaded.append(code_hash)
+                self._doubt(state, code_hash)
+        own, newest = state.declared[code_hash], state.declared[space.code_hash]
         withheld = tuple([name for name, each in newest.items() if name not in own or each.tells_more(own[name], shown)])
         if withheld and not space.lists(code_hash):
-            self._doubt(count, code_hash)  # learning of the deployment triggers a rescan
+            self._doubt(state, code_hash)  # learning of the deployment triggers a rescan
         return withheld
 
-    def _doubt(self, count: _SpaceTotals, code_hash: bytes) -> None:
+    def _doubt(self, state: _SpaceTotals, code_hash: bytes) -> None:
         """Suspend the queries on a space while this node waits for a bundle or its deployment."""
         until_ms = self._doubted.setdefault(code_hash, self._clock() + CODE_WAIT_MS)
-        count.doubted_until_ms = max(until_ms, count.doubted_until_ms or until_ms)
+        state.doubted_until_ms = max(until_ms, state.doubted_until_ms or until_ms)
 
     # -- links -------------------------------------------------------------------------------------------------------
 
     def counted_links(self, space: str) -> frozenset[str]:
         """Return the links on which a space's totals depend. Empty unless the space is being counted."""
-        count = self._counts.get(space)
-        return frozenset() if count is None else count.links
+        state = self._by_space.get(space)
+        return frozenset() if state is None else state.links
 
     def links_changed(self, name: Name, freshness: Freshness) -> None:
         """Record the state of the links that a document's counted exports can read."""
-        count = self._counts[name[0]]
-        if count.after is None or name[1] <= count.after:
-            count.relinked[name[1]] = freshness
+        state = self._by_space[name[0]]
+        if state.after is None or name[1] <= state.after:
+            state.relinked[name[1]] = freshness
 
-    def _look_at_links(self, space: Space, count: _SpaceTotals) -> None:
+    def _look_at_links(self, space: Space, state: _SpaceTotals) -> None:
         """Process the changes of link freshness."""
-        lacked = count.lacking
-        for key, freshness in list(count.relinked.items()):
+        lacked = state.lacking
+        for key, freshness in list(state.relinked.items()):
             if freshness is Freshness.CONFIRMING:
-                count.unconfirmed.setdefault(key, self._changes)
+                state.unconfirmed.setdefault(key, self._changes)
             else:
-                count.unconfirmed.pop(key, None)
-                if key in count.changed:
-                    count.confirmed_at = max(count.confirmed_at, count.changed[key][0])
-                if (freshness is Freshness.STALE) != (key in count.stale):
-                    self._toggle_stale(space, count, key)
-            del count.relinked[key]
-        self._awaited |= not count.awaits_links(0)
-        if count.lacking != lacked:
-            self.due += count.standing.take_all()
+                state.unconfirmed.pop(key, None)
+                if key in state.changed:
+                    state.confirmed_at = max(state.confirmed_at, state.changed[key][0])
+                if (freshness is Freshness.STALE) != (key in state.stale):
+                    self._toggle_stale(space, state, key)
+            del state.relinked[key]
+        self._awaited |= not state.awaits_links(0)
+        if state.lacking != lacked:
+            self.due += state.standing.take_all()
 
-    def _toggle_stale(self, space: Space, count: _SpaceTotals, key: str) -> None:
+    def _toggle_stale(self, space: Space, state: _SpaceTotals, key: str) -> None:
         """Withhold a document from all totals, or restore its contribution."""
         stands = self._stands(space, key)
-        shown = count.changed[key][1] if key in count.changed else stands.shown if stands and stands.alive else None
-        contribution = partial(_unless, count.withheld.get(key, ()), shown=shown)
-        if key in count.stale:
-            count.stale.remove(key)
-            self.due += count.replace(key, _withheld_from, contribution)
+        shown = state.changed[key][1] if key in state.changed else stands.shown if stands and stands.alive else None
+        contribution = partial(_unless, state.withheld.get(key, ()), shown=shown)
+        if key in state.stale:
+            state.stale.remove(key)
+            self.due += state.replace(key, _withheld_from, contribution)
         else:
-            count.stale.add(key)
-            self.due += count.replace(key, contribution, _withheld_from)
+            state.stale.add(key)
+            self.due += state.replace(key, contribution, _withheld_from)
 
     # -- background work ---------------------------------------------------------------------------------------------
 
     @property
     def busy(self) -> bool:
-        """Whether `count_on` has work to do now."""
-        return self._awaited or bool(self.due) or any(count.busy for count in self._counts.values())
+        """Whether `advance_scans` has work to do now."""
+        return self._awaited or bool(self.due) or any(state.busy for state in self._by_space.values())
 
     @property
     def deadline_ms(self) -> float:
-        """When `count_on` next has work to do, unless a query arrives first. Infinite if never."""
-        return min([count.deadline_ms for count in self._counts.values()], default=math.inf)
+        """When `advance_scans` next has work to do, unless a query arrives first. Infinite if never."""
+        return min([state.deadline_ms for state in self._by_space.values()], default=math.inf)
 
-    def count_on(self, now_ms: float) -> bool:
+    def advance_scans(self, now_ms: float) -> bool:
         """Count the next batch of documents of one space, and return whether waiting queries should be retried.
 
         Call this before the turn writes anything, so that the checkpoints include everything that was saved. Raises CodeMissing
         or StorageDamaged.
         """
-        for space, count in self._current():
-            if not count.busy and count.deadline_ms > now_ms:
+        for space, state in self._current():
+            if not state.busy and state.deadline_ms > now_ms:
                 continue
-            if count.relinked:
-                self._look_at_links(space, count)
-            if count.after is None:
-                self._look_at_changed(space, count)
+            if state.relinked:
+                self._look_at_links(space, state)
+            if state.after is None:
+                self._look_at_changed(space, state)
             else:
-                found = self._next(space, count.after)
+                found = self._next(space, state.after)
                 for key, body in found:
                     stands = self._cache.peek_with_stubs(space.name, key) or decode_record(body)
-                    shown = self._look_at(space, count, key, None, stands)
-                    if count.links and stands.alive:
-                        count.unconfirmed[key] = 0
+                    shown = self._look_at(space, state, key, None, stands)
+                    if state.links and stands.alive:
+                        state.unconfirmed[key] = 0
                         self._cache.get_freshness().requested[space.name, key] = None
-                    for name, changes in count.followed.items():
+                    for name, changes in state.followed.items():
                         index = max(stands.applied_through, self._cache.lineage.fork)
-                        given = changes.given(_unless(count.withheld.get(key, ()), name, shown))
-                        masked = given is None and count.masks(name, key, stands, shown)
+                        given = changes.given(_unless(state.withheld.get(key, ()), name, shown))
+                        masked = given is None and state.masks(name, key, stands, shown)
                         changes.record(key, index, included=given is not None, masked=masked)
-                count.after = found[-1][0] if found else None
-                for changes in count.followed.values():
-                    if count.after is None and isinstance(changes, PublicChangeIndex):
+                state.after = found[-1][0] if found else None
+                for changes in state.followed.values():
+                    if state.after is None and isinstance(changes, PublicChangeIndex):
                         changes.published.complete = True
-            if self._counts[space.name].busy:
-                self._counts[space.name] = self._counts.pop(space.name)  # round-robin between spaces
+            if self._by_space[space.name].busy:
+                self._by_space[space.name] = self._by_space.pop(space.name)  # round-robin between spaces
                 return False
             break
         awaited, self._awaited = self._awaited, False
@@ -724,49 +724,49 @@ class Totals:
     @property
     def outdated(self) -> bool:
         """Whether `housekeep` has work to do, or may have once the scan is complete."""
-        return any(count.outdated or count.more or count.after is not None for count in self._counts.values())
+        return any(state.outdated or state.more or state.after is not None for state in self._by_space.values())
 
     def housekeep(self) -> None:
         """Request upgrades for a batch of idle documents, and drop the state of spaces that are no longer queried.
 
-        Call this in each housekeeping round, under the same condition as `count_on`. Raises CodeMissing or StorageDamaged.
+        Call this in each housekeeping round, under the same condition as `advance_scans`. Raises CodeMissing or StorageDamaged.
         """
         if not self.stands:
             self._watched.discard(self)
-        for space, count in self._current():
-            count.unasked = 0 if len(count.standing) else count.unasked + 1
-            for total in count.totals.values():
+        for space, state in self._current():
+            state.unasked = 0 if len(state.standing) else state.unasked + 1
+            for total in state.totals.values():
                 total.housekeep()
-            for name, changes in list(count.followed.items()):
+            for name, changes in list(state.followed.items()):
                 changes.unasked += 1
                 if changes.unasked > FORGOTTEN_AFTER:
-                    del count.followed[name]
-            if count.after is not None:
+                    del state.followed[name]
+            if state.after is not None:
                 continue
-            if not (count.outdated or count.more):
-                if count.unasked > FORGOTTEN_AFTER:
-                    del self._counts[space.name]
+            if not (state.outdated or state.more):
+                if state.unasked > FORGOTTEN_AFTER:
+                    del self._by_space[space.name]
                 continue
-            self._look_at_changed(space, count)
-            for key in list(islice(count.outdated, UPGRADED_AT_ONCE)):
+            self._look_at_changed(space, state)
+            for key in list(islice(state.outdated, UPGRADED_AT_ONCE)):
                 self._cache.touch((space.name, key))
-                count.outdated[key] = count.outdated.pop(key)  # round-robin between documents
-            if count.more and not count.outdated:
+                state.outdated[key] = state.outdated.pop(key)  # round-robin between documents
+            if state.more and not state.outdated:
                 self._begin(space)
 
     def _current(self) -> list[tuple[Space, _SpaceTotals]]:
         """Return the counted spaces, dropping those whose code has changed since their scan."""
         found = []
-        for name, count in list(self._counts.items()):
+        for name, state in list(self._by_space.items()):
             space = self._metadata.find_space(name)
-            if space is not None and space.deployments == count.deployments:
-                found.append((space, count))
+            if space is not None and space.deployments == state.deployments:
+                found.append((space, state))
             else:
                 self._drop(name)
         return found
 
     def _next(self, space: Space, after: str) -> list[tuple[str, bytes]]:
         """Return the keys and checkpoints of the next documents of a space."""
-        pairs = self._records.scan_all(self._cache.generation, keys.record_name(DocumentId(space.name, after)), SLICE_BYTES)
+        pairs = self._records.scan_all(self._cache.generation, keys.checkpoint_name(DocumentId(space.name, after)), SLICE_BYTES)
         named = [(keys.document_of(name), body) for name, body in pairs]
         return [(document.key, body) for document, body in named if document.space == space.name]

@@ -1,6 +1,6 @@
 """The recipients of a document's deltas: individual viewers and watch groups.
 
-A watch group (`crowd` in identifiers) is a set of viewers on one node that have the same view. The leader sends each change to
+A watch group is a set of viewers on one node that have the same view. The leader sends each change to
 that node once, and the node forwards it to every member (`cluster.node.core.clients.watch_groups`). The leader's cost per
 change therefore scales with the number of nodes, not of viewers.
 
@@ -17,7 +17,7 @@ from typing import Final
 
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import Principal, ShardId
-from cluster.shard.messages.ready import StreamKey, crowds_of
+from cluster.shard.messages.ready import StreamKey, group_stream_of
 from cluster.shard.reads.presence import connection_name
 
 ViewKey = tuple[Hashable, bytes]
@@ -39,7 +39,7 @@ class WatchGroupLimits:
     credit_bytes: int = 64 * 1024
 
 
-USUAL_CROWDS: Final = WatchGroupLimits()
+DEFAULT_GROUP_LIMITS: Final = WatchGroupLimits()
 
 
 @dataclass(slots=True)
@@ -51,10 +51,10 @@ class Viewer:
     presence: the revision of the presence values that the viewer has, or -1 if the viewer is not allowed to see presence.
     rights: the document instance's `rights_revision` at the last delta, or -1 if a different instance of the document produced
     that delta.
-    takes_crowds: whether the viewer's node supports watch groups.
+    supports_groups: whether the viewer's node supports watch groups.
     late: whether the viewer has been skipped for lack of credit since its last delta, without a check of the gate.
-    crowd: the viewer's watch group, if any. While the viewer is in a group, `epoch` and `index` are stale, and `credit_bytes`
-    does not reflect the data sent to the group.
+    watch_group: the viewer's watch group, if any. While the viewer is in a group, `epoch` and `index` are stale, and
+    `credit_bytes` does not reflect the data sent to the group.
     session: the client's session, if the client can resume this watch at another gateway.
     presented: the last presence value that the client set through this watch.
     withheld: whether that value is not shown, because the field's policy denies the viewer or has yet to run for it.
@@ -72,8 +72,8 @@ class Viewer:
     held_version: int = 0
     presence: int = -1
     rights: int = -1
-    takes_crowds: bool = False
-    crowd: WatchGroup | None = None
+    supports_groups: bool = False
+    watch_group: WatchGroup | None = None
     late: bool = False
     session: bytes = b""
     presented: bytes = b""
@@ -118,18 +118,18 @@ class WatchGroups:
         if not self._by_number:
             self._by_number = {}
         self._last += 1
-        stream = (first.stream[0], crowds_of(self._shard))
+        stream = (first.stream[0], group_stream_of(self._shard))
         at = (first.sight, first.held, first.epoch, first.index)
-        crowd = WatchGroup(stream, self._last, first.who, *at, self.limits.credit_bytes, rights=first.rights, document=document)
-        self._by_number[self._last] = crowd
-        return crowd
+        group = WatchGroup(stream, self._last, first.who, *at, self.limits.credit_bytes, rights=first.rights, document=document)
+        self._by_number[self._last] = group
+        return group
 
-    def end(self, crowd: WatchGroup) -> None:
+    def end(self, group: WatchGroup) -> None:
         """Remove an empty watch group. Zeroing its credit makes any round that still references it skip it."""
-        crowd.credit_bytes = 0
-        del self._by_number[crowd.watch]
+        group.credit_bytes = 0
+        del self._by_number[group.watch]
 
     def find(self, stream: StreamKey, number: int) -> WatchGroup | None:
         """Return the watch group with this ID if it belongs to `stream`."""
-        crowd = self._by_number.get(number)
-        return crowd if crowd is not None and crowd.stream == stream else None
+        group = self._by_number.get(number)
+        return group if group is not None and group.stream == stream else None

@@ -41,12 +41,12 @@ class WatchedDocument:
     shown: the presence values, or None if the document type has no presence field.
     served: the position of the last complete round of deltas.
     slow: whether that round had to be deferred.
-    told: whether the document tracks, or has tracked, connections.
+    tracks_connections: whether the document tracks, or has tracked, connections.
     unheard: the open watches whose gateways became unresponsive before the document began to track connections. These gateways
     may have recovered since.
     viewers: the viewers that are served individually.
     members: the viewers in watch groups.
-    crowds: the watch groups, by node and view.
+    watch_groups: the watch groups, by node and view.
     """
 
     __slots__ = (
@@ -57,7 +57,6 @@ class WatchedDocument:
         "_rights",
         "_served_rights",
         "before",
-        "crowds",
         "incomplete_at",
         "instance",
         "live",
@@ -66,9 +65,10 @@ class WatchedDocument:
         "served",
         "shown",
         "slow",
-        "told",
+        "tracks_connections",
         "unheard",
         "viewers",
+        "watch_groups",
     )
 
     def __init__(self, live: LiveDocument, numbers: WatchGroups) -> None:
@@ -79,7 +79,7 @@ class WatchedDocument:
         self._rights = self._served_rights
         """The instance's `rights_revision` when the viewers' classes were computed."""
         self.members: dict[tuple[StreamKey, int], Viewer] = {}
-        self.crowds: dict[tuple[NodeId, ViewKey], WatchGroup] = {}
+        self.watch_groups: dict[tuple[NodeId, ViewKey], WatchGroup] = {}
         self.instance = live.instance
         self._classified = (live.epoch, live.index)
         """The position at which the viewers' classes were computed. They depend on the state alone."""
@@ -94,7 +94,7 @@ class WatchedDocument:
         """The viewers that have a session, by session and watch ID, oldest first."""
         self.projections: dict[ViewKey, tuple[int, int, Projection]] = {}
         self.shown = _shown_in(live.instance)
-        self.told = live.instance is not None and live.instance.connections is not None
+        self.tracks_connections = live.instance is not None and live.instance.connections is not None
         self.unheard: dict[tuple[StreamKey, int], None] = NO_ENTRIES
 
     def follow(self, live: LiveDocument) -> None:
@@ -181,7 +181,7 @@ class WatchedDocument:
         Viewers whose class changes come first, because their patch must start from the old class's projection before it
         advances. Groups come next, so that the remaining viewers can join them.
         """
-        viewers = [*self.crowds.values(), *self.viewers.values()]
+        viewers = [*self.watch_groups.values(), *self.viewers.values()]
         for viewer in viewers:
             if viewer.held != viewer.sight:
                 return sorted(viewers, key=lambda each: each.held == each.sight)
@@ -190,12 +190,12 @@ class WatchedDocument:
     @property
     def is_uniform(self) -> bool:
         """Whether a delta depends only on the viewer's position and view: there are no events, presence or watch groups."""
-        is_small = not self.crowds and len(self.viewers) < self._numbers.limits.viewers_min
+        is_small = not self.watch_groups and len(self.viewers) < self._numbers.limits.viewers_min
         return is_small and self.shown is None and self.live.events is None
 
     def shows_others(self, viewer: Viewer) -> bool:
         """Return whether this viewer is still registered, and is visible to the document or to other viewers."""
-        return (self.told or self.shown is not None) and self.viewers.get((viewer.stream, viewer.watch)) is viewer
+        return (self.tracks_connections or self.shown is not None) and self.viewers.get((viewer.stream, viewer.watch)) is viewer
 
     def add(self, viewer: Viewer) -> None:
         """Add a viewer."""
@@ -227,63 +227,68 @@ class WatchedDocument:
 
     # -- watch groups ------------------------------------------------------------------------------------------------
 
-    def join_crowd(self, viewer: Viewer) -> int:
+    def join_group(self, viewer: Viewer) -> int:
         """Add a viewer that was just served to its node's watch group. Returns the group's ID, or 0 if it does not join one."""
         limits = self._numbers.limits
-        if not self.crowds and len(self.viewers) < limits.viewers_min:
+        if not self.watch_groups and len(self.viewers) < limits.viewers_min:
             return 0
-        if not viewer.takes_crowds or viewer.credit_bytes < limits.joining_bytes or self.shown is not None or self.told:
+        if (
+            not viewer.supports_groups
+            or viewer.credit_bytes < limits.joining_bytes
+            or self.shown is not None
+            or self.tracks_connections
+        ):
             return 0
         place = (viewer.stream[0], viewer.sight)
-        crowd = self.crowds.get(place)
-        if crowd is None:
+        group = self.watch_groups.get(place)
+        if group is None:
             if self._holders[viewer.sight] < limits.viewers_min:
                 return 0
-            crowd = self.crowds[place] = self._numbers.begin(viewer, (self.live.id.space, self.live.id.key))
-        elif (crowd.epoch, crowd.index) != (viewer.epoch, viewer.index):
+            group = self.watch_groups[place] = self._numbers.begin(viewer, (self.live.id.space, self.live.id.key))
+        elif (group.epoch, group.index) != (viewer.epoch, viewer.index):
             return 0
         key = (viewer.stream, viewer.watch)
         self.members[key] = self.viewers.pop(key)
-        viewer.crowd = crowd
-        viewer.credit_bytes += crowd.sent_bytes
-        crowd.size += 1
-        return crowd.watch
+        viewer.watch_group = group
+        viewer.credit_bytes += group.sent_bytes
+        group.size += 1
+        return group.watch
 
-    def leave_crowd(self, viewer: Viewer) -> None:
+    def leave_group(self, viewer: Viewer) -> None:
         """Remove a viewer from its watch group. It continues individually from the group's position."""
-        crowd = viewer.crowd
-        assert crowd is not None, "only called for members"
+        group = viewer.watch_group
+        assert group is not None, "only called for members"
         key = (viewer.stream, viewer.watch)
         self.viewers[key] = self.members.pop(key)
-        viewer.crowd = None
-        viewer.credit_bytes -= crowd.sent_bytes
-        viewer.epoch, viewer.index, viewer.rights = crowd.epoch, crowd.index, crowd.rights
-        crowd.size -= 1
-        if not crowd.size:
-            del self.crowds[(crowd.stream[0], crowd.sight)]
-            self._numbers.end(crowd)
+        viewer.watch_group = None
+        viewer.credit_bytes -= group.sent_bytes
+        viewer.epoch, viewer.index, viewer.rights = group.epoch, group.index, group.rights
+        group.size -= 1
+        if not group.size:
+            del self.watch_groups[(group.stream[0], group.sight)]
+            self._numbers.end(group)
 
     def single(self, key: tuple[StreamKey, int]) -> Viewer:
         """Return a viewer, first removing it from its watch group so that it can be served individually."""
         if key in self.members:
-            self.leave_crowd(self.members[key])
+            self.leave_group(self.members[key])
         return self.viewers[key]
 
     def disperse(self) -> None:
         """Dissolve all watch groups."""
         for viewer in list(self.members.values()):
-            self.leave_crowd(viewer)
+            self.leave_group(viewer)
 
     @property
     def holds_up(self) -> bool:
         """Whether a watch group is missing a change because its node has not yet forwarded earlier deltas."""
         now = (self.live.epoch, self.live.index)
-        return any((crowd.epoch, crowd.index) != now for crowd in self.crowds.values())
+        return any((group.epoch, group.index) != now for group in self.watch_groups.values())
 
     @property
     def holds_back(self) -> bool:
         """Whether a watch group is out of credit, so that its members would miss events that they have credit for."""
-        return any(crowd.credit_bytes <= 0 for crowd in self.crowds.values())
+        return any(group.credit_bytes <= 0 for group in self.watch_groups.values())
 
     # -- held views --------------------------------------------------------------------------------------------------
 

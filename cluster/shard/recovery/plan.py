@@ -221,11 +221,11 @@ class ShardRecovery:
         """Return whether this keeps less than an earlier run's plan for its hashes, or deletes a copy not named there."""
         if self.history_deleted > agreed.history_deleted or not set(self.forfeited) <= set(agreed.forfeited):
             return True
-        told = agreed.extent
-        if (self.extent.timeline, self.log_start) != (told.timeline, agreed.log_start):
-            return self.reach_at(agreed.start) < (told.timeline, agreed.log_start, told.index)
+        promised = agreed.extent
+        if (self.extent.timeline, self.log_start) != (promised.timeline, agreed.log_start):
+            return self.reach_at(agreed.start) < (promised.timeline, agreed.log_start, promised.index)
         # The earlier plan may have had all entries up to its extent, which a checkpoint ahead of the log does not replace.
-        return self.log_extent.index < told.index or self.extent.term < told.term < UNKNOWN_TERM
+        return self.log_extent.index < promised.index or self.extent.term < promised.term < UNKNOWN_TERM
 
     @property
     def needs_give_up(self) -> bool:
@@ -309,26 +309,26 @@ class RecoveryPlan:
         confirmed = PlannedRanges(agreed.shards)
         for each in self.shards:
             matching = confirmed.matching(each.shard, each.start, each.end)
-            if any(each.keeps_less_than(told) for told in matching):
+            if any(each.keeps_less_than(promised) for promised in matching):
                 raise NothingSurvives(
                     f"less data of shard {each.shard} survives than when the plan was made", shards=each.shard
                 )
-            if unnamed := set(each.forfeited).difference(*[told.forfeited for told in matching]):
+            if unnamed := set(each.forfeited).difference(*[promised.forfeited for promised in matching]):
                 what = f"{min(unnamed)} has more entries of shard {each.shard} than the plan keeps"
                 raise NothingSurvives(
                     f"{what}, and the confirmed plan did not include giving up that node's copy", shards=each.shard
                 )
-            if abandoned := set(each.abandoned).difference(*[told.abandoned for told in matching]):
+            if abandoned := set(each.abandoned).difference(*[promised.abandoned for promised in matching]):
                 what = f"shard {each.shard} would now lose the archived commands of shard {min(abandoned)}"
                 raise NothingSurvives(f"{what}, which the confirmed plan did not include", shards=each.shard)
-            if any(each.deletes_history_of(told) for told in matching):
+            if any(each.deletes_history_of(promised) for promised in matching):
                 what = f"shard {each.shard} must now be loaded from the {each.origin}"
                 raise NothingSurvives(
                     f"{what}, and the confirmed plan did not include deleting its command history", shards=each.shard
                 )
-            if not any(told.shard == each.shard or told.start <= each.start for told in matching):
+            if not any(promised.shard == each.shard or promised.start <= each.start for promised in matching):
                 raise StaleConfiguration(f"shard {each.shard} has also lost its majority, but was not in the plan")
-            if losses := each.other_losses.difference(*[told.other_losses for told in matching]):
+            if losses := each.other_losses.difference(*[promised.other_losses for promised in matching]):
                 what = f"shard {each.shard} may now lose {' and '.join(sorted(losses))}"
                 raise NothingSurvives(f"{what}, which the confirmed plan did not include", shards=each.shard)
 

@@ -1,4 +1,4 @@
-"""Storage for the checkpoints of a shard's documents (records in identifiers), with an index of their pending work.
+"""Storage for the checkpoints of a shard's documents, with an index of their pending work.
 
 A generation is a complete set of checkpoints. A snapshot is received into the next generation while the current one stays in
 use. The batch that resets the log also switches generations, with `set_generation`.
@@ -55,7 +55,7 @@ class PendingWork(NamedTuple):
     due_ms: the earliest due time of an alarm, an ask or its expiry, in Unix milliseconds.
     asked: the principals for which the document has open asks, sorted.
     connected: whether it has connections, which must eventually be closed.
-    woken: whether its links stay active while the document is not in memory.
+    has_link_handlers: whether its links stay active while the document is not in memory.
     sends: whether it has messages in flight to other documents.
     files: the hash and size of each large file that it references, sorted.
     repair: whether it is frozen until an operator repairs it.
@@ -66,7 +66,7 @@ class PendingWork(NamedTuple):
     due_ms: int | None = None
     asked: tuple[str, ...] = ()
     connected: bool = False
-    woken: bool = False
+    has_link_handlers: bool = False
     sends: bool = False
     files: tuple[tuple[str, int], ...] = ()
     repair: bool = False
@@ -163,12 +163,12 @@ class CheckpointStore:
 
     def put(self, batch: Batch, generation: int, document: DocumentId, body: bytes) -> None:
         """Replace a document's checkpoint."""
-        key = keys.record(keys.records_prefix(self._shard, generation), document)
+        key = keys.checkpoint(keys.checkpoints_prefix(self._shard, generation), document)
         batch.put(_RECORDS, key, keys.seal(_RECORDS, key, body))
 
     def delete(self, batch: Batch, generation: int, document: DocumentId) -> None:
         """Delete a document's checkpoint."""
-        batch.delete(_RECORDS, keys.record(keys.records_prefix(self._shard, generation), document))
+        batch.delete(_RECORDS, keys.checkpoint(keys.checkpoints_prefix(self._shard, generation), document))
 
     def get(self, generation: int, document: DocumentId) -> bytes | None:
         """Return a document's checkpoint, or None if there is none. Raises StorageDamaged."""
@@ -176,7 +176,7 @@ class CheckpointStore:
 
     def get_hidden(self, generation: int, document: DocumentId) -> bytes | None:
         """Return a document's checkpoint, even if the document has left this shard."""
-        key = keys.record(keys.records_prefix(self._shard, generation), document)
+        key = keys.checkpoint(keys.checkpoints_prefix(self._shard, generation), document)
         value = self._engine.get(_RECORDS, key)
         return None if value is None else keys.unseal(_RECORDS, key, value)
 
@@ -195,15 +195,15 @@ class CheckpointStore:
                 asked = keys.waits_asked(shard, generation, document.space, principal) + document.key.encode()
                 _set_empty(batch, asked, present=principal in now_asked)
         if old.connected != new.connected:
-            connected = keys.waits_connected(shard, generation) + keys.record_name(document)
+            connected = keys.waits_connected(shard, generation) + keys.checkpoint_name(document)
             _set_empty(batch, connected, present=new.connected)
-        if old.woken != new.woken:
-            woken = keys.waits_woken(shard, generation) + keys.record_name(document)
-            _set_empty(batch, woken, present=new.woken)
+        if old.has_link_handlers != new.has_link_handlers:
+            linked = keys.waits_link_handlers(shard, generation) + keys.checkpoint_name(document)
+            _set_empty(batch, linked, present=new.has_link_handlers)
         if old.sends != new.sends:
-            _set_empty(batch, keys.waits_sending(shard, generation) + keys.record_name(document), present=new.sends)
+            _set_empty(batch, keys.waits_sending(shard, generation) + keys.checkpoint_name(document), present=new.sends)
         if old.repair != new.repair:
-            _set_empty(batch, keys.waits_repair(shard, generation) + keys.record_name(document), present=new.repair)
+            _set_empty(batch, keys.waits_repair(shard, generation) + keys.checkpoint_name(document), present=new.repair)
         if old.erased_ms != new.erased_ms:
             for erased_ms in filter(None, (old.erased_ms, new.erased_ms)):
                 erased = keys.waits_erased(shard, generation) + keys.due_name(erased_ms, document)
@@ -215,7 +215,7 @@ class CheckpointStore:
         if old.files != new.files:
             now_named = set(new.files)
             for hash, size in now_named.symmetric_difference(old.files):
-                key = keys.waits_files(shard, generation, hash) + keys.record_name(document)
+                key = keys.waits_files(shard, generation, hash) + keys.checkpoint_name(document)
                 if (hash, size) in now_named:
                     batch.put(_WAITS, key, keys.seal(_WAITS, key, _SIZE.pack(size)))
                 else:
@@ -242,15 +242,15 @@ class CheckpointStore:
         return found, rows[-1][0][len(prefix) :] if len(rows) == limit else b""
 
     def connected(self, generation: int, after: bytes, limit: int) -> list[bytes]:
-        """Return up to `limit` names (`keys.record_name`) of documents with connections, in order, starting after `after`.
+        """Return up to `limit` names (`keys.checkpoint_name`) of documents with connections, in order, starting after `after`.
 
         Raises StorageDamaged.
         """
         return self._named(keys.waits_connected(self._shard, generation), after, limit)
 
-    def woken(self, generation: int, after: bytes, limit: int) -> list[bytes]:
+    def with_link_handlers(self, generation: int, after: bytes, limit: int) -> list[bytes]:
         """Like `connected`, for documents whose links stay active while they are not in memory."""
-        return self._named(keys.waits_woken(self._shard, generation), after, limit)
+        return self._named(keys.waits_link_handlers(self._shard, generation), after, limit)
 
     def sending(self, generation: int, after: bytes, limit: int) -> list[bytes]:
         """Like `connected`, for documents with outgoing messages in flight."""
@@ -261,7 +261,7 @@ class CheckpointStore:
         return self._named(keys.waits_repair(self._shard, generation), after, limit)
 
     def _named(self, prefix: bytes, after: bytes, limit: int) -> list[bytes]:
-        """Return the names (`keys.record_name`) under a WAITS prefix, starting after `after`."""
+        """Return the names (`keys.checkpoint_name`) under a WAITS prefix, starting after `after`."""
         start = prefix + after + b"\0" if after else prefix
         return self._waiting(prefix, start, keys.after_prefix(prefix), limit, keys.document_of)
 
@@ -332,17 +332,17 @@ class CheckpointStore:
 
         The scan starts after `after_key` (None or "" for the beginning). Raises StorageDamaged at a corrupt checkpoint.
         """
-        whole_space = keys.record(keys.records_prefix(self._shard, generation), DocumentId(space, ""))
+        whole_space = keys.checkpoint(keys.checkpoints_prefix(self._shard, generation), DocumentId(space, ""))
         start = whole_space + key_prefix.encode()
         end = keys.after_prefix(start)
         if after_key:
             start = max(start, whole_space + after_key.encode() + b"\0")
-        prefix_bytes = len(keys.records_prefix(self._shard, generation))
+        prefix_bytes = len(keys.checkpoints_prefix(self._shard, generation))
         for key, value in self._rows(_RECORDS, start, end, limit, lambda key: keys.document_of(key[prefix_bytes:])):
             yield key[len(whole_space) :].decode(), keys.unseal(_RECORDS, key, value)
 
     def scan_all(self, generation: int, after_key: bytes | None, limit_bytes: int) -> list[tuple[bytes, bytes]]:
-        """Return a page of the checkpoints of all spaces, as (`keys.record_name`, body) pairs.
+        """Return a page of the checkpoints of all spaces, as (`keys.checkpoint_name`, body) pairs.
 
         The page starts after `after_key` (None or b"" for the beginning) and holds as many as fit in `limit_bytes`, at least
         one. It is empty at the end. Raises StorageDamaged.
@@ -366,15 +366,15 @@ class CheckpointStore:
         return [pair for pair in pairs if not self._owns(keys.document_of(pair[0]))], pairs[-1][0] if pairs else b""
 
     def _scan_names(self, generation: int, after_key: bytes | None, limit_bytes: int) -> list[tuple[bytes, bytes]]:
-        prefix = keys.records_prefix(self._shard, generation)
+        prefix = keys.checkpoints_prefix(self._shard, generation)
         start = prefix + after_key + b"\0" if after_key else prefix
         pairs = scan_bytes(self._engine, _RECORDS, start, keys.after_prefix(prefix), limit_bytes)
         return [(key[len(prefix) :], keys.unseal(_RECORDS, key, value)) for key, value in pairs]
 
     def put_named(self, batch: Batch, generation: int, name: bytes, body: bytes) -> None:
         """Store a pair that `scan_all` returned on another node. Raises InvalidName, leaving the batch unchanged."""
-        keys.check_record_name(name)
-        key = keys.records_prefix(self._shard, generation) + name
+        keys.check_checkpoint_name(name)
+        key = keys.checkpoints_prefix(self._shard, generation) + name
         batch.put(_RECORDS, key, keys.seal(_RECORDS, key, body))
 
     def drop_generation(self, batch: Batch, generation: int) -> None:
@@ -407,7 +407,7 @@ def _put_single(batch: Batch, shard: ShardId, kind: int, body: bytes) -> None:
     batch.put(_META, key, keys.seal(_META, key, body))
 
 
-def found_records(shard: ShardId, generation: int, metadata: bytes, lacking: bytes, batch: Batch) -> None:
+def initialize_checkpoints(shard: ShardId, generation: int, metadata: bytes, lacking: bytes, batch: Batch) -> None:
     """Create a new shard from a generation of checkpoints that is already stored."""
     _put_single(batch, shard, keys.SHARD_GENERATION, _GENERATION.pack(generation))
     _put_single(batch, shard, keys.SHARD_METADATA, metadata)
@@ -416,14 +416,14 @@ def found_records(shard: ShardId, generation: int, metadata: bytes, lacking: byt
 
 def erase_generation(shard: ShardId, generation: int, batch: Batch) -> None:
     """Delete all checkpoints of a generation, and their index."""
-    prefix = keys.records_prefix(shard, generation)
+    prefix = keys.checkpoints_prefix(shard, generation)
     for family in (_RECORDS, _WAITS):
         batch.delete_range(family, prefix, keys.after_prefix(prefix))
 
 
-def erase_records(shard: ShardId, batch: Batch) -> None:
+def erase_checkpoints(shard: ShardId, batch: Batch) -> None:
     """Delete all checkpoints and metadata of a shard, even corrupt ones, when its replica is removed from this node."""
-    start, end = keys.records_prefix(shard, 0), keys.records_prefix(shard, keys.GENERATION_MAX) + b"\xff"
+    start, end = keys.checkpoints_prefix(shard, 0), keys.checkpoints_prefix(shard, keys.GENERATION_MAX) + b"\xff"
     for family in (_RECORDS, _WAITS):
         batch.delete_range(family, start, end)
     for kind in _KINDS:

@@ -25,7 +25,7 @@ Integers are big-endian and unsigned, so keys sort numerically. A zero byte term
                                                             empty: the document has an open ask for the principal
              shard:u32 generation:u32 0x03 space 0x00 key   empty: the document has connections
              shard:u32 generation:u32 0x06 space 0x00 key   empty: the document has outgoing messages in flight
-             shard:u32 generation:u32 0x07 space 0x00 key   empty: the document is woken when its links change
+             shard:u32 generation:u32 0x07 space 0x00 key   empty: the document has link handlers
              shard:u32 generation:u32 0x08 hash:32 space 0x00 key
                                                             size:u64 of a large file that the document references
              shard:u32 generation:u32 0x09 space 0x00 key   empty: the document is frozen until an operator repairs it
@@ -176,29 +176,29 @@ def log_entry_index(key: bytes) -> LogIndex:
     return LogIndex(_SHARD_INDEX.unpack(key)[1])
 
 
-def records_prefix(shard: ShardId, generation: int) -> bytes:
+def checkpoints_prefix(shard: ShardId, generation: int) -> bytes:
     """Return the prefix of all checkpoint keys in a generation."""
     return _SHARD_PAIR.pack(shard, generation)
 
 
-def record(prefix: bytes, document: DocumentId) -> bytes:
+def checkpoint(prefix: bytes, document: DocumentId) -> bytes:
     """Return the RECORDS key of a document, given its generation's prefix."""
     return b"%b%b\0%b" % (prefix, document.space.encode(), document.key.encode())
 
 
-def record_name(document: DocumentId) -> bytes:
+def checkpoint_name(document: DocumentId) -> bytes:
     """Return a checkpoint's key without shard and generation, as used in snapshots."""
     return b"%b\0%b" % (document.space.encode(), document.key.encode())
 
 
 def document_of(name: bytes) -> DocumentId:
-    """Parse a `record_name`."""
+    """Parse a `checkpoint_name`."""
     space, _, key = name.partition(b"\0")
     return DocumentId(space.decode(), key.decode())
 
 
-def check_record_name(name: bytes) -> None:
-    """Raise InvalidName unless `name`, received from another node, is the `record_name` of a valid document."""
+def check_checkpoint_name(name: bytes) -> None:
+    """Raise InvalidName unless `name`, received from another node, is the `checkpoint_name` of a valid document."""
     _check_document(*name.partition(b"\0"))
 
 
@@ -253,17 +253,17 @@ def waits_asked(shard: ShardId, generation: int, space: str, principal: str) -> 
 
 
 def waits_connected(shard: ShardId, generation: int) -> bytes:
-    """Return the WAITS prefix of documents with connections. The `record_name` follows it."""
+    """Return the WAITS prefix of documents with connections. The `checkpoint_name` follows it."""
     return _SHARD_PAIR_KIND.pack(shard, generation, 3)
 
 
 def waits_sending(shard: ShardId, generation: int) -> bytes:
-    """Return the WAITS prefix of documents with outgoing messages in flight. The `record_name` follows it."""
+    """Return the WAITS prefix of documents with outgoing messages in flight. The `checkpoint_name` follows it."""
     return _SHARD_PAIR_KIND.pack(shard, generation, 6)
 
 
 def waits_repair(shard: ShardId, generation: int) -> bytes:
-    """Return the WAITS prefix of documents that are frozen after aborts or an isolation. The `record_name` follows it."""
+    """Return the WAITS prefix of documents that are frozen after aborts or an isolation. The `checkpoint_name` follows it."""
     return _SHARD_PAIR_KIND.pack(shard, generation, 9)
 
 
@@ -280,15 +280,15 @@ def waits_ended(shard: ShardId, generation: int, space: str = "") -> bytes:
     return _SHARD_PAIR_KIND.pack(shard, generation, 11) + (space.encode() + b"\0" if space else b"")
 
 
-def waits_woken(shard: ShardId, generation: int) -> bytes:
-    """Return the WAITS prefix of documents whose links stay active while they are unloaded. The `record_name` follows it."""
+def waits_link_handlers(shard: ShardId, generation: int) -> bytes:
+    """Return the WAITS prefix of documents with `@on.link` handlers. The `checkpoint_name` follows it."""
     return _SHARD_PAIR_KIND.pack(shard, generation, 7)
 
 
 def waits_files(shard: ShardId, generation: int, hash: str = "") -> bytes:
     """Return the WAITS prefix of documents that reference the given large file, or any if `hash` is empty.
 
-    The rest of the hash and the document's `record_name` follow it.
+    The rest of the hash and the document's `checkpoint_name` follow it.
     """
     return _SHARD_PAIR_KIND.pack(shard, generation, 8) + bytes.fromhex(hash)
 

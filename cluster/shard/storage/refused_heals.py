@@ -32,13 +32,13 @@ class RefusedHeal(NamedTuple):
 
 def note(batch: Batch, heal: RefusedHeal) -> None:
     """Store a marker, replacing any earlier one for the same document."""
-    key = keys.record(_PREFIX, heal.document)
+    key = keys.checkpoint(_PREFIX, heal.document)
     batch.put(Family.META, key, keys.seal(Family.META, key, _BODY.pack(heal.entry, heal.epoch)))
 
 
 def forget(batch: Batch, document: DocumentId) -> None:
     """Delete the marker of a repaired document."""
-    batch.delete(Family.META, keys.record(_PREFIX, document))
+    batch.delete(Family.META, keys.checkpoint(_PREFIX, document))
 
 
 def stored(engine: Engine) -> list[RefusedHeal]:

@@ -61,7 +61,10 @@ def _copy_current(engine: Engine, family: Family, source: ShardId, target: Shard
     """Copy only the current generation, which may lie between unreadable blocks. Returns whether all of it is readable."""
     with suppress(StorageDamaged):
         generation = CheckpointStore(engine, source).generation
-        old, new = keys.records_prefix(source, generation), keys.records_prefix(target, generation)  # WAITS has the same
+        old, new = (
+            keys.checkpoints_prefix(source, generation),
+            keys.checkpoints_prefix(target, generation),
+        )  # WAITS has the same
         for pairs in _slices(engine, source, family, old, keys.after_prefix(old)):
             yield _moved(family, pairs, new)
         return True

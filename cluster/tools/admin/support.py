@@ -47,12 +47,12 @@ async def support_files(addresses: Sequence[NodeRoute], local: Processes | None)
 
 async def _files_of(node: str, place: NodeRoute) -> dict[str, str]:
     """Return the files of one node. If its release does not support one of the calls, the other files are still returned."""
-    told = await asyncio.gather(
+    responses = await asyncio.gather(
         *[ask_one(place, method, timeout_s=TIMEOUT_S) for method in ("GetDiagnostics", "GetCounters")], return_exceptions=True
     )
     files: dict[str, str] = {}
     missing = []
-    for answer, files_in in zip(told, (_diagnostics, _counters), strict=True):
+    for answer, files_in in zip(responses, (_diagnostics, _counters), strict=True):
         if isinstance(answer, ClusterError):
             missing.append(answer.message)
         elif isinstance(answer, BaseException):

@@ -157,7 +157,7 @@ class DashboardServer:
     # -- the cluster -------------------------------------------------------------------------------------------------
 
     async def _live(self, request: Request) -> Response:
-        return StreamingResponse(self._server.until_told(self._events()), media_type="text/event-stream")
+        return StreamingResponse(self._server.until_stopped(self._events()), media_type="text/event-stream")
 
     async def _events(self) -> AsyncGenerator[bytes]:
         readings, shown, sampled = self._readings, Row(), 0
@@ -270,13 +270,13 @@ class DashboardServer:
 
     async def _do(self, request: Request) -> Response:
         actions, order = await self._ordered(request)
-        told = await actions.run(order.action, order.fields)
-        if isinstance(told, dict) and "error" in told:
-            failed = told["error"]
+        result = await actions.run(order.action, order.fields)
+        if isinstance(result, dict) and "error" in result:
+            failed = result["error"]
             what = f"{failed['message']}; {failed['state']}" if failed["state"] else failed["message"]
             body = {"reason": failed["reason"], "message": what, "next": parts_of(failed["next"]), "details": failed["details"]}
             return JSONResponse({"error": body}, status_code=409)
-        return JSONResponse({"told": told})
+        return JSONResponse({"told": result})
 
     async def _ordered(self, request: Request) -> tuple[Actions, _ActionRequest]:
         if self._actions is None:

@@ -17,7 +17,7 @@ CONDITIONS: Final = ("no majority", "no leader", "halted", "replaying", "lags", 
 def conditions(status: Mapping[str, Any]) -> dict[int, str]:
     """Return the condition of each unhealthy shard. `status` has the format of `moot status --json`."""
     found: dict[int, str] = {}
-    told = (
+    reported = (
         status["shards_without_quorum"],
         status["shards_leaderless"],
         [row["shard"] for row in status["halted"]],
@@ -26,7 +26,7 @@ def conditions(status: Mapping[str, Any]) -> dict[int, str]:
         status["shards_under_replicated"],
         status["shards_changing"],
     )
-    for condition, shards in zip(CONDITIONS, told, strict=False):
+    for condition, shards in zip(CONDITIONS, reported, strict=False):
         for shard in shards:
             found.setdefault(shard, condition)
     return found

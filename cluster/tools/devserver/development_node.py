@@ -121,7 +121,7 @@ class DevelopmentNode:
         self._node = SimulatedNode(self._random.getrandbits(64), self._clock_ms(), None, self._loader, self._on_print)
         self._node.guarded = self._guarded
         self._reserved = ReservedPaths(self._node.core.metadata, self._node.core.code.bundles.get)
-        self._failures_told = 0
+        self._failures_reported = 0
         self._viewers: dict[tuple[str, DocumentId], Viewer] = {}
 
     # code
@@ -266,12 +266,12 @@ class DevelopmentNode:
     def _tell_failures(self) -> None:
         """Print the failures since the last call, because errors in policies and events are not sent to pages."""
         failures = self._node.failures
-        for failure in failures[self._failures_told :]:
+        for failure in failures[self._failures_reported :]:
             self._on_print(
                 f"{failure.document}: {failure.channel or 'create'} failed for {failure.sender}\n{failure.traceback}\n"
             )
         del failures[:-FAILURES_KEPT_MAX]
-        self._failures_told = len(failures)
+        self._failures_reported = len(failures)
 
     def open_asks(self, who: str) -> list[tuple[DocumentId, OpenAsk]]:
         """Return the open asks to a principal from all documents."""

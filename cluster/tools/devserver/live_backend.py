@@ -35,7 +35,7 @@ class DevelopmentBackend:
     @property
     def parts(self) -> Sequence[int]:
         """See `cluster.router.backend.Backend`."""
-        return [each.shard for each in self.node.simulated.core.router.map.shards if each.shard != SYSTEM_SHARD]
+        return [each.shard for each in self.node.simulated.core.routing.map.shards if each.shard != SYSTEM_SHARD]
 
     def open(self, deliver: Deliver, principal: str = "") -> DevelopmentStream:
         """See `cluster.router.backend.Backend`."""

@@ -22,13 +22,13 @@ class DevelopmentNodeWorkers:
     """A runner that restarts the TypeScript worker functions whenever their sources or the project's spaces change.
 
     url: the address of the development server.
-    told: receives status and error messages.
+    report: receives status and error messages.
     """
 
-    def __init__(self, node: DevelopmentNode, url: str, told: Callable[[str], None]) -> None:
+    def __init__(self, node: DevelopmentNode, url: str, report: Callable[[str], None]) -> None:
         self._node = node
         self._url = url
-        self._told = told
+        self._report = report
         path = split_class(node.path)[0]
         self._root = path if path.is_dir() else path.parent
         self._seen: tuple[dict[Path, int], list[str]] | None = None
@@ -45,7 +45,7 @@ class DevelopmentNodeWorkers:
         self._stop.set()
         if file is not None:
             self._stop = asyncio.Event()
-            workers = NodeWorkers(file, self._node.spaces, CONCURRENCY, self._access, self._loaded, self._told, STDERR)
+            workers = NodeWorkers(file, self._node.spaces, CONCURRENCY, self._access, self._loaded, self._report, STDERR)
             task = asyncio.ensure_future(self._run(workers, self._stop))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
@@ -60,11 +60,11 @@ class DevelopmentNodeWorkers:
         try:
             await workers.run(stop)
         except CommandFailed as error:
-            self._told(f"cannot load the worker functions: {error}")
+            self._report(f"cannot load the worker functions: {error}")
 
     async def _access(self, principal: str) -> dict[str, Any]:
         return {"url": self._url}
 
     def _loaded(self, functions: Mapping[str, str]) -> None:
         for name, principal in functions.items():
-            self._told(f"{name} answers for {principal}")
+            self._report(f"{name} answers for {principal}")

@@ -20,7 +20,7 @@ HTTP-only programs can also use these endpoints. They act as the principal `as`,
     GET  /api/live?as=alice&as=ben&key=main    events: `view` (per principal) and `code`; slow readers skip to the latest state
 
 The optional parameter `space` selects one of several document classes. Errors are JSON: {"error": {reason, message, details,
-frames?}}. All other paths serve a document (/dev/KEY/...) or the browser client, as on a real node; see gateway/http.py.
+frames?}}. All other paths serve a document (/dev/KEY/...) or the browser client, as on a real node; see router/http/app.py.
 
 Invariant: there is one event loop, so the node handles one call at a time.
 """
@@ -193,7 +193,7 @@ class AnyPrincipal:
 class DevelopmentServer:
     """The HTTP server of `moot dev`, which serves the UI and the documents of a development node.
 
-    told: called when code is deployed or rejected.
+    report_code: called when code is deployed or rejected.
     look_at_files: overrides `DevelopmentNode.look_at_files`.
     printed: receives the output and errors of the project's @worker functions. Those functions run only if `printed` is given.
     """
@@ -201,7 +201,7 @@ class DevelopmentServer:
     def __init__(
         self,
         node: DevelopmentNode,
-        told: Callable[[dict[str, Any]], None],
+        report_code: Callable[[dict[str, Any]], None],
         look_at_files: Callable[[], bool] | None = None,
         printed: Callable[[str], None] | None = None,
         webhooks: WebhookSecrets | None = None,
@@ -209,7 +209,7 @@ class DevelopmentServer:
         self._node = node
         self._workers = None if printed is None else DevelopmentWorkers(node, printed, self._notify)
         self._node_workers: DevelopmentNodeWorkers | None = None
-        self._told = told
+        self._report_code = report_code
         self._webhooks = webhooks
         self._look_at_files = look_at_files or node.look_at_files
         self._changed = asyncio.Event()
@@ -262,7 +262,7 @@ class DevelopmentServer:
         config.timeout_graceful_shutdown = STOP_TIMEOUT_S
         server = self._server = PageServer(config)
         if self._workers is not None:
-            self._node_workers = DevelopmentNodeWorkers(self._node, f"http://{host}:{port}", self._workers.told)
+            self._node_workers = DevelopmentNodeWorkers(self._node, f"http://{host}:{port}", self._workers.report)
         ticking = asyncio.create_task(self._tick(server))
         try:
             await server.serve(sockets=[listening])
@@ -300,7 +300,7 @@ class DevelopmentServer:
                         self._node_workers.look_at_files()
                     if self._look_at_files():
                         self._code_revision += 1
-                        self._told(self._node.code())
+                        self._report_code(self._node.code())
                 self._notify()
         except Exception:
             server.should_exit = True  # without this task, the UI would show stale state
@@ -415,7 +415,7 @@ class DevelopmentServer:
         return self._stream(self._what_happens(self._document(request)))
 
     def _stream(self, events: AsyncGenerator[bytes]) -> Response:
-        return StreamingResponse(self._server.until_told(events), media_type="text/event-stream")
+        return StreamingResponse(self._server.until_stopped(events), media_type="text/event-stream")
 
     async def _what_happens(self, document: DocumentId) -> AsyncGenerator[bytes]:
         code = position = None

@@ -55,14 +55,14 @@ class _AskState:
 class DevelopmentWorkers(NodeTaskBackend):
     """A runner that dispatches the development node's open asks to the project's worker functions.
 
-    told: receives status and error messages.
+    report: receives status and error messages.
     changed: called after each operation of a worker, to refresh the UI.
     """
 
-    def __init__(self, node: DevelopmentNode, told: Callable[[str], None], changed: Callable[[], None]) -> None:
+    def __init__(self, node: DevelopmentNode, report: Callable[[str], None], changed: Callable[[], None]) -> None:
         self._node = node
         self._changed = changed
-        self.told = told
+        self.report = report
         path = split_class(node.path)[0]
         self._root = path if path.is_dir() else path.parent
         self._below = path.is_dir()
@@ -89,11 +89,11 @@ class DevelopmentWorkers(NodeTaskBackend):
             forget(self._root)
             project = load(self._root, found)
         except Exception as error:
-            self.told(f"cannot load the worker functions: {traceback_of(error)}")
+            self.report(f"cannot load the worker functions: {traceback_of(error)}")
             return
         for function in project.functions:
             self._functions.setdefault(function.principal, []).append(function)
-            self.told(f"{function.name} answers {function.takes.name} for {function.principal}")
+            self.report(f"{function.name} answers {function.takes.name} for {function.principal}")
 
     def take(self) -> None:
         """Dispatch the open asks that are due."""

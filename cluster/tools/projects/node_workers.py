@@ -42,7 +42,7 @@ class NodeWorkers:
 
     access: returns the options of the JavaScript client's `connect` for a principal, with the current token as a string.
     loaded: called with the principal of each function, by function name.
-    told: called with a message for each failure.
+    report: called with a message for each failure.
     stdout: the file descriptor for what the functions print.
     """
 
@@ -51,7 +51,7 @@ class NodeWorkers:
     concurrency: int
     access: Callable[[str], Awaitable[Mapping[str, Any]]]
     loaded: Callable[[Mapping[str, str]], None]
-    told: Callable[[str], None]
+    report: Callable[[str], None]
     stdout: int = 1
 
     async def run(self, stop: asyncio.Event) -> None:
@@ -62,7 +62,7 @@ class NodeWorkers:
         while not stop.is_set():
             code = await self._run_process(stop)
             if not stop.is_set():
-                self.told(f"the process of {self.file.name} ended with exit code {code}, and is restarted")
+                self.report(f"the process of {self.file.name} ended with exit code {code}, and is restarted")
                 await asyncio.sleep(RESTART_S)
 
     def _command(self, channel: int) -> list[str]:
@@ -118,6 +118,6 @@ class NodeWorkers:
             case {"functions": functions}:
                 self.loaded(functions)
             case {"failed": text}:
-                self.told(text)
+                self.report(text)
             case {"fatal": text}:
                 raise WrongUsage(text, state=f"no function of {self.file.name} runs")

@@ -62,8 +62,8 @@ async def check_quorum(shard: int, addresses: Sequence[NodeRoute]) -> None:
 
     A partitioned node reports quorum loss for many shards, so all responding nodes must agree.
     """
-    told = [answer for answer in (await first_answers(addresses)).values() if not isinstance(answer, ClusterError)]
-    if not told or not all(shard in status.shards_without_quorum for status in told):
+    statuses = [answer for answer in (await first_answers(addresses)).values() if not isinstance(answer, ClusterError)]
+    if not statuses or not all(shard in status.shards_without_quorum for status in statuses):
         return
     missing: list[str] = next((each["missing"] for each in await lost_quorums(addresses) if each["shard"] == shard), [])
     raise _no_leader(

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Final
 
 from cluster.ids import NodeId
-from cluster.shard.recovery.sources import has_quorum
+from cluster.raft.quorum import has_quorum
 from cluster.tools.status.halts import recovery_command
 
 Row = dict[str, Any]

@@ -86,10 +86,10 @@ def workers_added_up(rows: Rows) -> list[dict[str, Any]]:
         {
             "space": space,
             "principal": principal,
-            **{name: sum(each[name] for each in told) for name in ("in_work", "documents_waiting")},
-            **{name: max(each[name] for each in told) for name in ("oldest_ms", "behind_ms")},
+            **{name: sum(each[name] for each in reports) for name in ("in_work", "documents_waiting")},
+            **{name: max(each[name] for each in reports) for name in ("oldest_ms", "behind_ms")},
         }
-        for (space, principal), told in parts.items()
+        for (space, principal), reports in parts.items()
     ]
     return sorted(added, key=lambda each: (-each["behind_ms"], -each["oldest_ms"], each["space"], each["principal"]))
 

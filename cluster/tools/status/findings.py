@@ -108,8 +108,8 @@ def _stored_data(model: ClusterModel) -> Iterator[Finding]:
     for row in data.get("code_lost", ()):
         # Earlier code may be unused, and an error would block rolling restarts for as long as its source is not found.
         yield finding("error" if row["current"] else "warning", "lost_code", lost_code.describe(row), lost_code.REMEDY)
-    for told in frozen_warnings(data.get("frozen", ())):
-        yield finding("warning", "frozen", *told)
+    for texts in frozen_warnings(data.get("frozen", ())):
+        yield finding("warning", "frozen", *texts)
 
 
 def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:
@@ -232,11 +232,11 @@ def _slowness(data: dict[str, Any]) -> Iterator[Finding]:
     is_replaying = any(row["leads"] for row in data.get("replicas_replaying", ()))
     if not is_replaying and (slow := slow_answers(data["recent_work"])) is not None:
         yield finding("error", SLOW, *slow)
-    for told in long_work(data["recent_work"]):
-        yield finding("warning", "long", *told)
+    for texts in long_work(data["recent_work"]):
+        yield finding("warning", "long", *texts)
     for about, find in HINDRANCES.items():
-        for told in find(data["recent_work"]):
-            yield finding("warning", about, *told)
+        for texts in find(data["recent_work"]):
+            yield finding("warning", about, *texts)
     if (waiting := waiting_answers(data["recent_work"])) is not None:
         yield finding("note", "waiting", *waiting)
 
@@ -290,6 +290,6 @@ def _rest(rows: list[dict[str, Any]]) -> str:
     for row in rows:
         counts[row["state"]] = counts.get(row["state"], 0) + 1
     states = ", ".join(f"{count} {name}" for name, count in counts.items())
-    told = f" {rows[0]['state']}" if len(counts) == 1 else f": {states}"
+    summary = f" {rows[0]['state']}" if len(counts) == 1 else f": {states}"
     first = f": {rows[0]['why']}" if len({row["why"] for row in rows}) == 1 else ""
-    return f"{numbers([row['shard'] for row in rows])}{told}{first}"
+    return f"{numbers([row['shard'] for row in rows])}{summary}{first}"

@@ -53,10 +53,10 @@ def slow_answers(rows: Sequence[dict[str, Any]]) -> tuple[str, str] | None:
     total_ms = sum(row["busy_ms"] for row in busy)
     if not any(row["documents"] for row in busy):
         return text, "an operator can see the source of the load in moot status"
-    for kind, told in (("documents", _document), ("principals", _principal), ("spaces", _space)):
+    for kind, describe in (("documents", _document), ("principals", _principal), ("spaces", _space)):
         name, spent_ms = _most(busy, kind)
         if spent_ms >= MAIN * total_ms:
-            what, next_step = told(name, busy)
+            what, next_step = describe(name, busy)
             return f"{text}; {min(100, round(100 * spent_ms / total_ms))} % of {whose} goes to {what}", next_step
     return (
         f"{text}; no single document, space or user dominates {whose}",

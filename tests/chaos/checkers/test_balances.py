@@ -28,7 +28,7 @@ def refuse_and_run(sent_ms: float, *, runs_first: bool) -> None:
     checker, refusal = Balances(world), Reply(1, failure=failure_of(BalanceExhausted("used up")))
     if runs_first:
         checker.ran(MagicMock(), SHARD, INDEX, 0, COMMAND)
-    checker.told(refusal, (SPACE, COMMAND.key, COMMAND.session, COMMAND.sequence), sent_ms)
+    checker.record_reply(refusal, (SPACE, COMMAND.key, COMMAND.session, COMMAND.sequence), sent_ms)
     if not runs_first:
         checker.ran(MagicMock(), SHARD, INDEX, 0, COMMAND)
 

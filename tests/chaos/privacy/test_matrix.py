@@ -70,7 +70,7 @@ def test_a_class_that_shows_nothing_fails_its_control(monkeypatch: pytest.Monkey
 def test_a_circumstance_counts_only_if_the_product_took_its_path() -> None:
     pair = (("action", "hidden write"), ("circumstance", "crowd"))
     matrix = Matrix(1)
-    for exit, forms_crowds in (("presence", False), ("read", True)):
+    for exit, forms_groups in (("presence", False), ("read", True)):
         case = Case.parse(f"field/field policy/plain/{exit}/hidden write/crowd")
         matrix.run_class(case.shape, [case])
-        assert (pair not in matrix.unreached) is forms_crowds
+        assert (pair not in matrix.unreached) is forms_groups

@@ -47,7 +47,7 @@ def leader_without(world: World, name: Name) -> SimulatedNode:
 def rot_at_leader(world: World, name: Name) -> None:
     """Let a record rot that nobody reads any more."""
     leader = leader_without(world, name)
-    key = keys.record(keys.records_prefix(SHARD, leader.core.replicas[SHARD].cache.generation), DocumentId(*name))
+    key = keys.checkpoint(keys.checkpoints_prefix(SHARD, leader.core.replicas[SHARD].cache.generation), DocumentId(*name))
     value = leader.disk.peek(Family.RECORDS, key)
     assert value is not None
     leader.disk.corrupt(Family.RECORDS, key, value[:-1] + bytes([value[-1] ^ 1]))

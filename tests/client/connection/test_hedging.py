@@ -25,7 +25,7 @@ def _stay(monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def test_a_client_switches_gateways_when_its_own_hangs() -> None:
     async with gateways(2, "c1") as cluster, Relay(cluster.addresses[0]) as hanging:
-        cluster.told = [cluster.addresses[1]]
+        cluster.advertised = [cluster.addresses[1]]
         async with connect(hanging.address, principal=ALICE, settings=QUICK) as client:
             document = client.document("text", "a")
             await document.create()
@@ -54,7 +54,7 @@ async def test_behind_a_load_balancer_a_new_connection_leads_to_another_gateway(
 async def test_a_client_stays_with_a_gateway_that_eventually_responds() -> None:
     """The others are no faster. What was opened there is closed again."""
     async with gateways(2, "c1") as cluster, Relay(cluster.addresses[0]) as busy, Relay(cluster.addresses[1]) as other:
-        cluster.told = [other.address]
+        cluster.advertised = [other.address]
         async with connect(busy.address, principal=ALICE, settings=QUICK) as client:
             await client.create("text", "a")
             other.silent = busy.silent = True

@@ -99,5 +99,5 @@ class Linked(Stage):
 
     def update(self, link: str, epoch: int, index: int, value: Any = None, *, gone: bool = False, hops: int = 0) -> Outcome:
         """An update as a leader logs it. Raises what `expect` raises."""
-        told = {"link": link, "epoch": epoch, "index": index, "hops": hops, "present": not gone, "value": value}
-        return self.fire(LINK_CHANNEL, json.dumps(told).encode(), Principal("documents", "moot"), 0)
+        update = {"link": link, "epoch": epoch, "index": index, "hops": hops, "present": not gone, "value": value}
+        return self.fire(LINK_CHANNEL, json.dumps(update).encode(), Principal("documents", "moot"), 0)

@@ -176,14 +176,14 @@ def test_a_linked_value_is_retained_when_a_handler_fails() -> None:
 
 def test_only_documents_with_link_handlers_are_woken_and_a_dump_records_that(room: Linked) -> None:
     told = Linked("Room", source=TOLD)
-    assert [waits_of(each.instance.dump()).woken for each in (room, told)] == [False, True]
+    assert [waits_of(each.instance.dump()).has_link_handlers for each in (room, told)] == [False, True]
     assert [each.instance.links is not None and each.instance.links.wakes for each in (room, told)] == [False, True]
 
 
 def test_a_fork_is_woken_like_its_original() -> None:
     room = seated(Linked("Room", source=TOLD))
     forked = room.program.load(DocumentId("room", "two"), disarmed(room.instance.dump()))
-    assert waits_of(forked.dump()).woken
+    assert waits_of(forked.dump()).has_link_handlers
 
 
 @pytest.mark.parametrize(

@@ -58,10 +58,10 @@ def after_first(code: Any) -> Any:
 def agreed(code: Any) -> Outcome:
     """The outcome of the second command, which must not depend on whether the document was loaded before."""
     running = after_first(code)
-    told = []
+    results = []
     for instance in (running, code.load(STAGE, running.dump())):
         outcome = run(instance, "second")
-        told.append((outcome.code, outcome.answer, outcome.steps, outcome.writes, instance.dump(), instance.size_bytes()))
+        results.append((outcome.code, outcome.answer, outcome.steps, outcome.writes, instance.dump(), instance.size_bytes()))
         assert instance.size_bytes() == code.load(STAGE, instance.dump()).size_bytes()
-    assert told[0] == told[1]
+    assert results[0] == results[1]
     return outcome

@@ -28,7 +28,7 @@ class Pair:
         self.client = h2.connection.H2Connection(config)
         self.client.initiate_connection()
         self.events: list[Event] = []
-        self.told: list[h2.events.Event] = []
+        self.client_events: list[h2.events.Event] = []
         self.exchange()
 
     def exchange(self) -> None:
@@ -39,7 +39,7 @@ class Pair:
                 self.events += self.server.receive(sent, self.now_ms)
             answered = self.server.take() if self.server.has_output else b""
             if answered:
-                self.told += self.client.receive_data(answered)
+                self.client_events += self.client.receive_data(answered)
             if not sent and not answered:
                 return
 
@@ -59,9 +59,11 @@ class Pair:
 
     def answered(self, stream: Stream) -> bytes:
         """The body that the client received."""
-        found = [each for each in self.told if isinstance(each, h2.events.DataReceived) and each.stream_id == stream.id]
+        found = [
+            each for each in self.client_events if isinstance(each, h2.events.DataReceived) and each.stream_id == stream.id
+        ]
         return b"".join(each.data for each in found)
 
     def ended(self, stream: Stream) -> bool:
         """Whether the client saw the end of the response."""
-        return any(isinstance(each, h2.events.StreamEnded) and each.stream_id == stream.id for each in self.told)
+        return any(isinstance(each, h2.events.StreamEnded) and each.stream_id == stream.id for each in self.client_events)

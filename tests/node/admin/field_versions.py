@@ -27,8 +27,8 @@ class Notes(Document, version={version}, on_missing="create"):
 
 
 def code(version: int, name: str, item: str, was: str = "", was_item: str = "") -> str:
-    told = [f', was="{each}"' if each else "" for each in (was, was_item)]
-    return HEAD.format(version=version, name=name, item=item, was=told[0], was_item=told[1])
+    options = [f', was="{each}"' if each else "" for each in (was, was_item)]
+    return HEAD.format(version=version, name=name, item=item, was=options[0], was_item=options[1])
 
 
 def files(source: str) -> list[dict[str, object]]:

@@ -19,7 +19,7 @@ async def test_records_are_durable_although_the_storage_engine_stalled() -> None
     assert client.insist(Kind.CREATE, "a").failure is None
     assert client.insist(Kind.SEND, "a", "add", {"amount": 4}).failure is None
     node = world.leader("a")
-    cache = node.core.replicas[node.core.router.shard_of("tally", "a")].cache
+    cache = node.core.replicas[node.core.routing.shard_of("tally", "a")].cache
     record = cache.get("tally", "a").record()
     assert cache.stored(DocumentId("tally", "a")) != record
     loop = SimpleNamespace(turns=0, run_long=lambda work: work())

@@ -24,7 +24,7 @@ async def test_a_drain_does_not_cancel_a_decommission() -> None:
     leaving = RegisteredNode(NodeId("n2"), MembershipState.DECOMMISSIONING, b"", "10.0.0.2", 7401, 7402, 7400)
     core = SimpleNamespace(
         metadata=SimpleNamespace(current=ClusterMetadata(nodes=(leaving,))),
-        router=SimpleNamespace(map=SimpleNamespace(shards=())),
+        routing=SimpleNamespace(map=SimpleNamespace(shards=())),
     )
     nothing_sent = SimpleNamespace(registered_node=lambda name: leaving)
     request = {"node_id": "n2", "standing": "NODE_STANDING_DRAINING", "dry_run": False}
@@ -44,8 +44,8 @@ def test_no_node_is_removed_while_a_shard_has_no_leader() -> None:
             node.crash()
     world.run_until(lambda: not leader.core.replicas[ShardId(1)].leads)
     world.run(1_000)
-    for shard in core.router.map.shards:
-        core.router.hint(shard.shard, leader.name)
+    for shard in core.routing.map.shards:
+        core.routing.hint(shard.shard, leader.name)
     assert _empty_nodes(core) == []
 
 

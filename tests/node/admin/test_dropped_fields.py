@@ -110,10 +110,10 @@ async def test_a_node_that_is_unaware_of_a_split_misses_nothing_in_the_new_shard
     ):
         await client.admin("DeploySpace", space="notes", files=files(FIRST))
         await client.send("notes", "a", "add", {"text": "precious"})
-        before, at = node.core.router.map, key_hash("notes", "a")
+        before, at = node.core.routing.map, key_hash("notes", "a")
         (shard,) = (each.shard for each in before.shards if each.start <= at < each.end)
         await client.admin("SplitShard", shard_id=shard, at=at)
-        await comes(lambda: len(node.core.router.map.shards) > len(before.shards))
+        await comes(lambda: len(node.core.routing.map.shards) > len(before.shards))
         await client.read("notes", "a")
 
         async def call(method: Any, _shard: int, request: Any) -> Any:
@@ -121,12 +121,12 @@ async def test_a_node_that_is_unaware_of_a_split_misses_nothing_in_the_new_shard
             return await answer(cast(Any, SimpleNamespace(core=node.core, loop=node.loop)), request)
 
         behind: Any = SimpleNamespace(
-            core=SimpleNamespace(router=SimpleNamespace(map=before)), leaders=SimpleNamespace(call=call)
+            core=SimpleNamespace(routing=SimpleNamespace(map=before)), leaders=SimpleNamespace(call=call)
         )
         assert await deployments._held(behind, node.core.metadata.space("notes"), ["name"], Plan()) == ["name"]
         with pytest.raises(Unavailable, match="was just split"):
             await deployments._pending_handlers(behind, "notes", frozenset({"remind"}))
-        behind.core.router.map = node.core.router.map
+        behind.core.routing.map = node.core.routing.map
         assert await deployments._pending_handlers(behind, "notes", frozenset({"remind"})) == frozenset()
         known = node.core.metadata.space("notes")
         assert await deployments._held(behind, known, ["label"], Plan()) == []

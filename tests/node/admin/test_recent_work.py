@@ -50,7 +50,7 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     core = SimpleNamespace(
         context=SimpleNamespace(work=work, scheduler=scheduler, chains=SimpleNamespace(looping=lambda: looping)),
         metadata=SimpleNamespace(current=SimpleNamespace(access=access), find_space=lambda name: space),
-        router=SimpleNamespace(shard_of=lambda space, key: 2),
+        routing=SimpleNamespace(shard_of=lambda space, key: 2),
         replicas=dict.fromkeys((1, 2), SimpleNamespace(request_tracker=request_tracker)),
         clients=SimpleNamespace(streams=SimpleNamespace(watches_held=lambda: Counter({"wall@acme": 70}))),
         liveness=SimpleNamespace(expected_ms=heard_ms.get),

@@ -125,7 +125,7 @@ class Worker:
 
     def __init__(self, world: World, client: Client, who: str = "bob", space: str = "clock") -> None:
         self.world, self.client, self.who, self.space = world, client, who, space
-        self.shard = client.node.core.router.shard_of(space, "a")
+        self.shard = client.node.core.routing.shard_of(space, "a")
 
     def order(self, **order: Any) -> int:
         operation = Operation(next(NUMBERS), Kind.WORK, self.space, "", f"{self.who}@acme", payload=msgspec.json.encode(order))

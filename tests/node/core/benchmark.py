@@ -65,8 +65,8 @@ def main() -> None:
     commands = BATCH * BATCHES
     print(f"{commands} commands a round, {BATCH} an entry, {DOCUMENTS} documents, three replicas in one thread")
     ratios = {"median": median(spent[True]) / median(spent[False]), "least": min(spent[True]) / min(spent[False])}
-    told = ", ".join(f"{how} {ratio:.3f}" for how, ratio in ratios.items())
-    print(f"with the digest / without, of {rounds} rounds each: {told}")
+    summary = ", ".join(f"{how} {ratio:.3f}" for how, ratio in ratios.items())
+    print(f"with the digest / without, of {rounds} rounds each: {summary}")
     print(f"with: {min(spent[True]) / commands * 1e6:.1f} us of processor time a command, all replicas and the client")
     digest = AppliedDigest(LogIndex(0))
     chains = bytes(32 * DOCUMENTS)

@@ -114,7 +114,7 @@ def name_of(client: Client, number: int, who: str) -> str:
     return connection_name(Principal(who, "acme"), (client.node.name, client.number), number)
 
 
-def told_in_turn(heard: list[str]) -> Counter[str]:
+def count_arrivals(heard: list[str]) -> Counter[str]:
     """How often each connection came, from a list of arrivals and departures. Every departure must follow its arrival."""
     there: set[str] = set()
     came: Counter[str] = Counter()

@@ -102,6 +102,6 @@ def settled(world: World, members: int) -> bool:
     held: set[tuple[ReplicaId, NodeId]] = {
         (node.core.replicas[SHARD].replica, node.name) for node in world.nodes.values() if SHARD in node.core.replicas
     }
-    maps = [node.core.router.map.shard(SHARD).replicas for node in world.nodes.values()]
+    maps = [node.core.routing.map.shard(SHARD).replicas for node in world.nodes.values()]
     named = [{(place.replica, place.node) for place in replicas} for replicas in maps]
     return len(places) == members and held == places and not now.learners and all(each == places for each in named)

@@ -93,7 +93,7 @@ def led_by_one_that_differs() -> tuple[World, SimulatedNode]:
 
 
 def replica_of(node: SimulatedNode, key: str = "a") -> ShardReplica:
-    return node.core.replicas[node.core.router.shard_of("board", key)]
+    return node.core.replicas[node.core.routing.shard_of("board", key)]
 
 
 def leader_of(world: World) -> SimulatedNode:

@@ -82,7 +82,7 @@ def recover(world: World, *lost: str, steps: int = 0, store=None, **options) -> 
 
 def recovered_epoch(world: World, key: str) -> int:
     """The first epoch of a document in the timeline that a recovery of its shard has begun."""
-    shard = survivors(world, names())[0].core.router.shard_of("tally", key)
+    shard = survivors(world, names())[0].core.routing.shard_of("tally", key)
     timeline = world.leader_of(shard).core.replicas[shard].raft.configuration.lineage.timeline
     assert timeline > 0, f"shard {shard} was not recovered"
     return timeline * EPOCHS_SKIPPED + 1

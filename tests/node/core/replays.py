@@ -11,7 +11,7 @@ from tests.node.core.world import World
 
 def replayed(world: World, space: str, key: str) -> tuple[list[str], Verdict]:
     """How each command ended, and the verdict. The document must not have been deleted."""
-    shard = next(iter(world.nodes.values())).core.router.shard_of(space, key)
+    shard = next(iter(world.nodes.values())).core.routing.shard_of(space, key)
     core = world.leader_of(shard).core
     live = core.replicas[shard].cache.get(space, key)
     found = core.replicas[shard].stored.history.read(live.id, live.epoch, 1, live.index)

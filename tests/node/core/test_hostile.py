@@ -110,10 +110,10 @@ def test_a_forwarded_operation_that_gateways_would_block_is_rejected_without_a_c
 
 def test_an_operation_for_another_shards_document_is_refused_as_a_stale_route(monkeypatch: pytest.MonkeyPatch) -> None:
     world, leader, follower = started(shards=2)
-    router = world.nodes[NodeId("n1")].core.router
-    elsewhere = next(key for key in "bcdefgh" if router.shard_of("tally", key) != router.shard_of("tally", "a"))
+    routing = world.nodes[NodeId("n1")].core.routing
+    elsewhere = next(key for key in "bcdefgh" if routing.shard_of("tally", key) != routing.shard_of("tally", "a"))
     answers = answers_to(follower, monkeypatch)
-    item = ForwardItem(router.shard_of("tally", "a"), 9, [Operation(5, Kind.CREATE, "tally", elsewhere, "a@b", payload=b"{}")])
+    item = ForwardItem(routing.shard_of("tally", "a"), 9, [Operation(5, Kind.CREATE, "tally", elsewhere, "a@b", payload=b"{}")])
     leader.receive(follower.name, Lane.RAFT, item)
     world.run(100)
     assert [reply.failure.reason for reply in answers if reply.failure] == ["STALE_ROUTE"]
@@ -144,7 +144,7 @@ def test_a_malformed_raft_message_has_no_other_effect(message: Message) -> None:
 def test_a_message_that_contradicts_raft_stops_that_replica_and_not_the_node() -> None:
     """Only the leader of a term appends entries in it. If two do, an operator has to decide which one is right."""
     world, leader, _ = started(shards=2)
-    shard = leader.core.router.shard_of("tally", "a")
+    shard = leader.core.routing.shard_of("tally", "a")
     replica = leader.core.replicas[shard]
     liar = next(place for place in replica.shard.replicas if place.node != leader.name)
     message = AppendEntries(replica.raft.term, replica.raft.last_index, replica.raft.term, LogIndex(0), [])

@@ -115,7 +115,7 @@ def test_a_document_changes_its_language_under_load_and_back(tmp_path: Path, lan
     deploy(module, 1)
     world.tell_system("configure", {"space": SPACE, "steps_max": STEPS_MAX})
     assert client.insist(Kind.CREATE, "one", "", {"title": "A vase"}, space=SPACE).failure is None
-    leader = world.leader_of(client.node.core.router.shard_of(SPACE, "one"))
+    leader = world.leader_of(client.node.core.routing.shard_of(SPACE, "one"))
     watcher = world.client(next(name for name in world.names if name != leader.name))
     watcher.call(Kind.WATCH, "one", "", None, space=SPACE, epoch=0, index=-1, credit=1 << 40)
     speakers = [

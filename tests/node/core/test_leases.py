@@ -239,7 +239,7 @@ def test_a_dead_leader_is_replaced_soon_after_its_lease_expires() -> None:
     died_ms = world.now_ms
     leader.crash()
     others = [node for node in world.nodes.values() if node is not leader]
-    shard = leased.other.core.router.shard_of("tally", "a")
+    shard = leased.other.core.routing.shard_of("tally", "a")
     world.run_until(lambda: any(node.core.replicas[shard].serves for node in others))
     waited_ms = world.now_ms - died_ms
     assert LEASES.election_timeout_ms_min - 150 < waited_ms < LEASES.election_timeout_ms_min + 4 * LEASES.stagger_ms

@@ -31,7 +31,7 @@ def settled_bytes(shards: int) -> int:
     try:
         world, _ = tallies(shards=shards, raft=RaftConfig())
         asleep = [replica.raft for node in world.nodes.values() for replica in node.core.replicas.values()]
-        world.run_until(lambda: all(raft.asleep for raft in asleep))
+        world.run_until(lambda: all(raft.quiesced for raft in asleep))
         assert all(raft.tail_bytes == 0 for raft in asleep), "entries of a sleeper are on disk alone"
         gc.collect()
         engine = [tracemalloc.Filter(False, str(module.__file__)) for module in (keys, memory)]

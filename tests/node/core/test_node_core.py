@@ -335,10 +335,10 @@ def test_listing_pages_through_all_shards() -> None:
 
 def test_a_suspected_command_halts_only_its_shard_until_it_is_isolated() -> None:
     world, client = tallies(*"abcdef", shards=2)
-    router = world.nodes[NodeId("n1")].core.router
-    shard = router.shard_of("tally", "a")
-    other = next(key for key in "bcdef" if router.shard_of("tally", key) != shard)
-    same = next((key for key in "bcdef" if router.shard_of("tally", key) == shard), "a")
+    routing = world.nodes[NodeId("n1")].core.routing
+    shard = routing.shard_of("tally", "a")
+    other = next(key for key in "bcdef" if routing.shard_of("tally", key) != shard)
+    same = next((key for key in "bcdef" if routing.shard_of("tally", key) == shard), "a")
     leader = world.leader("a")
     index = leader.core.replicas[shard].raft.last_index + 1
     for node in world.nodes.values():
@@ -362,7 +362,7 @@ def test_a_suspected_command_halts_only_its_shard_until_it_is_isolated() -> None
 def test_halted_replicas_catch_up_a_shorter_log_to_their_halt_position() -> None:
     """The two replicas with the newest entries are halted and do not campaign. The third cannot win without those entries."""
     world, _ = tallies("a", shards=1)
-    shard = world.nodes[NodeId("n1")].core.router.shard_of("tally", "a")
+    shard = world.nodes[NodeId("n1")].core.routing.shard_of("tally", "a")
     leader = world.leader("a")
     behind = next(node for node in world.nodes.values() if node is not leader)
     behind.crash(lose_unsynced=False)
@@ -409,7 +409,7 @@ def test_commands_are_batched_while_the_previous_entry_is_in_flight() -> None:
     world, _ = tallies("a")
     leader = world.leader("a")
     inside = world.client(leader.name)
-    replica = leader.core.replicas[leader.core.router.shard_of("tally", "a")]
+    replica = leader.core.replicas[leader.core.routing.shard_of("tally", "a")]
     leader.skip_slow_start("add")
     world.sync_ms = lambda: 40.0
     first = replica.raft.last_index

@@ -16,7 +16,7 @@ from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.peers.liveness import Fenced
 from cluster.node.core.routers import AttachedRouter
 from cluster.shard.messages.ready import AnswerItem, CompiledItem, MetadataReply, ReadyBuilder
-from cluster.shard.reads.viewers import USUAL_CROWDS
+from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS
 from tests.node.core.world import SimulatedNode, World, failure_of, tallies
 
 
@@ -34,7 +34,7 @@ def attach(world: World, name: str) -> SimulatedNode:
 def test_the_leader_sends_a_change_once_per_router(monkeypatch: pytest.MonkeyPatch) -> None:
     world, writer = tallies("a", shards=1, registry=True)
     routers = [attach(world, name).name for name in ("r1", "r2", "r3")]
-    viewers = [world.client(router) for router in routers for _ in range(USUAL_CROWDS.viewers_min)]
+    viewers = [world.client(router) for router in routers for _ in range(DEFAULT_GROUP_LIMITS.viewers_min)]
     for viewer in viewers:
         viewer.submit(Kind.WATCH, "a")
     sent: Counter[NodeId] = Counter()

@@ -139,8 +139,8 @@ def test_candidates_without_a_majority_do_not_block_other_elections() -> None:
 def test_a_node_without_a_replica_learns_the_leader_from_rejections() -> None:
     """Otherwise it would ask the replicas in turn for every operation, and two of three would be refused."""
     world, _ = tallies("a", nodes=5, shards=5)
-    router = world.nodes[NodeId("n1")].core.router
-    shard = router.map.shard(router.shard_of("tally", "a"))
+    routing = world.nodes[NodeId("n1")].core.routing
+    shard = routing.map.shard(routing.shard_of("tally", "a"))
     outside = next(name for name in world.names if shard.replica_on(name) is None)
     asking = world.client(outside)
     asking.insist(Kind.READ, "a")
@@ -227,7 +227,7 @@ def test_a_stream_that_ends_concerns_only_the_shards_that_it_watched(monkeypatch
     last = watchers.pop()
     last.node.driver.close_stream(last.number)
     world.run(50)
-    assert told == [world.nodes[client.node.name].core.router.shard_of("tally", "d31")]
+    assert told == [world.nodes[client.node.name].core.routing.shard_of("tally", "d31")]
     open_now = [len(replica.fanout) for node in world.nodes.values() for replica in node.core.replicas.values()]
     assert sum(open_now) == 31
 

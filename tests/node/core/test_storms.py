@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
+from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
 from tests.node.core.actors import Actor, FreshReader, Racer, ReaderOf, Recreator, Watcher, Writer, settle
 from tests.node.core.storm import MESSAGES, Storm, check_healthy, check_survived
 from tests.node.core.world import SHORT_LOGS, World
@@ -23,9 +23,14 @@ SEEDS = 12
 @pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 4)))
 def test_acknowledged_writes_survive_random_faults(seed: int) -> None:
     cache_bytes_max = 1 << 24 if seed % 3 else 16_000
-    crowds = WatchGroupLimits(1, 1, 1) if seed % 2 else USUAL_CROWDS
+    watch_group_limits = WatchGroupLimits(1, 1, 1) if seed % 2 else DEFAULT_GROUP_LIMITS
     world = World(
-        shards=2, seed=seed, compaction=SHORT_LOGS, cache_bytes_max=cache_bytes_max, checkpoints=seed % 5 != 4, crowds=crowds
+        shards=2,
+        seed=seed,
+        compaction=SHORT_LOGS,
+        cache_bytes_max=cache_bytes_max,
+        checkpoints=seed % 5 != 4,
+        watch_group_limits=watch_group_limits,
     )
     world.start("a", "b")
     won: dict[str, int] = {}

@@ -72,7 +72,7 @@ def test_a_corrupt_replica_is_repaired_by_a_quiescent_leader_that_it_had_lost_tr
     leader = world.leader("a")
     sick = world.others(leader)[0]
     replica = sick.core.replicas[SHARD]
-    world.run_until(lambda: leader.core.replicas[SHARD].raft.asleep and replica.raft.asleep)
+    world.run_until(lambda: leader.core.replicas[SHARD].raft.quiesced and replica.raft.quiesced)
     world.cut_off(sick.name, leader.name)
     replica.found_unreadable("rot", sick.core._turn)
     sick.core.replica_changed(replica, world.now_ms)
@@ -163,14 +163,14 @@ def test_alarms_continue_when_a_halted_leader_resumes_in_its_term() -> None:
     assert view(client, "a")["rung"] == ["x"] * 4
 
 
-@pytest.mark.parametrize("work", ["count_on", "housekeep"])
+@pytest.mark.parametrize("work", ["advance_scans", "housekeep"])
 def test_a_leader_that_cannot_run_the_code_of_an_aggregate_hands_over(work: str, monkeypatch: pytest.MonkeyPatch) -> None:
     world = started()
     leader = world.leader("a")
     replica = disable(leader)
     monkeypatch.setattr(Totals, work, lambda totals, *given: totals._begin(leader.core.metadata.space("tally")))
     replica.cache.totals = Totals(replica.cache, replica.cache._records, replica.metadata, replica.programs, float, set())
-    replica.cache.totals._awaited = work == "count_on"
+    replica.cache.totals._awaited = work == "advance_scans"
     leader.core._schedule.ready[SHARD] = leader.core._schedule.untidy[SHARD] = None
     world.run_until(lambda: leads(world) not in ([], [leader.name]))
     assert "a package is missing" in replica.health.halted

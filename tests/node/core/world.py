@@ -30,7 +30,7 @@ from cluster.shard.compaction import CompactionConfig
 from cluster.shard.map import nodes as registry
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.failures import HandlerFailure
-from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
+from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
 from cluster.shard.storage.memory import MemoryEngine
 from cluster.shard.system.program import OPERATOR
 from cluster.simulate.driver import CoreDriver
@@ -199,7 +199,7 @@ class SimulatedNode:
                 raft=world.raft,
                 core=world.core,
                 compaction=world.compaction,
-                crowds=world.crowds,
+                watch_group_limits=world.watch_group_limits,
                 cluster_id=world.cluster_id,
             )
         )
@@ -302,11 +302,11 @@ class World:
         core: CoreConfig | None = None,
         replication_factor: int = 3,
         registry: bool = False,
-        crowds: WatchGroupLimits = USUAL_CROWDS,
+        watch_group_limits: WatchGroupLimits = DEFAULT_GROUP_LIMITS,
         cluster_id: bytes = b"",
     ) -> None:
         self.cluster_id = cluster_id
-        self.crowds = crowds
+        self.watch_group_limits = watch_group_limits
         self.registry = registry or (core is not None and core.placement is not None)
         self.raft = raft or RaftConfig(invariants_checked=True)
         self.core = core or CoreConfig()
@@ -469,7 +469,7 @@ class World:
         self.run_until(self.settled)
         client = self.client("n1")
         payload: dict[str, object] = {
-            "shard_map": base64.b64encode(self.nodes[NodeId("n1")].core.router.map.encode()).decode(),
+            "shard_map": base64.b64encode(self.nodes[NodeId("n1")].core.routing.map.encode()).decode(),
             "nodes": [self.listed(name) for name in self.first] if self.registry else [],
             "replication_factor": self.replication_factor,
         }
@@ -489,7 +489,7 @@ class World:
 
     def shard_of(self, key: str, space: str = "tally") -> ShardId:
         """The shard of space/key, as the first node knows."""
-        return next(iter(self.nodes.values())).core.router.shard_of(space, key)
+        return next(iter(self.nodes.values())).core.routing.shard_of(space, key)
 
     def leader(self, key: str, space: str = "tally") -> SimulatedNode:
         """The leader of the shard of space/key."""

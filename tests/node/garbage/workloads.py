@@ -163,7 +163,7 @@ async def deployments(site: Site) -> None:
 
 
 async def moves_and_splits(site: Site) -> None:
-    shard = site.nodes[0].core.router.shard_of(SPACE, "rows")
+    shard = site.nodes[0].core.routing.shard_of(SPACE, "rows")
     target, source = sorted(site.nodes, key=lambda node: shard in node.core.replicas)
     async with site.client.watch(SPACE, "rows") as watch:
         await anext(watch)

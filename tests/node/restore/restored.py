@@ -33,8 +33,8 @@ def restored(
     plan = plan_restore(archive, at_ms, latest=latest, before_gaps=before_gaps, skip_unreadable=skip_unreadable)
     engine = MemoryEngine()
     owner = RegisteredNode(NODE, MembershipState.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
-    told = list(Restore(archive, plan, number, engine, owner).run(store.world.wall_ms))
-    assert told == plan.objects
+    progress = list(Restore(archive, plan, number, engine, owner).run(store.world.wall_ms))
+    assert progress == plan.objects
     world = World(1, shards=len(plan.shard_map.shards) - 1, seed=2, registry=True, **more)  # type: ignore[arg-type]
     world.now_ms = store.world.now_ms
     world.first = []
@@ -53,6 +53,6 @@ def comparable(body: bytes) -> DocumentCheckpoint:
 
 def record(world: World, key: str, space: str = "tally") -> DocumentCheckpoint:
     """What the leader of a document has, as `comparable`."""
-    shard = next(iter(world.nodes.values())).core.router.shard_of(space, key)
+    shard = next(iter(world.nodes.values())).core.routing.shard_of(space, key)
     live = world.leader_of(shard).core.replicas[shard].cache.get(space, key)
     return comparable(live.record())

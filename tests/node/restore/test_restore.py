@@ -80,7 +80,7 @@ def test_cold_documents_are_restored_too(monkeypatch: pytest.MonkeyPatch) -> Non
 def last_command(world: World, key: str) -> StoredCommands | None:
     """The last row of a document's history, as some node has it."""
     core = next(iter(world.nodes.values())).core
-    return core.replicas[core.router.shard_of("tally", key)].stored.history.last(DocumentId("tally", key))
+    return core.replicas[core.routing.shard_of("tally", key)].stored.history.last(DocumentId("tally", key))
 
 
 def test_every_document_is_restored_and_its_session_continues() -> None:
@@ -107,7 +107,7 @@ def test_every_document_is_restored_and_its_session_continues() -> None:
 def begins_with_record(world: World, document: DocumentId) -> bool:
     """Whether a history begins with the last base, and has the record that the document had there. Otherwise it is whole."""
     core = world.nodes[NODE].core
-    replica = core.replicas[core.router.shard_of(document.space, document.key)]
+    replica = core.replicas[core.routing.shard_of(document.space, document.key)]
     first = replica.stored.history.first(document)
     assert first is not None
     record = first_record(replica.cache, replica.stored.history, document)
@@ -292,7 +292,7 @@ def split(world: World, store: Store) -> None:
     world.tell_system("split", {"shard": PARENT, "at": hashes[len(hashes) // 2]})
     for _ in range(100):
         store.run(50)
-        if all(CHILD in [each.shard for each in node.core.router.map.shards] for node in world.nodes.values()):
+        if all(CHILD in [each.shard for each in node.core.routing.map.shards] for node in world.nodes.values()):
             return
     raise AssertionError("the shard was not split")
 

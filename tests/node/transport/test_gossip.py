@@ -164,7 +164,7 @@ async def test_a_node_without_peers_leaves_without_waiting(monkeypatch: pytest.M
     n0, _, _ = trio()
     async with n0:
         await asyncio.wait_for(n0.transport.leave(), TIMEOUT_S)
-        assert n0.transport.core.news_waiting, "nobody was told"
+        assert n0.transport.core.updates_waiting, "nobody was told"
 
 
 async def test_removed_ids_are_forgotten_permanently() -> None:

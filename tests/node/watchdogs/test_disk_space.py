@@ -72,7 +72,7 @@ def test_reported_free_space_agrees_with_the_behavior_of_the_node_despite_roundi
     for room in (least, least - 1):
         disk.room = room
         space.look(0.0)
-        told.append([space.told_mib(free) for free in (None, 64, 66, 72)])
+        told.append([space.advertised_mib(free) for free in (None, 64, 66, 72)])
     assert told == [[None, 66, 66, 72], [None, 64, 65, 65]]
 
 

@@ -33,7 +33,7 @@ def erase(parts: Parts, *, history: bool = False, **more: object) -> LogCommand:
     return parts.command(CommandKind.ERASE, "a", ERASE_CHANNEL, order, principal="root@acme", **more)  # type: ignore[arg-type]
 
 
-def told() -> Parts:
+def with_forgotten_secret() -> Parts:
     """A document that was told a secret and has forgotten it. Its history has it, and the answers of a session."""
     parts = Parts()
     parts.apply(parts.create("a", session=SESSION, sequence=1))

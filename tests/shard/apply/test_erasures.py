@@ -11,7 +11,7 @@ from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, FREEZE_AFTER_POISON, decode_record
 from cluster.shard.model.entries import CommandKind
-from tests.shard.apply.operations import SECRET, SESSION, erase, holds_secret, kept, stored, told
+from tests.shard.apply.operations import SECRET, SESSION, erase, holds_secret, kept, stored, with_forgotten_secret
 from tests.shard.parts import Parts
 
 
@@ -21,7 +21,7 @@ def reason(reply: Reply) -> str:
 
 @pytest.mark.parametrize("history", [False, True])
 def test_nothing_of_an_erased_history_is_stored(history: bool) -> None:
-    parts = told()
+    parts = with_forgotten_secret()
     assert holds_secret(parts)
     (reply,) = parts.apply(erase(parts, history=history))
     assert (reply.failure, reply.epoch, reply.index) == (None, 1, 4)
@@ -31,7 +31,7 @@ def test_nothing_of_an_erased_history_is_stored(history: bool) -> None:
 
 
 def test_an_erased_document_can_be_created_again() -> None:
-    parts = told()
+    parts = with_forgotten_secret()
     parts.apply(erase(parts))
     assert reason(parts.apply(parts.add("a", 1))[0]) == "DOCUMENT_DELETED"
     (created,) = parts.apply(parts.create("a"))
@@ -39,7 +39,7 @@ def test_an_erased_document_can_be_created_again() -> None:
 
 
 def test_clients_continue_and_nothing_runs_again() -> None:
-    parts = told()
+    parts = with_forgotten_secret()
     parts.apply(parts.add("a", 5, session=b"a key of 16 byte", sequence=0))
     parts.apply(erase(parts, history=True))
     again = parts.apply(parts.add("a", 5, session=b"a key of 16 byte", sequence=0))
@@ -59,7 +59,7 @@ def test_what_came_before_in_the_same_entry_is_erased_too() -> None:
 
 
 def test_a_deleted_document_still_has_a_history_to_erase() -> None:
-    parts = told()
+    parts = with_forgotten_secret()
     parts.apply(parts.command(CommandKind.DELETE, "a"))
     assert holds_secret(parts)
     assert parts.apply(erase(parts))[0].failure is None
@@ -67,7 +67,7 @@ def test_a_deleted_document_still_has_a_history_to_erase() -> None:
 
 
 def test_a_repeated_order_erases_once() -> None:
-    parts = told()
+    parts = with_forgotten_secret()
     order = erase(parts, session=b"a key of 16 byte")
     first, second = parts.apply(order), parts.apply(order)
     assert first == second
@@ -76,7 +76,7 @@ def test_a_repeated_order_erases_once() -> None:
 
 def test_replicas_that_differed_before_still_differ() -> None:
     """Else a wrong state would never be found: the old chain is gone."""
-    one, other = told(), told()
+    one, other = with_forgotten_secret(), with_forgotten_secret()
     one.live("a").instance.numbers.append(1)  # type: ignore[union-attr]
     for parts in (one, other):
         parts.apply(erase(parts, history=True))
@@ -88,7 +88,7 @@ def test_replicas_that_differed_before_still_differ() -> None:
 
 def test_the_chain_reveals_nothing_about_erased_history() -> None:
     """The seeds of old commands are in other histories, so a chain that was made from them could be guessed."""
-    one, other = told(), Parts()
+    one, other = with_forgotten_secret(), Parts()
     other.apply(other.create("a", session=SESSION, sequence=1), other.add("a", 0, session=SESSION, sequence=2))
     other.apply(other.add("a", 0, session=SESSION, sequence=3))
     other.apply()
@@ -102,7 +102,7 @@ def test_the_chain_reveals_nothing_about_an_epoch_that_ended_in_the_same_entry(s
     """In logs of version 2, that epoch's last commands are added to the new chain, as on the nodes that wrote those logs."""
     chains = set()
     for secret in (SECRET, SECRET + 1):
-        parts = told()
+        parts = with_forgotten_secret()
         commands = [parts.add("a", secret), parts.command(CommandKind.DELETE, "a"), parts.create("a"), erase(parts)]
         parts.commit(commands, ReadyBuilder(), semantics=semantics)
         chains.add(parts.live("a").chain)
@@ -113,7 +113,7 @@ def test_the_chain_reveals_nothing_about_an_epoch_that_ended_in_the_same_entry(s
 @pytest.mark.parametrize("frozen", [FREEZE_AFTER_DIVERGENCE, FREEZE_AFTER_POISON])
 def test_an_erasure_in_the_log_runs_on_a_frozen_document(frozen: str, semantics: int) -> None:
     """But leaders of release 0.2 log erasures that they refuse themselves."""
-    parts = told()
+    parts = with_forgotten_secret()
     parts.live("a").frozen = frozen
     parts.commit([erase(parts)], ReadyBuilder(), semantics=semantics)
     assert decode_record(parts.live("a").record()).alive is (frozen == FREEZE_AFTER_DIVERGENCE and semantics == 2)
@@ -124,7 +124,7 @@ def test_a_leader_logs_no_erasure_while_replicas_differ(
     frozen: str, refusals: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
-    parts = told()
+    parts = with_forgotten_secret()
     parts.live("a").frozen = frozen
     replies, entries = parts.make_entries(parts.operation(Kind.ERASE, "a", "", msgspec.json.encode(EraseOrder("she asked"))))
     assert (list(map(reason, replies)), bool(entries)) == (refusals, not refusals)
@@ -132,7 +132,7 @@ def test_a_leader_logs_no_erasure_while_replicas_differ(
 
 def test_an_erasure_that_ran_before_the_freeze_gets_its_first_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
-    parts = told()
+    parts = with_forgotten_secret()
     command = erase(parts, history=True, session=SESSION, sequence=4)
     (first,) = parts.apply(command)
     parts.live("a").frozen = FREEZE_AFTER_DIVERGENCE
@@ -141,7 +141,7 @@ def test_an_erasure_that_ran_before_the_freeze_gets_its_first_answer(monkeypatch
 
 
 def test_a_leader_erases_nothing_while_older_nodes_may_take_part(monkeypatch: pytest.MonkeyPatch) -> None:
-    parts = told()
+    parts = with_forgotten_secret()
     order = parts.operation(Kind.ERASE, "a", "", msgspec.json.encode(EraseOrder("she asked for it")))
     (refused,), entries = parts.make_entries(order)
     assert (reason(refused), entries) == ("INVALID_REQUEST", [])

@@ -51,7 +51,7 @@ def test_beginning_to_count_later_is_like_never_having_known_the_entries_before(
     changes = 0 < place < digest.index
     assert digest.begin_behind(LogIndex(place)) == changes
     if changes:
-        assert (digest.origin, digest.first, digest.told) == (place, place, place)
+        assert (digest.origin, digest.first, digest.reported) == (place, place, place)
         assert (digest.index, digest.total) == (later.index, later.total)
         digest.add(LogIndex(end + 1), b"more")
         later.add(LogIndex(end + 1), b"more")

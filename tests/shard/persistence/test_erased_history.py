@@ -14,7 +14,7 @@ from cluster.shard.persistence.snapshot import MissingHistory, Piece, StoredShar
 from cluster.shard.persistence.split_data import SplitChild, SplitCleanup
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.log import ShardLog
-from tests.shard.apply.operations import SECRET, A, erase, holds_secret, kept, told
+from tests.shard.apply.operations import SECRET, A, erase, holds_secret, kept, with_forgotten_secret
 from tests.shard.parts import SHARD, TALLY, Parts
 
 HEIR = ShardId(2)
@@ -36,7 +36,7 @@ def get(parts: Parts, pieces: list[Piece]) -> None:
 
 
 def test_a_replica_that_has_erased_takes_nothing_older_from_one_that_has_not() -> None:
-    late, parts = told(), told()
+    late, parts = with_forgotten_secret(), with_forgotten_secret()
     parts.apply(erase(parts))
     get(parts, history_of(late))
     assert not holds_secret(parts)
@@ -45,7 +45,7 @@ def test_a_replica_that_has_erased_takes_nothing_older_from_one_that_has_not() -
 
 def test_a_replica_that_skips_the_erasure_learns_of_it_from_the_history() -> None:
     """It was away, and got the record with a snapshot."""
-    away, parts = told(), told()
+    away, parts = with_forgotten_secret(), with_forgotten_secret()
     parts.apply(erase(parts), parts.create("a"))
     away.cache.adopt(parts.live("a").id, parts.live("a").record(), batch := Batch())
     away.engine.write(batch)
@@ -56,7 +56,7 @@ def test_a_replica_that_skips_the_erasure_learns_of_it_from_the_history() -> Non
 
 
 def test_a_replica_learns_of_an_erasure_from_one_that_froze_and_erased_at_an_earlier_position() -> None:
-    away, early = told(), told()
+    away, early = with_forgotten_secret(), with_forgotten_secret()
     early.live("a").frozen = FREEZE_AFTER_DIVERGENCE
     for parts in (away, early):
         for _ in range(3):
@@ -74,7 +74,7 @@ def drop(parts: Parts) -> None:
 
 def erased_and_offloaded() -> tuple[Parts, LogCommand]:
     """A replica that was away until only the archive had the erasure, and the command that brings the document back."""
-    away, parts = told(), told()
+    away, parts = with_forgotten_secret(), with_forgotten_secret()
     parts.apply(erase(parts, history=True))
     live = parts.live("a")
     row = last_row(parts.history, live.id, live.chain)
@@ -107,14 +107,14 @@ def test_erased_data_leaves_a_replica_if_the_document_is_rehydrated_during_a_his
 
 
 def test_a_message_that_mentions_erasure_erases_nothing() -> None:
-    parts, other = told(), told()
+    parts, other = with_forgotten_secret(), with_forgotten_secret()
     other.apply(other.add("a", 1, principal="-erase@acme"))
     get(parts, history_of(other)[-1:])
     assert len(kept(parts)) == 4
 
 
 def test_a_row_that_cannot_be_read_is_replaced_by_the_one_that_arrives() -> None:
-    parts, other = told(), told()
+    parts, other = with_forgotten_secret(), with_forgotten_secret()
     key, _ = next(iter(parts.engine.scan(Family.HISTORY, b"", b"\xff" * 16)))
     batch = Batch()
     batch.put(Family.HISTORY, key, b"rotten")
@@ -124,7 +124,7 @@ def test_a_row_that_cannot_be_read_is_replaced_by_the_one_that_arrives() -> None
 
 
 def test_an_old_shard_hands_over_nothing_that_the_new_one_has_erased() -> None:
-    parts, erased = told(), told()
+    parts, erased = with_forgotten_secret(), with_forgotten_secret()
     erased.apply(erase(erased))
     batch = Batch()
     for name, body in history_of(erased):

@@ -15,7 +15,7 @@ from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.persistence.split_data import SplitChild, SplitCleanup
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.log import ShardLog
-from tests.shard.apply.operations import SECRET, A, erase, holds_secret, kept, offloaded, told
+from tests.shard.apply.operations import SECRET, A, erase, holds_secret, kept, offloaded, with_forgotten_secret
 from tests.shard.parts import SHARD, Parts, with_tally
 
 HEIR = ShardId(2)
@@ -24,7 +24,7 @@ LATER_MS = 1 << 50
 
 def resting() -> Parts:
     """A document that holds a secret, and whose old history is deleted."""
-    parts = told()
+    parts = with_forgotten_secret()
     parts.apply(parts.add("a", SECRET))
     parts.save_all()
     old = HistoryTruncator(parts.cache, parts.history)
@@ -52,7 +52,7 @@ def test_a_document_that_is_used_again_keeps_its_earlier_state_viewable() -> Non
 
 
 def test_the_earlier_state_is_viewable_if_the_history_was_deleted_while_the_document_was_cold() -> None:
-    parts = told()
+    parts = with_forgotten_secret()
     parts.save_all()
     away, back = offloaded(parts)
     old = HistoryTruncator(parts.cache, parts.history)
@@ -68,7 +68,7 @@ def test_the_earlier_state_is_viewable_if_the_history_was_deleted_while_the_docu
 
 def test_the_earlier_state_is_viewable_if_the_document_is_rehydrated_and_used_in_one_turn() -> None:
     """After a restart, a turn has many entries, and the disk has nothing of them yet."""
-    parts = told()
+    parts = with_forgotten_secret()
     parts.save_all()
     away, back = offloaded(parts)
     before = msgspec.msgpack.decode(decode_record(back.payload).state)
@@ -136,7 +136,7 @@ def test_an_erasure_leaves_no_copy(history: bool) -> None:
 
 def test_a_replica_infers_missing_history_from_the_checkpoints_it_receives() -> None:
     """Who sends them may have been restarted, and not have applied again what its records have."""
-    parts, other = told(), Parts()
+    parts, other = with_forgotten_secret(), Parts()
     parts.save_all()
     (piece,) = parts.records.scan_all(parts.cache.generation, b"", 1 << 20)
     stored = StoredShard(

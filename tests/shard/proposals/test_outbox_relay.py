@@ -18,7 +18,7 @@ from cluster.shard.model.outbox_queries import DedupState, TargetStatus, encode
 from cluster.shard.persistence import pending_work
 from cluster.shard.proposals import outbox_relay
 from cluster.shard.proposals.outbox_relay import LATER_MS, PAUSE_MS_MAX, OutboxRelay
-from cluster.shard.storage.keys import record_name
+from cluster.shard.storage.keys import checkpoint_name
 
 AWAY = failure_of(Unavailable("nobody leads"))
 
@@ -52,7 +52,7 @@ class Purses:
         return self.stored[key]
 
     def sending(self, after: bytes, limit: int) -> list[bytes]:
-        names = sorted(record_name(DocumentId("purse", key)) for key in self.stored)
+        names = sorted(checkpoint_name(DocumentId("purse", key)) for key in self.stored)
         return [name for name in names if name > after][:limit]
 
     def ask(self, passed_ms: float = 0.0) -> list[tuple[int, str]]:

@@ -90,13 +90,15 @@ class Room:
 
     def __init__(self, rule: dict[str, str]) -> None:
         self.stage, self.live = Stage(SOURCE.format(**rule)), LiveDocument(DocumentId("stage", "one"))
-        self.fanout = Fanout(crowds=WatchGroupLimits(viewers_min=2, joining_bytes=1))
+        self.fanout = Fanout(watch_group_limits=WatchGroupLimits(viewers_min=2, joining_bytes=1))
         self.stage.create()
         self.live.program, self.live.instance, self.live.epoch, self.live.index = self.stage.program, self.stage.instance, 1, 1
 
-    def open(self, number: int, name: str, seen: tuple[int, int] | None = None, credit: int = 0, crowds: bool = False) -> Delta:
+    def open(
+        self, number: int, name: str, seen: tuple[int, int] | None = None, credit: int = 0, grouped: bool = False
+    ) -> Delta:
         turn = ReadyBuilder()
-        self.fanout.open(self.live, (NODE, number), 1, Principal(name, "acme"), seen, credit, turn, takes_crowds=crowds)
+        self.fanout.open(self.live, (NODE, number), 1, Principal(name, "acme"), seen, credit, turn, supports_groups=grouped)
         return turn.deltas[NODE, number][0]
 
     def batch(self, commands: Commands) -> list[Delta]:
@@ -143,10 +145,10 @@ def test_viewers_that_resume_together_share_no_patch_that_one_of_them_may_not_se
 
 
 @EACH_RULE
-@pytest.mark.parametrize("crowds", [False, True], ids=["alone", "in a crowd"])
-def test_a_rule_that_closes_and_reopens_within_a_batch_is_honoured(rule: dict[str, str], crowds: bool) -> None:
+@pytest.mark.parametrize("grouped", [False, True], ids=["alone", "in a watch group"])
+def test_a_rule_that_closes_and_reopens_within_a_batch_is_honoured(rule: dict[str, str], grouped: bool) -> None:
     room = Room(rule)
-    assert [bool(room.open(number, "bob", crowds=crowds).crowd) for number in (1, 2, 3)] == [False, crowds, crowds]
+    assert [bool(room.open(number, "bob", grouped=grouped).crowd) for number in (1, 2, 3)] == [False, grouped, grouped]
     deltas = room.batch([("say", {"text": "before"}), *CONFER, ("say", {"text": "after"})])
     assert len(deltas) == 3
     for delta in deltas:

@@ -128,9 +128,9 @@ class Watched:
         self.live.program, self.live.instance, self.live.epoch = self.program, self.program.new(self.live.id), 1
         self.twin = self.program.new(self.live.id)
         self.may_know = dict.fromkeys(PEOPLE, "")
-        self.fanout = Fanout(shard=ShardId(7), crowds=SMALL)
+        self.fanout = Fanout(shard=ShardId(7), watch_group_limits=SMALL)
         self.views: dict[StreamKey, Any] = {}
-        self.crowds: dict[StreamKey, int] = {}
+        self.watch_groups: dict[StreamKey, int] = {}
         self.run("", {})
 
     def run(self, channel: str, arguments: dict[str, Any]) -> None:
@@ -150,8 +150,8 @@ class Watched:
         """Open a watch, perhaps again. slow: after its first view it gets nothing until it grants more."""
         stream, turn = (NodeId(f"n{number % 2}"), number + 1), ReadyBuilder()
         self.views.pop(stream, None)
-        self.crowds.pop(stream, None)
-        self.fanout.open(self.live, stream, 1, self.viewer(stream), None, 1 if slow else 1 << 30, turn, takes_crowds=True)
+        self.watch_groups.pop(stream, None)
+        self.fanout.open(self.live, stream, 1, self.viewer(stream), None, 1 if slow else 1 << 30, turn, supports_groups=True)
         self.take(turn)
 
     def viewer(self, stream: StreamKey) -> Principal:
@@ -174,10 +174,10 @@ class Watched:
             for stream, deltas in part.items():
                 for delta in deltas:
                     if stream[1] > 0:
-                        self.crowds[stream] = delta.crowd
+                        self.watch_groups[stream] = delta.crowd
                         self.show(stream, delta)
                         continue
-                    for member in [member for member, crowd in self.crowds.items() if crowd == delta.watch]:
+                    for member in [member for member, group in self.watch_groups.items() if group == delta.watch]:
                         if member[0] == stream[0]:
                             self.show(member, delta)
 

@@ -18,7 +18,7 @@ from tests.shard.parts import Parts
 
 NODES = NodeId("n1"), NodeId("n2")
 SHARD = ShardId(7)
-TO_CROWDS = -7
+TO_GROUPS = -7
 LIMITS = WatchGroupLimits(viewers_min=4, joining_bytes=1, credit_bytes=1_000)
 
 
@@ -28,14 +28,14 @@ class Crowded(Parts):
     def __init__(self, viewers: int = 8, limits: WatchGroupLimits = LIMITS) -> None:
         super().__init__()
         self.sent: dict[StreamKey, list[Delta]] = {}
-        self.fanout = Fanout(shard=SHARD, crowds=limits)
+        self.fanout = Fanout(shard=SHARD, watch_group_limits=limits)
         self.apply(self.create("a"))
         self.streams = [(NODES[number % 2], number + 1) for number in range(viewers)]
         self.joined = {stream: self.open(stream).crowd for stream in self.streams}
 
-    def open(self, stream: StreamKey, credit: int = 1 << 20, *, takes_crowds: bool = True) -> Delta:
+    def open(self, stream: StreamKey, credit: int = 1 << 20, *, supports_groups: bool = True) -> Delta:
         turn, who = ReadyBuilder(), Principal(f"w{stream[1]}", "acme")
-        self.fanout.open(self.live("a"), stream, 1, who, None, credit, turn, takes_crowds=takes_crowds)
+        self.fanout.open(self.live("a"), stream, 1, who, None, credit, turn, supports_groups=supports_groups)
         return turn.deltas[stream][0]
 
     def change(self) -> dict[StreamKey, list[Delta]]:
@@ -56,7 +56,7 @@ def test_a_change_costs_one_delta_for_each_node_however_many_viewers_it_has() ->
     for parts in (few, many):
         parts.change()  # those who came first gather
         sent = parts.change()
-        assert [(stream, len(deltas)) for stream, deltas in sorted(sent.items())] == [((node, TO_CROWDS), 1) for node in NODES]
+        assert [(stream, len(deltas)) for stream, deltas in sorted(sent.items())] == [((node, TO_GROUPS), 1) for node in NODES]
 
 
 def test_small_audiences_and_viewers_on_older_nodes_are_served_individually() -> None:
@@ -65,7 +65,7 @@ def test_small_audiences_and_viewers_on_older_nodes_are_served_individually() ->
     assert sorted(parts.change()) == sorted(parts.streams)
     parts = Crowded(300)
     older = (NODES[0], 1_000)
-    assert parts.open(older, takes_crowds=False).crowd == 0
+    assert parts.open(older, supports_groups=False).crowd == 0
     parts.change()
     assert older in parts.change()
 
@@ -85,11 +85,11 @@ def test_a_watch_group_is_rechecked_when_the_result_of_a_gate_may_change(monkeyp
 
 def test_a_watch_group_whose_node_is_slow_gets_what_it_missed_in_one_patch() -> None:
     parts = Crowded(limits=WatchGroupLimits(4, 1, 1))
-    (sent,) = parts.change()[(NODES[0], TO_CROWDS)]
+    (sent,) = parts.change()[(NODES[0], TO_GROUPS)]
     assert parts.change() == parts.change() == {}
     turn = ReadyBuilder()
-    parts.fanout.grant((NODES[0], TO_CROWDS), sent.watch, sent.credit_bytes, turn)
-    (later,) = turn.earlier[0][(NODES[0], TO_CROWDS)]
+    parts.fanout.grant((NODES[0], TO_GROUPS), sent.watch, sent.credit_bytes, turn)
+    (later,) = turn.earlier[0][(NODES[0], TO_GROUPS)]
     assert (later.from_index, later.index, later.reset) == (sent.index, sent.index + 2, False)
 
 
@@ -97,12 +97,12 @@ def test_a_viewer_whose_arguments_are_refused_gets_what_its_watch_group_has_miss
     parts = Crowded(4, WatchGroupLimits(4, 1, 1))
     stream = parts.streams[3]
     parts.fanout.close_stream(parts.streams[1])
-    (sent,) = parts.change()[(NODES[1], TO_CROWDS)]
-    assert (NODES[1], TO_CROWDS) not in parts.change()
+    (sent,) = parts.change()[(NODES[1], TO_GROUPS)]
+    assert (NODES[1], TO_GROUPS) not in parts.change()
     turn = ReadyBuilder()
     with pytest.raises(InvalidArguments):
         parts.fanout.arguments(stream, 1, b'{"no":1}', 1, turn)
-    parts.fanout.grant((NODES[1], TO_CROWDS), sent.watch, sent.credit_bytes, turn)
+    parts.fanout.grant((NODES[1], TO_GROUPS), sent.watch, sent.credit_bytes, turn)
     later = [delta for part in (*turn.earlier, turn.deltas) for deltas in part.values() for delta in deltas]
     assert [delta.index for delta in later] == [sent.index + 1]
 
@@ -129,7 +129,7 @@ def test_a_viewer_that_leaves_a_watch_group_keeps_its_remaining_credit() -> None
     stream, watched = parts.streams[6], parts.fanout._watched[("tally", "a")]
     late = parts.open(stream, credit=10_000)
     assert late.crowd
-    used = sum(parts.change()[(NODES[0], TO_CROWDS)][0].credit_bytes for _ in range(3))
+    used = sum(parts.change()[(NODES[0], TO_GROUPS)][0].credit_bytes for _ in range(3))
     assert watched.single((stream, 1)).credit_bytes == 10_000 - late.credit_bytes - used
 
 
@@ -138,7 +138,7 @@ def test_an_empty_watch_group_leaves_no_state() -> None:
     parts.change()
     for stream in parts.streams:
         parts.fanout.close_stream(stream)
-    assert (len(parts.fanout), list(parts.fanout.documents), parts.fanout._crowds._by_number) == (0, [], {})
+    assert (len(parts.fanout), list(parts.fanout.documents), parts.fanout._watch_groups._by_number) == (0, [], {})
 
 
 def test_a_sender_gets_its_delta_although_its_group_was_dissolved_during_the_round(monkeypatch: pytest.MonkeyPatch) -> None:

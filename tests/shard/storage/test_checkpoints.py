@@ -13,7 +13,7 @@ from cluster.errors import InvalidName, StorageDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.map.hashing import EVERYTHING, Interval
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import NOT_WAITING, CheckpointStore, PendingWork, erase_records
+from cluster.shard.storage.checkpoints import NOT_WAITING, CheckpointStore, PendingWork, erase_checkpoints
 from cluster.shard.storage.engine import Batch, Engine, Family
 from cluster.shard.storage.memory import MemoryEngine
 
@@ -144,10 +144,10 @@ def test_delete_and_erase(engine: Engine) -> None:
     engine.write(batch)
     assert listed(store, "chat") == ["b"]
     batch.clear()
-    erase_records(SHARD, batch)
+    erase_checkpoints(SHARD, batch)
     engine.write(batch)
     assert [key for key, _ in engine.scan(Family.RECORDS, b"", b"\xff" * 9)] == [
-        keys.record(keys.records_prefix(ShardId(SHARD + 1), 0), DocumentId("chat", "a"))
+        keys.checkpoint(keys.checkpoints_prefix(ShardId(SHARD + 1), 0), DocumentId("chat", "a"))
     ]
 
 
@@ -189,7 +189,7 @@ def test_waiting_documents_are_indexed_by_time_asked_principal_and_connection(en
     assert due(b"", 900) == [(1, "a"), (20, "soon"), (900, "late")]
     assert store.asking(0, "chat", "bob@acme", "", 9) == ["asks"]
     batch.clear()
-    erase_records(SHARD, batch)
+    erase_checkpoints(SHARD, batch)
     engine.write(batch)
     assert due(b"", 900) == []
     assert store.connected(0, b"", 9) == []
@@ -210,7 +210,7 @@ def test_every_flipped_bit_of_a_record_is_detected() -> None:
     engine = MemoryEngine()
     store, document = CheckpointStore(engine, SHARD), DocumentId("chat", "a")
     put(engine, store, 0, "chat/a")
-    key = keys.record(keys.records_prefix(SHARD, 0), document)
+    key = keys.checkpoint(keys.checkpoints_prefix(SHARD, 0), document)
     good = engine.get(Family.RECORDS, key)
     assert good is not None
     for bit in range(8 * len(good)):

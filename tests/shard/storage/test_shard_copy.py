@@ -43,7 +43,7 @@ def test_a_copy_has_the_intact_and_the_corrupt_values_of_one_shard() -> None:
 
 def test_a_copy_has_the_values_around_an_unreadable_block_and_is_marked_as_damaged() -> None:
     disk, batch, target = Disk(lambda *_: None), Batch(), keys.aside(SHARD)
-    old, new = (keys.records_prefix(shard, 0) for shard in (SHARD, target))
+    old, new = (keys.checkpoints_prefix(shard, 0) for shard in (SHARD, target))
     for number in range(200):
         batch.put(Family.RECORDS, old + bytes([number]), b"")
     disk.write(batch)
@@ -102,7 +102,7 @@ def test_an_unreadable_block_of_an_unfinished_snapshot_leaves_the_copy_usable() 
     CheckpointStore(disk, SHARD).put(batch, 1, document, b"of the next generation")
     CheckpointStore(disk, SHARD).put_transfer_note(batch, keys.SHARD_PARTIAL, b"progress")
     disk.write(batch)
-    disk.unreadable = Family.RECORDS, keys.record(keys.records_prefix(SHARD, 1), document)
+    disk.unreadable = Family.RECORDS, keys.checkpoint(keys.checkpoints_prefix(SHARD, 1), document)
     _check_copy(disk)
     assert CheckpointStore(disk, keys.aside(SHARD)).transfer_note(keys.SHARD_PARTIAL) is None
 

@@ -96,13 +96,13 @@ class Tab:
         number = self._calls
         await self._socket.send(json.dumps({"id": number, "method": method, "params": parameters}))
         while True:
-            told = json.loads(await asyncio.wait_for(self._socket.recv(), TIMEOUT_S))
-            if told.get("method") == "Runtime.exceptionThrown":
-                self.complaints.append(str(told["params"]["exceptionDetails"].get("exception", {}).get("description")))
-            if told.get("id") == number:
-                if "error" in told:
-                    raise Refused(method, told)
-                return told["result"]
+            message = json.loads(await asyncio.wait_for(self._socket.recv(), TIMEOUT_S))
+            if message.get("method") == "Runtime.exceptionThrown":
+                self.complaints.append(str(message["params"]["exceptionDetails"].get("exception", {}).get("description")))
+            if message.get("id") == number:
+                if "error" in message:
+                    raise Refused(method, message)
+                return message["result"]
 
     async def run(self, script: str) -> Any:
         """The value of an expression in the page."""

@@ -62,11 +62,11 @@ class Server:
 class Page(Server):
     """A running development server.
 
-    told: the messages that it printed for the terminal.
+    reports: the messages that it printed for the terminal.
     """
 
     node: DevelopmentNode
-    told: list[dict[str, Any]] = field(default_factory=list)
+    reports: list[dict[str, Any]] = field(default_factory=list)
 
     async def send(self, who: str, channel: str, **parameters: Any) -> Answered:
         """A message to the document `main`."""
@@ -137,6 +137,6 @@ async def serving(path: Path) -> AsyncIterator[Page]:
     """Run a server for a file, with the clock of the machine."""
     node = DevelopmentNode(path, lambda: time.time_ns() // 1_000_000, seed=1)
     node.look_at_files()
-    told: list[dict[str, Any]] = []
-    async with served(DevelopmentServer(node, told.append).serve) as port:
-        yield Page(port, node, told)
+    reports: list[dict[str, Any]] = []
+    async with served(DevelopmentServer(node, reports.append).serve) as port:
+        yield Page(port, node, reports)

@@ -14,7 +14,7 @@ from cluster.errors import PositionRewound
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
 from cluster.tools.devserver.development_node import DevelopmentNode
-from tests.router.javascript import _told
+from tests.router.javascript import script_output
 from tests.tools.devserver.browser import CHROMIUM, browsing
 from tests.tools.devserver.live_pages import PAGE, serving_sheets
 
@@ -105,4 +105,4 @@ def test_a_page_enters_a_new_epoch_only_if_all_input_is_acknowledged() -> None:
         "type reset type acknowledge reset": ["!!old", REWOUND],
         "hold reset type release": ["!old", REWOUND],
     }
-    assert _told("new_epoch.mjs", *outcomes) == outcomes
+    assert script_output("new_epoch.mjs", *outcomes) == outcomes

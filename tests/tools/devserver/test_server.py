@@ -249,7 +249,7 @@ async def test_saving_upgrades_the_document_in_place_whatever_its_version_says(n
         assert state["view"] == {"lines": ["kept"], "colour": "red", "rung": False}
         save(notes, NOTES)
         await alice.until("view", lambda state: state["view"] is not None and "colour" not in state["view"])
-        assert [told["saves"] for told in page.told] == [2, 3]
+        assert [told["saves"] for told in page.reports] == [2, 3]
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ from cluster.v1 import admin_pb2
 from tests.tools.status.facts import cluster_of, findings
 
 
-def told(node: str, **work: Any) -> dict[str, Any]:
+def work_row(node: str, **work: Any) -> dict[str, Any]:
     """What a node says, as it arrives."""
     answer = {"node_id": node, "recent_work": {"window_ms": 30_000, "streams_max": 1024, "watches_max": 10_000, **work}}
     row = slowness_row(ParseDict(answer, admin_pb2.GetStatusResponse()))

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.tools.status.findings import found, texts, told
+from tests.tools.status.findings import found, texts, work_row
 
 
 def sending(node: str, **resent: int) -> dict[str, Any]:
-    return told(node, packets=[{"peer": peer, "sent": 200, "resent": count} for peer, count in resent.items()])
+    return work_row(node, packets=[{"peer": peer, "sent": 200, "resent": count} for peer, count in resent.items()])
 
 
 def test_a_slow_disk_is_named_but_no_single_slow_sync() -> None:
-    rows = [told("n1", syncs=90, sync_ms=256), told("n2", syncs=1, sync_ms=900), told("n3", syncs=90, sync_ms=4), told("n4")]
+    rows = [
+        work_row("n1", syncs=90, sync_ms=256),
+        work_row("n2", syncs=1, sync_ms=900),
+        work_row("n3", syncs=90, sync_ms=4),
+        work_row("n4"),
+    ]
     assert texts(*rows) == ["n1: its disk is slow: a sync takes 256 ms"]
 
 
@@ -37,8 +42,8 @@ def test_traffic_to_a_dead_node_is_not_evidence_of_network_loss() -> None:
 def test_failures_count_once_and_a_recent_deployment_is_named() -> None:
     shop = {"space": "shop", "count": 12, "handler": "buy", "replaced_ago_ms": 40_000}
     new, old, first = found(
-        told("n1", failures=[shop, {"space": "chat", "count": 2, "replaced_ago_ms": 86_400_000}]),
-        told("n2", failures=[shop | {"count": 11}, {"space": "dice", "count": 1}]),
+        work_row("n1", failures=[shop, {"space": "chat", "count": 2, "replaced_ago_ms": 86_400_000}]),
+        work_row("n2", failures=[shop | {"count": 11}, {"space": "dice", "count": 1}]),
     )
     assert new["text"] == "the code of shop has failed 12 times recently, last in buy; it was deployed 40.0 s ago"
     assert new["next"].endswith("moot space rollback shop")
@@ -50,8 +55,8 @@ def test_workers_that_let_asks_wait_are_named_and_people_are_not() -> None:
     ann = {"space": "shop", "principal": "ann@acme", "documents_waiting": 1, "behind_ms": 50_000}
     thinking = {"space": "chat", "principal": "model@acme", "in_work": 3, "oldest_ms": 200_000}
     assert texts(
-        told("n1", workers=[pay | {"in_work": 2, "oldest_ms": 5_000, "documents_waiting": 3, "behind_ms": 1_000}, ann]),
-        told("n2", workers=[pay | {"documents_waiting": 4, "behind_ms": 20_000}, thinking]),
+        work_row("n1", workers=[pay | {"in_work": 2, "oldest_ms": 5_000, "documents_waiting": 3, "behind_ms": 1_000}, ann]),
+        work_row("n2", workers=[pay | {"documents_waiting": 4, "behind_ms": 20_000}, thinking]),
     ) == [
         "the workers of pay@acme have not kept up with shop for 20.0 s: they hold 2 asks, the oldest for 5.0 s, "
         "and more are waiting in 7 documents"
@@ -64,18 +69,18 @@ def test_a_client_is_named_before_it_reaches_a_bound() -> None:
         {"principal": "wall@acme", "streams": 1, "watches": 6_000},
         {"principal": "server@acme", "streams": 300, "watches": 9_000},
     ]
-    assert texts(told("n1", clients=clients)) == [
+    assert texts(work_row("n1", clients=clients)) == [
         "kiosk@acme has 600 sessions and other streams open on n1 (max 1,024)",
         "wall@acme has 6,000 watches open on n1 (max 10,000 per session)",
     ]
 
 
 def test_a_hung_process_is_distinguished_from_a_dead_one() -> None:
-    assert texts(told("n2"), state="dead") == ["n1 is dead"]
-    assert texts(told("n2", peers_hanging=["n1"]), state="dead")[0].startswith("n1 is dead: its process hangs")
+    assert texts(work_row("n2"), state="dead") == ["n1 is dead"]
+    assert texts(work_row("n2", peers_hanging=["n1"]), state="dead")[0].startswith("n1 is dead: its process hangs")
 
 
 def test_clients_that_waited_for_idle_nodes_are_a_note() -> None:
-    (note,) = found(told("n1", calls=50, p99_ms=900, busy_ms=300))
+    (note,) = found(work_row("n1", calls=50, p99_ms=900, busy_ms=300))
     assert (note["severity"], note["text"]) == ("note", "latency was high: p99 900 ms on n1; no node was busy for long")
-    assert texts(told("n1", calls=50, p99_ms=900, busy_ms=10_000)) == [], "a flood has begun 10 seconds ago"
+    assert texts(work_row("n1", calls=50, p99_ms=900, busy_ms=10_000)) == [], "a flood has begun 10 seconds ago"

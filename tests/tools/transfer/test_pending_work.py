@@ -97,7 +97,7 @@ async def test_a_frozen_document_stays_frozen_and_a_diverged_one_is_named() -> N
     source = await Cluster().begin("a", "b")
     core = source.node.core
     for key, why in (("a", FREEZE_AFTER_POISON), ("b", FREEZE_AFTER_DIVERGENCE)):
-        core.replicas[core.router.shard_of("job", key)].cache.get("job", key).frozen = why
+        core.replicas[core.routing.shard_of("job", key)].cache.get("job", key).frozen = why
     target = await Cluster().take(await source.export())
     assert [each.key for each in (*source.problems, *target.problems)] == ["b", "b"]
     assert (await target.export())[1]["frozen"]

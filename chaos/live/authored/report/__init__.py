@@ -160,14 +160,14 @@ def _again(record: LiveRecord) -> Element:
     command = shlex.join(
         ["moot", "chaos", "live", record.test, "--schedule", "faults.toml", "--seed", str(record.seed), *there]
     )
-    told = "The seed reproduces the fault schedule but not the exact run, because the timing of real processes varies."
+    caveat = "The seed reproduces the fault schedule but not the exact run, because the timing of real processes varies."
     file = {"download": "faults.toml", "href": f"data:text/plain,{quote(record.schedule, errors='replace')}"}
     link = make("a", file, "faults.toml")
     return make(
         "section",
         {"class": "sheet"},
         make("h2", {}, "Run it again"),
-        make("p", {}, told),
+        make("p", {}, caveat),
         make("p", {}, "Save ", link, ", and run ", make("span", {"class": "command"}, make("code", {}, command))),
         _text(record.schedule),
     )

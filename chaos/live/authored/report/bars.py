@@ -36,13 +36,13 @@ class Bar:
     """One time interval in the time chart of a live chaos run's report.
 
     kind: a key of `KINDS`, and a CSS class in static/report.css.
-    told: the description, shown as a tooltip or label.
+    description: the description, shown as a tooltip or label.
     """
 
     began_s: float
     ended_s: float
     kind: str
-    told: str
+    description: str
     lane: int = 0
 
 
@@ -85,7 +85,7 @@ def _names(bars: Sequence[Bar], length: float) -> Iterator[Element]:
         late = bar is bars[-1] and bar.began_s - middle_s > length - bar.began_s
         room = placed(middle_s, bar.began_s) if late else placed(bar.began_s, after_s)
         attributes = {"class": "name late" if late else "name", "style": f"{room}; --lane: {bar.lane}"}
-        yield make("span", attributes, make("b", {}, bar.told))
+        yield make("span", attributes, make("b", {}, bar.description))
 
 
 def placed(began_s: float, ended_s: float) -> str:

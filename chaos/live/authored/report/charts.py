@@ -37,8 +37,8 @@ def rate_chart(calls: Sequence[LiveCall], length: float) -> Element:
     place = plot(length, HEIGHT, [shape(REFUSED, both), shape(DONE, done)])
     if pause := longest_pause(calls):
         side = "pause late" if pause.began_s > length / 2 else "pause"
-        told = f"no response for {duration(pause.lasted_s * 1000)}"
-        place.append(make("span", {"class": side, "style": placed(*pause)}, make("b", {}, told)))
+        label = f"no response for {duration(pause.lasted_s * 1000)}"
+        place.append(make("span", {"class": side, "style": placed(*pause)}, make("b", {}, label)))
     return beside("responses per second", f"up to {highest:,.0f}", place, "chart")
 
 
@@ -58,6 +58,6 @@ def latency_chart(calls: Sequence[LiveCall], length: float) -> Element:
     shapes += [make("path", {"class": f"dots {end}", "d": "".join(dots[end])}) for end in ENDS if end in dots]
     place = plot(length, HEIGHT, shapes)
     for power in powers:
-        told = f"{10 ** (power - 3)} s" if power >= 3 else f"{10**power} ms"
-        place.append(make("em", {"style": f"top: max(14px, {y(power) / HEIGHT:.1%})"}, told))
+        label = f"{10 ** (power - 3)} s" if power >= 3 else f"{10**power} ms"
+        place.append(make("em", {"style": f"top: max(14px, {y(power) / HEIGHT:.1%})"}, label))
     return beside("latency", counted(len(calls), "message"), place, "chart")

@@ -23,7 +23,7 @@ from cluster.chaos.actor import DONE, UNKNOWN, Call
 LANES_MAX: Final = 4
 ROOM: Final = 1 / 5
 """The fraction of the axis reserved for a fault's label, if there are enough lanes."""
-TOLD_CHARACTERS: Final = 300
+DESCRIPTION_CHARACTERS: Final = 300
 
 
 def timeline(record: LiveRecord) -> list[Element]:
@@ -41,7 +41,10 @@ def timeline(record: LiveRecord) -> list[Element]:
         *(chart(record.calls, length) for chart in (rate_chart, latency_chart) if record.calls),
         *(drawn(row, length) for row in actors),
     )
-    return [rows, data("details", [[(bar.began_s, bar.ended_s, bar.told) for bar in row.bars] for row in (*cluster, *actors)])]
+    return [
+        rows,
+        data("details", [[(bar.began_s, bar.ended_s, bar.description) for bar in row.bars] for row in (*cluster, *actors)]),
+    ]
 
 
 def _across(record: LiveRecord, length: float) -> Element:
@@ -61,7 +64,7 @@ def _broken(record: LiveRecord) -> Iterator[Row]:
     """Yield the row of violations whose time is known."""
     times = [(broken.at_s, f"✕ {broken.position} {broken.check}") for broken in record.violations if broken.at_s is not None]
     if times:
-        yield Row("violations", "", [Bar(at_s, at_s, "broken", told) for at_s, told in sorted(times)], named=True)
+        yield Row("violations", "", [Bar(at_s, at_s, "broken", description) for at_s, description in sorted(times)], named=True)
 
 
 def _faults(faults: Sequence[Fault], length: float) -> Iterator[Row]:
@@ -93,7 +96,7 @@ def _nodes(record: LiveRecord, length: float) -> Iterator[Row]:
 def _handlers(record: LiveRecord) -> Iterator[Row]:
     """Yield the row of the document's alarm and answer handlers."""
     if record.ran:
-        found = [Bar(each.at_s, each.at_s, DONE, cut(each.what, TOLD_CHARACTERS)) for each in record.ran]
+        found = [Bar(each.at_s, each.at_s, DONE, cut(each.what, DESCRIPTION_CHARACTERS)) for each in record.ran]
         yield Row("document", f"{len(found):,}", found)
 
 
@@ -101,16 +104,16 @@ def _actors(record: LiveRecord) -> Iterator[Row]:
     """Yield one row per actor, with its messages."""
     sent: list[list[Bar]] = [[] for _ in record.actors]
     for call in sorted(record.calls, key=lambda call: call.began_s):
-        sent[call.actor].append(Bar(call.began_s, call.ended_s, end_of(call), _told(call, record.actors[call.actor])))
+        sent[call.actor].append(Bar(call.began_s, call.ended_s, end_of(call), _describe(call, record.actors[call.actor])))
     for who, found in zip(record.actors, sent, strict=True):
         yield Row(who, f"{len(found):,}", found)
 
 
-def _told(call: LiveCall, who: str) -> str:
+def _describe(call: LiveCall, who: str) -> str:
     """Describe a message in one line."""
-    told = str(Call(who, call.channel, call.parameters, outcome=call.outcome))
+    description = str(Call(who, call.channel, call.parameters, outcome=call.outcome))
     if call.outcome == UNKNOWN:
-        told += f", but it {'took effect' if call.applied else 'had no effect'}"
+        description += f", but it {'took effect' if call.applied else 'had no effect'}"
     if call.answer is not None:
-        told += f" {short(call.answer)}"
-    return cut(told, TOLD_CHARACTERS)
+        description += f" {short(call.answer)}"
+    return cut(description, DESCRIPTION_CHARACTERS)

@@ -99,12 +99,12 @@ def _status(held: _StoredWork, id: str, flow: _Flow) -> FlowStatus:
     waits = [each for place, each in enumerate(flow.waits) if place not in flow.results]
     pending = [found for each in (*waits, retry_of(id)) if (found := held.alarms.get(each) or held.asks.get(each)) is not None]
     due_ms = min((each.due for each in pending), default=None)
-    told = tuple(_told(held, each) for each in waits) if not flow.failures else ("another attempt",)
+    descriptions = tuple(_describe_wait(held, each) for each in waits) if not flow.failures else ("another attempt",)
     due = None if due_ms is None else _moment(due_ms)
-    return FlowStatus(id, flow.at, flow.by, flow.above, _moment(flow.since), told, flow.failures, flow.error, due)
+    return FlowStatus(id, flow.at, flow.by, flow.above, _moment(flow.since), descriptions, flow.failures, flow.error, due)
 
 
-def _told(held: _StoredWork, id: str) -> str:
+def _describe_wait(held: _StoredWork, id: str) -> str:
     """Describe an awaited operation for operators."""
     if id in held.asks:
         return f"an answer from {held.asks[id].to}"

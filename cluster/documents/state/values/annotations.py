@@ -86,7 +86,7 @@ def state_type(
     return _of(resolved, owner, sent)
 
 
-def told_of(error: Exception) -> tuple[str, str]:
+def cause_and_fix(error: Exception) -> tuple[str, str]:
     """Split an error from `state_type` into its cause and a suggested fix."""
     reason, known, instead = str(error).partition(" cannot be stored: ")
     if known:
@@ -136,7 +136,7 @@ def _of(annotation: Any, owner: type, sent: bool = False) -> StateType:
 def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
     origin, args = typing.get_origin(resolved), typing.get_args(resolved)
     if origin is typing.Literal:
-        return _one(LiteralType, args, told_by=tuple((type(value), value) for value in args))
+        return _one(LiteralType, args, cache_key=tuple((type(value), value) for value in args))
     if origin in (list, List, abc.Sequence, abc.MutableSequence):
         return _one(ListType, _of(args[0], owner, sent))
     if origin in (dict, Dict, abc.Mapping, abc.MutableMapping):
@@ -150,7 +150,7 @@ def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
         items = {str(place): _of(one, owner, sent) for place, one in enumerate(args)}
         name = f"tuple[{', '.join(one.name for one in items.values())}]"
         check_items(name, items.values(), sent=sent)
-        return _one(FixedTupleType, name, items, told_by=tuple(map(id, items.values())))
+        return _one(FixedTupleType, name, items, cache_key=tuple(map(id, items.values())))
     if origin is OrderedSet:
         return _one(OrderedSetType, _of(args[0], owner))
     if origin in (typing.Union, types.UnionType):
@@ -177,12 +177,12 @@ def _union(args: tuple[Any, ...], owner: type, sent: bool) -> StateType:
     return _one(OptionalType, _of(others[0], owner, sent))
 
 
-def _one(make: Callable[..., StateType], *of: Any, told_by: tuple[Any, ...] = ()) -> StateType:
+def _one(make: Callable[..., StateType], *of: Any, cache_key: tuple[Any, ...] = ()) -> StateType:
     """Return the interned type with these components, so that a container fits every field that has the same declaration.
 
-    told_by: the cache key to use instead of the identity of the components.
+    cache_key: the cache key to use instead of the identity of the components.
     """
-    key = (make, METER.semantics, *(told_by or map(id, of)))
+    key = (make, METER.semantics, *(cache_key or map(id, of)))
     found = _MADE.get(key)
     if found is None:
         found = _MADE[key] = make(*of)

@@ -201,10 +201,10 @@ class Instance:
         values[4] = size
         if (error := self._handle()) or room.trap:
             self._fail(error)
-        told = values[0]
-        if told + _PAIR.size > len(memory):
-            memory = self._grown(told, _PAIR.size, "handle")
-        start, size = _PAIR.unpack_from(memory, told)
+        result_address = values[0]
+        if result_address + _PAIR.size > len(memory):
+            memory = self._grown(result_address, _PAIR.size, "handle")
+        start, size = _PAIR.unpack_from(memory, result_address)
         if start + size > len(memory):
             memory = self._grown(start, size, "handle")
         return memory[start : start + (size if size <= ANSWER_BYTES_MAX else ANSWER_BYTES_MAX + 1)].tobytes()

@@ -54,8 +54,8 @@ class JavaScript(Program):
         try:
             left = first.run(text, globals, START_STEPS_MAX * PROGRAM_FUEL_PER_STEP)
         except Trapped as error:
-            told = f"it takes more than {START_STEPS_MAX} steps or recurses too deeply" if error.limit else error
-            raise UnfitModule(f"the program failed to start: {told}") from None
+            cause = f"it takes more than {START_STEPS_MAX} steps or recurses too deeply" if error.limit else error
+            raise UnfitModule(f"the program failed to start: {cause}") from None
         finally:
             first.close()  # the traceback of an error would keep its engine slot
         self._instances = InstanceCache(core_engine(), module, globals, partial(new, left=left))

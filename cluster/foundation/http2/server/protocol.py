@@ -31,7 +31,7 @@ logger = logging.getLogger(__name__)
 _IS_GRPC: Final = re.compile(rb"application/grpc(?![A-Za-z0-9-])")
 """Does not match `application/grpc-web`, which is a different protocol."""
 
-TOLD_APART_BYTES = 4
+SNIFF_BYTES = 4
 """The number of bytes that distinguishes the HTTP/2 preface from every HTTP/1.1 method."""
 
 TURN_BYTES_MAX = 256 * 1024
@@ -71,9 +71,9 @@ class ProtocolDetector(asyncio.Protocol):
         """Buffer bytes until the protocol is known, then hand the connection over."""
         self._server.silent.pop(self, None)
         self._data += data
-        if len(self._data) < TOLD_APART_BYTES and PREFACE.startswith(self._data):
+        if len(self._data) < SNIFF_BYTES and PREFACE.startswith(self._data):
             return
-        if PREFACE.startswith(self._data[:TOLD_APART_BYTES]):
+        if PREFACE.startswith(self._data[:SNIFF_BYTES]):
             self._hand_over(Http2Protocol(self._server))
         elif self._server.http1 is not None:
             self._transport.pause_reading()

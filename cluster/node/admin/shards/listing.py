@@ -13,7 +13,7 @@ from cluster.shard.placement.move import ConfigurationStatus, Member
 
 async def list_shards(context: AdminContext, request: Row) -> Row:
     """AdminService.ListShards."""
-    known = context.core.router.map
+    known = context.core.routing.map
     by_number = sorted(known.shards, key=lambda shard: shard.shard)
     rows = [_shard_row(context.core, shard) async for shard in in_pieces(by_number)]
     return {"shards": rows, "shard_map_version": known.version}
@@ -22,8 +22,8 @@ async def list_shards(context: AdminContext, request: Row) -> Row:
 async def where(context: AdminContext, request: Row) -> Row:
     """AdminService.Where: return a document's shard, whether or not the document exists."""
     document = named_document(request)
-    router = context.core.router
-    shard = router.map.shard(router.shard_of(document.space, document.key))
+    routing = context.core.routing
+    shard = routing.map.shard(routing.shard_of(document.space, document.key))
     return {
         "hash": key_hash(document.space, document.key),
         "shard": _shard_row(context.core, shard),
@@ -34,12 +34,12 @@ async def where(context: AdminContext, request: Row) -> Row:
 async def get_shard_configuration(context: AdminContext, request: Row) -> Row:
     """AdminService.GetShardConfiguration, from this node's replica. Raises UnknownShard or NoReplica."""
     core = context.core
-    shard = find_shard(core.router.map, request["shard_id"]).shard
+    shard = find_shard(core.routing.map, request["shard_id"]).shard
     status = core.replica_set.changes.status(shard)
     if status is None:
         raise no_replica(core, shard)
     replica = core.replicas[shard]
-    known = core.router.map.get(shard)
+    known = core.routing.map.get(shard)
     states = {node.node: node.state for node in context.nodes()}
     nodes = {member.replica: member.node for member in status.members}
     leader = status.leader or ""
@@ -85,7 +85,7 @@ def _shard_row(core: NodeCore, shard: Shard) -> Row:
 
 
 def _planned_split(core: NodeCore, shard: ShardId) -> Row | None:
-    split = core.router.map.planned_split(shard)
+    split = core.routing.map.planned_split(shard)
     return None if split is None else {"at": split.at, "child_shard_id": split.child}
 
 

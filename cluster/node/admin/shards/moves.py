@@ -39,7 +39,7 @@ SLOW_POLL_MS = 100
 
 async def move_replica(context: AdminContext, request: Row) -> Row:
     """AdminService.MoveReplica."""
-    shard = find_shard(context.core.router.map, request["shard_id"]).shard
+    shard = find_shard(context.core.routing.map, request["shard_id"]).shard
     response = await context.leaders.call(MOVE_REPLICA, shard, msgspec.convert(request, MoveReplicaRequest))
     return to_row(response)
 
@@ -47,7 +47,7 @@ async def move_replica(context: AdminContext, request: Row) -> Row:
 async def move_replica_as_leader(context: AdminContext, request: MoveReplicaRequest) -> MoveReplicaResponse:
     """Perform the next step of the move. Raises ClusterError."""
     core = context.core
-    shard = find_shard(core.router.map, request.shard_id).shard
+    shard = find_shard(core.routing.map, request.shard_id).shard
     status = _status_as_leader(context, shard)
     leaving, joining = NodeId(request.from_node), NodeId(request.to_node)
     _check_known(context, status, leaving)
@@ -99,7 +99,7 @@ def _stage(core: NodeCore, status: ConfigurationStatus, step: Step, leaving: Nod
 def _map_names_voters(core: NodeCore, status: ConfigurationStatus) -> bool:
     """Whether the shard map lists the voters of this configuration. The leader updates the map periodically."""
     nodes = {member.replica: member.node for member in status.members}
-    named = [(place.replica, place.node) for place in core.router.map.shard(status.shard).replicas]
+    named = [(place.replica, place.node) for place in core.routing.map.shard(status.shard).replicas]
     return named == [(voter, nodes[voter]) for voter in status.voters]
 
 
@@ -109,7 +109,7 @@ def _map_names_voters(core: NodeCore, status: ConfigurationStatus) -> bool:
 async def transfer_leader(context: AdminContext, request: Row) -> Row:
     """AdminService.TransferLeader."""
     core = context.core
-    shard = find_shard(core.router.map, request["shard_id"]).shard
+    shard = find_shard(core.routing.map, request["shard_id"]).shard
     before = core.clients.routes.leader(shard) or ""
     try:
         response = await context.leaders.call(TRANSFER_LEADER, shard, msgspec.convert(request, TransferLeaderRequest))
@@ -126,7 +126,7 @@ async def transfer_leader(context: AdminContext, request: Row) -> Row:
 async def transfer_leader_as_leader(context: AdminContext, request: TransferLeaderRequest) -> TransferLeaderResponse:
     """Transfer leadership, and wait for the transfer to finish. Raises ClusterError."""
     core = context.core
-    shard = find_shard(core.router.map, request.shard_id).shard
+    shard = find_shard(core.routing.map, request.shard_id).shard
     status = _status_as_leader(context, shard)
     successor = NodeId(request.to_node) or _best_successor(context, status)
     _check_known(context, status, successor)

@@ -28,7 +28,7 @@ PLACEMENT_OFF = "replicas are placed manually, because the setting `placement` i
 async def explain_placement(context: AdminContext, request: Row) -> Row:
     """AdminService.ExplainPlacement. Raises UnknownShard, or NotLeader while shard 0 has no leader."""
     if request["shard_id"] is not None:
-        find_shard(context.core.router.map, request["shard_id"])
+        find_shard(context.core.routing.map, request["shard_id"])
     typed = msgspec.convert(request, ExplainPlacementRequest)
     response = await context.leaders.call(EXPLAIN_PLACEMENT, SYSTEM_SHARD, typed)
     return to_row(response)
@@ -98,7 +98,7 @@ async def freeze_placement(context: AdminContext, request: Row) -> Row:
     change: Row = {"frozen": frozen}
     async with context.freezing:
         if shard is not None:
-            find_shard(core.router.map, shard)
+            find_shard(core.routing.map, shard)
             await _decide(context, {})  # a no-op that catches up on changes made through other nodes
             before = set(core.metadata.current.placement.frozen_shards)
             change = {"frozen_shards": sorted(before | {shard} if frozen else before - {shard})}

@@ -33,18 +33,18 @@ async def split_shard(context: AdminContext, request: Row) -> Row:
     OutcomeUnknown if the plan may have been recorded.
     """
     core = context.core
-    shard = find_shard(core.router.map, request["shard_id"]).shard
+    shard = find_shard(core.routing.map, request["shard_id"]).shard
     at = request["at"]
     content: Row | None = None
     if at is None and shard != SYSTEM_SHARD:
-        existing = core.router.map.planned_split(shard)
+        existing = core.routing.map.planned_split(shard)
         if existing is not None:
             return _split_row(core, existing, changed=False)
         middle = await context.leaders.call(FIND_MIDDLE, shard, FindMiddleRequest(shard))
         at = middle.at
         content = to_row(middle.content) if middle.content is not None else None
     if request["dry_run"] or at is None:
-        plan_split(core.router.map.state, shard, at or 0)
+        plan_split(core.routing.map.state, shard, at or 0)
         return {**_split_row(core, Split(shard, at, ShardId(0)), changed=False), "content": content}
     split, changed = await _plan_split(context, shard, at)
     return {**_split_row(core, split, changed=changed), "content": content}
@@ -56,7 +56,7 @@ async def _plan_split(context: AdminContext, shard: ShardId, at: int) -> tuple[S
     known = _known_split(core, shard, at)
     if known is not None:
         return known, False
-    plan_split(core.router.map.state, shard, at)  # validates the split before it is proposed
+    plan_split(core.routing.map.state, shard, at)  # validates the split before it is proposed
     try:
         answer = await context.system_document.send(SPLIT_CHANNEL, {"shard": shard, "at": at})
     except HandlerRefused as error:
@@ -72,17 +72,17 @@ async def _plan_split(context: AdminContext, shard: ShardId, at: int) -> tuple[S
 
 def _known_split(core: NodeCore, shard: ShardId, at: int) -> Split | None:
     """Return the planned or completed split of `shard` at `at`, if this node's shard map has it."""
-    existing = core.router.map.planned_split(shard)
+    existing = core.routing.map.planned_split(shard)
     if existing is not None:
         return existing if existing.at == at else None
-    known = core.router.map
+    known = core.routing.map
     child = next((each for each in known.shards if each.start == at and each.start), None)
     return Split(shard, at, child.shard) if child is not None and known.shard(shard).end == at else None
 
 
 def _split_row(core: NodeCore, split: Split, *, changed: bool) -> Row:
     leader = core.clients.routes.leader
-    child = core.router.map.get(split.child) if split.child else None
+    child = core.routing.map.get(split.child) if split.child else None
     return {
         "shard_id": split.shard,
         "at": split.at,
@@ -97,7 +97,7 @@ def _split_row(core: NodeCore, split: Split, *, changed: bool) -> Row:
 async def find_middle_as_leader(context: AdminContext, request: FindMiddleRequest) -> FindMiddleResponse:
     """Find the key hash that divides a shard into halves of equal size. Raises NotLeader or InvalidSplit."""
     core = context.core
-    shard = find_shard(core.router.map, request.shard_id)
+    shard = find_shard(core.routing.map, request.shard_id)
     estimate = SizeEstimate()
     while not estimate.complete and estimate.bytes < SAMPLE_BYTES_MAX:
         replica = serving_replica(core, shard.shard)

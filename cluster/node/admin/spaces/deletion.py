@@ -42,7 +42,7 @@ async def delete_space(context: AdminContext, request: Row) -> Row:
 
 async def _waiting_for(context: AdminContext, space: str) -> str:
     """Describe the first shard that may still have documents of a space, or return an empty string."""
-    for shard in context.core.router.map.shards:
+    for shard in context.core.routing.map.shards:
         if shard.shard == SYSTEM_SHARD:
             continue
         try:

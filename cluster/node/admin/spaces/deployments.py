@@ -96,12 +96,12 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
     if names.hosts and not (isinstance(program, DocumentProgram) and program.declaration.routes.page):
         option = spelt_for(author_file(program), 'option page="static/index.html"')
         raise InvalidRequest(f"a host name serves the public page, but the code has none; add the {option}")
-    told: Row = {"fields_dropped": [], "warnings": []}
+    comparison: Row = {"fields_dropped": [], "warnings": []}
     replaces = before is not None and is_example and bundle != deployed and await examples.is_unused(context, before)
     if before is not None and not replaces and (before.code_hash != program.code_hash or before.walked[-1].plan != plan):
-        told = await _compare(context, before, program, plan, request)
+        comparison = await _compare(context, before, program, plan, request)
     if request["check_only"]:
-        return {"space": _checked_row(name, before, program, len(bundle)), "changed": False, **told}
+        return {"space": _checked_row(name, before, program, len(bundle)), "changed": False, **comparison}
     message = {
         "space": name,
         "plan": {"keys": plan.keys, "prefix": plan.prefix, "percent": plan.percent},
@@ -112,7 +112,7 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
     version = await hosts.commit(context, names) if adds_hosts else answer["version"]
     await wait_until_known(context, version, program.code_hash)  # `program` keeps it compiled on this node
     space = _space_row(context.core, metadata.space(name))
-    return {"space": space, "changed": answer["changed"], **told}
+    return {"space": space, "changed": answer["changed"], **comparison}
 
 
 async def _in_edition(context: AdminContext, files: Bundle, deployed: bytes | None) -> bytes:
@@ -233,7 +233,7 @@ async def _pending_handlers(context: AdminContext, space: str, handlers: frozens
     Queries the leader of every shard, and raises ClusterError if one does not respond, because its documents may need them.
     """
     found: set[str] = set()
-    for shard in context.core.router.map.shards:
+    for shard in context.core.routing.map.shards:
         if shard.shard != SYSTEM_SHARD and found != handlers:
             request = FindPendingRequest(shard.shard, space, tuple(sorted(handlers)), shard.end)
             response = await context.leaders.call(FIND_PENDING, shard.shard, request)
@@ -252,7 +252,7 @@ async def find_pending_as_leader(context: AdminContext, request: FindPendingRequ
 async def _held(context: AdminContext, space: Space, fields: list[str], plan: Plan) -> list[str]:
     """Return the subset of `fields` that hold a value in any document in the plan, or all of them if a query fails."""
     found: set[str] = set()
-    for shard in context.core.router.map.shards:
+    for shard in context.core.routing.map.shards:
         if shard.shard != SYSTEM_SHARD and len(found) < len(fields):
             wanted = tuple(name for name in fields if name not in found)
             request = FindHeldRequest(

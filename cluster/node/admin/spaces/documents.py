@@ -67,7 +67,7 @@ _CODE_NAMES = ("OK", "REFUSED", "FAILED", "BUDGET", "DENIED", "POISONED", "REJEC
 def _replica_of(context: AdminContext, document: DocumentId) -> ShardReplica:
     """This node's replica of the document's shard. Raises NoReplica or UnknownSpace."""
     context.core.metadata.check_not_deleted(document.space)
-    shard = context.core.router.shard_of(document.space, document.key)
+    shard = context.core.routing.shard_of(document.space, document.key)
     replica = context.core.replicas.get(shard)
     if replica is None:
         raise no_replica(context.core, shard)

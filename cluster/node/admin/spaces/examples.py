@@ -24,7 +24,7 @@ def is_example(context: AdminContext, space: Space) -> bool:
 
 async def is_unused(context: AdminContext, space: Space) -> bool:
     """Whether no shard has a document of a space, even a deleted one. Raises ClusterError if a leader does not respond."""
-    for shard in context.core.router.map.shards:
+    for shard in context.core.routing.map.shards:
         if shard.shard != SYSTEM_SHARD:
             request = FindPurgedRequest(shard.shard, space.name, shard.end)
             if not (await context.leaders.call(FIND_PURGED, shard.shard, request)).unused:

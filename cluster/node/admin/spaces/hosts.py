@@ -24,9 +24,9 @@ def parse(encoded: str) -> tuple[str, ...]:
     try:
         value = msgspec.json.decode(encoded, type=list[str] | str | None) or []
     except UNDECODABLE:
-        told = encoded[:200]
-        why = f"{SETTING} = {told} is not valid; expected {LEGAL}"
-        raise InvalidSetting(why, setting=SETTING, value=told, legal=LEGAL) from None
+        excerpt = encoded[:200]
+        why = f"{SETTING} = {excerpt} is not valid; expected {LEGAL}"
+        raise InvalidSetting(why, setting=SETTING, value=excerpt, legal=LEGAL) from None
     return normalized(value.split(",") if isinstance(value, str) else value)
 
 

@@ -253,7 +253,7 @@ class FileShipper:
 
     def _shards_of(self, name: Name) -> list[ShardId]:
         """Return a document's shard in the shard map, and any other scanned shard that owns it. The map may be stale."""
-        shard_map = self._context.router.map
+        shard_map = self._context.routing.map
         if shard_map is not self._compared_map:
             scanned = filter(None, map(self._replicas.get, self._terms))
             self._compared_map, self._unmapped = shard_map, [each.id for each in scanned if not _is_mapped(each, shard_map)]

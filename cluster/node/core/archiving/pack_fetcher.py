@@ -25,7 +25,7 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.history import StoredCommands
-from cluster.shard.storage.keys import record_name
+from cluster.shard.storage.keys import checkpoint_name
 
 PATIENCE_MS: Final = 5_000.0
 PACKS_MAX: Final = 64
@@ -156,7 +156,7 @@ def _command(
     live = replica.cache.find_even_if_cold(document.space, document.key)
     if live is None or live.pack != pack:
         return None
-    name = record_name(document)
+    name = checkpoint_name(document)
     body = bodies.get(name, b"")
     try:
         record = decode_record(body)

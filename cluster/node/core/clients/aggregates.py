@@ -78,7 +78,7 @@ class Aggregates:
     def __init__(self, context: CoreContext, streams: Streams) -> None:
         self._gates = context.gates
         self._node = context.node
-        self._router = context.router
+        self._routing = context.routing
         self._metadata = context.metadata
         self._programs = context.programs
         self._cluster_id = context.cluster_id
@@ -174,7 +174,7 @@ class Aggregates:
             code_hash, aggregate, index = self.find(space, name)
             if code_hash != admitted_by:  # the new gate may deny access, or the new index may be personal
                 raise Unavailable("the space's code changed while the query was waiting", retry_after_ms=20)
-            shards = [shard for shard in self._router.map.shards if shard.shard != SYSTEM_SHARD]
+            shards = [shard for shard in self._routing.map.shards if shard.shard != SYSTEM_SHARD]
             merged: MergedResult
             if page and not index:
                 after = msgspec.json.decode(page, type=str)

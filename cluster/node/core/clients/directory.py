@@ -8,7 +8,7 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import ClusterError
 from cluster.ids import Name, NodeId
 from cluster.node.core.clients.routes import Routes
-from cluster.router.routing import Router
+from cluster.router.routing import RoutingTable
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.metadata_cache import MetadataCache
 
@@ -20,10 +20,15 @@ class DocumentDirectory:
     """
 
     def __init__(
-        self, router: Router, routes: Routes, metadata: MetadataCache, programs: ProgramCache, gateways: Mapping[NodeId, str]
+        self,
+        routing: RoutingTable,
+        routes: Routes,
+        metadata: MetadataCache,
+        programs: ProgramCache,
+        gateways: Mapping[NodeId, str],
     ) -> None:
-        self.here = gateways.get(router.node, "")
-        self._router = router
+        self.here = gateways.get(routing.node, "")
+        self._routing = routing
         self._routes = routes
         self._metadata = metadata
         self._programs = programs
@@ -34,7 +39,7 @@ class DocumentDirectory:
     def leader(self, document: Name) -> str:
         """Return the client address of a document's leader, or "" if it is unknown. A live query has no key and no leader."""
         space, key = document
-        node = self._routes.leader(self._router.shard_of(space, key)) if key else None
+        node = self._routes.leader(self._routing.shard_of(space, key)) if key else None
         return "" if node is None else self._gateways.get(node, "")
 
     def pins_viewers(self, document: Name) -> bool:

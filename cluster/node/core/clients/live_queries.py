@@ -141,7 +141,7 @@ class LiveQueries:
     """
 
     def __init__(self, context: CoreContext, streams: Streams, aggregates: Aggregates, close: Callable[[int], None]) -> None:
-        self._router = context.router
+        self._routing = context.routing
         self._metadata = context.metadata
         self._time = context.cluster_time
         self._gates = context.gates
@@ -188,7 +188,7 @@ class LiveQueries:
             self._want(number, operation, now_ms)
         if not (self._lives or self._timers):
             return
-        seen = (self._metadata.current.version, self._router.map.version)
+        seen = (self._metadata.current.version, self._routing.map.version)
         if seen != self._seen:
             self._seen = seen
             self._stirred.update(dict.fromkeys(self._lives.values()))
@@ -283,8 +283,8 @@ class LiveQueries:
             if len(self._lives) >= QUESTIONS_MAX:
                 raise Overloaded(f"this node has reached its limit of {QUESTIONS_MAX} live queries", retry_after_ms=1_000)
             if self._begun[operation.principal] >= QUESTIONS_OF_ONE_MAX:
-                told = f"{operation.principal} has reached the limit of {QUESTIONS_OF_ONE_MAX} live queries on this node"
-                raise Overloaded(told, retry_after_ms=1_000)
+                message = f"{operation.principal} has reached the limit of {QUESTIONS_OF_ONE_MAX} live queries on this node"
+                raise Overloaded(message, retry_after_ms=1_000)
             self._begun[operation.principal] += 1
             stream = self._streams.open(self._keep)
             live = _SharedQuery(question, stream, PartialResults(question, stream, self._streams), operation.principal)
@@ -346,10 +346,10 @@ class LiveQueries:
             self._divide(live, now_ms)
             return
         answer = aggregate.total() if page is None else page
-        if not live.parts.fits(self._router.map, code_hash):
+        if not live.parts.fits(self._routing.map, code_hash):
             if code_hash != live.code_hash:  # the new gate may deny access, and results may have a different shape
                 live.code_hash, live.answer = code_hash, None
-            live.parts.reshape(self._router.map, code_hash, now_ms)
+            live.parts.reshape(self._routing.map, code_hash, now_ms)
         arrived, live.arrived = live.arrived, []
         for reply in arrived:
             failure = live.parts.take(reply, answer, now_ms, live.next_ms)

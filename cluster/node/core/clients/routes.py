@@ -11,11 +11,11 @@ from cluster.foundation.session.operations import COMMAND_KINDS, Kind, Operation
 from cluster.ids import NodeId, ShardId
 from cluster.node.core.clients.unreachable_leaders import UnreachableLeaders
 from cluster.node.core.context import CoreContext
+from cluster.raft.quorum import has_quorum
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.messages.ready import ForwardItem, GrantItem, StreamKey
 from cluster.shard.model.entries import is_document
 from cluster.shard.model.message_chains import MessageChains
-from cluster.shard.recovery.sources import has_quorum
 from cluster.shard.replica import ShardReplica
 
 STREAM_BITS = 32
@@ -47,7 +47,7 @@ class Routes:
         self._node = context.node
         self._replicas = context.replicas
         self._connected = context.connected
-        self._router = context.router
+        self._routing = context.routing
         self._liveness = context.liveness
         self._schedule = context.schedule
         self._turn = context.turn
@@ -70,7 +70,7 @@ class Routes:
         replica = self._replicas.get(shard)
         if replica is not None and not replica.health.failed:
             return self._node if replica.leads else self._followed(replica)
-        return self._liveness.leader_of(shard, self._connected) or self._router.hinted(shard)
+        return self._liveness.leader_of(shard, self._connected) or self._routing.hinted(shard)
 
     def is_led(self, shard: ShardId) -> bool:
         """Return whether a shard is known to have a leader.
@@ -119,7 +119,7 @@ class Routes:
         reachable = self._reachable
         if replica is not None:
             self._used(shard)
-            found = self._router.node_for(shard, self._followed(replica), reachable)
+            found = self._routing.node_for(shard, self._followed(replica), reachable)
         else:
             found = self._liveness.leader_of(shard, reachable)
         if found is not None:
@@ -127,7 +127,7 @@ class Routes:
         self.unreachable_leaders.want(shard)
         if replica is not None or self.unreachable_leaders.failure(shard) is not None:
             return None
-        return self._router.any_replica_for(shard, reachable)
+        return self._routing.any_replica_for(shard, reachable)
 
     # -- delivering operations ---------------------------------------------------------------------------------------
 
@@ -166,8 +166,8 @@ class Routes:
         if replica is None:
             error = StaleRoute(
                 f"node {self._node} has no replica of shard {shard}",
-                shard_map_version=self._router.map.version,
-                leader=self._router.hinted(shard) or "",
+                shard_map_version=self._routing.map.version,
+                leader=self._routing.hinted(shard) or "",
             )
             for operation in operations:
                 self._turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(error)))

@@ -35,7 +35,7 @@ from cluster.errors import (
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import (
     COMMAND_KINDS,
-    TAKES_CROWDS,
+    SUPPORTS_WATCH_GROUPS,
     Consistency,
     Delta,
     Failure,
@@ -52,7 +52,7 @@ from cluster.node.core.clients.watch_failover import WatchFailover
 from cluster.node.core.clients.watch_groups import WatchMultiplexer
 from cluster.node.core.clients.watches import ArgumentsChange, Watch, unserved
 from cluster.node.core.context import CoreContext
-from cluster.shard.messages.ready import crowds_of
+from cluster.shard.messages.ready import group_stream_of
 from cluster.shard.model.entries import RULES, SUBSCRIBER
 from cluster.shard.model.link_freshness import links_read_by
 from cluster.shard.reads.fanout import CREDIT_DEFAULT_BYTES
@@ -140,7 +140,7 @@ class Streams:
         self._metadata = context.metadata
         self._programs = context.programs
         self._gates = context.gates
-        self._router = context.router
+        self._routing = context.routing
         self._liveness = context.liveness
         self._containment = context.containment
         self._routes = routes
@@ -158,7 +158,7 @@ class Streams:
         self._presence = PresenceForwarder(routes.forward)
         self._schedule = context.schedule
         self._failover = WatchFailover(context.schedule, self._interrupted)
-        self._crowds = WatchMultiplexer()
+        self._watch_groups = WatchMultiplexer()
         self._ticked_ms = 0.0
         self._touched: dict[int, None] = {}
         """The streams with new events, in order, so that consecutive viewers of a document can share an encoded frame."""
@@ -217,7 +217,7 @@ class Streams:
                 if operation.kind != Kind.UNWATCH:
                     stream.ended.pop(operation.id, None)  # the ID is being reused
         if len(operations) == 1 and (only := operations[0]).kind == _SEND:  # a page's usual batch needs no grouping
-            self._send(number, self._router.shard_of(only.space, only.key), [only], now_ms)
+            self._send(number, self._routing.shard_of(only.space, only.key), [only], now_ms)
             return
         groups: dict[ShardId, list[Operation]] = {}
         opening: dict[int, list[Operation]] = {}  # per watch, this batch's operations that open it or change its arguments
@@ -247,13 +247,13 @@ class Streams:
                 stream.out_replies += self._presence.route(number, stream.watches, operation, groups, now_ms)
                 self._touched[number] = None
             else:
-                shard = self._router.shard_of(operation.space, operation.key)
+                shard = self._routing.shard_of(operation.space, operation.key)
                 if kind == Kind.WATCH:
                     if not self._register_watch(number, stream, operation, shard, now_ms):
                         continue
                     opening.setdefault(operation.id, []).append(operation)
                 if kind == Kind.READ and operation.consistency != Consistency.LINEARIZABLE and self._reads(shard, operation):
-                    self._routes.forward(self._router.node, shard, number, [operation])
+                    self._routes.forward(self._routing.node, shard, number, [operation])
                     continue
                 group = groups.get(shard)
                 if group is None:
@@ -320,7 +320,7 @@ class Streams:
             self._inflight.sent(node, number, NO_SHARD, [operation], now_ms)
             self._routes.forward(node, SYSTEM_SHARD, number, [operation])
             return
-        error = Unavailable(f"{self._router.node} has no connection to {node}")
+        error = Unavailable(f"{self._routing.node} has no connection to {node}")
         self.reply(number, Reply(operation.id, failure=failure_of(error)))
 
     def reply(self, number: int, reply: Reply) -> None:
@@ -342,7 +342,7 @@ class Streams:
         stream = self._streams.get(number)
         known = stream.watches.get(watch) if stream else None
         session = b"" if known is None else known.operation.session
-        return connection_name(Principal.parse(principal), (self._router.node, number), watch, session)
+        return connection_name(Principal.parse(principal), (self._routing.node, number), watch, session)
 
     def grant(self, number: int, watch: int, credit_bytes: int) -> None:
         stream = self._streams.get(number)
@@ -393,15 +393,15 @@ class Streams:
         """Handle deltas and replies from the leader on `node`, which may be local, for a stream or a shard's watch groups."""
         if number <= 0:
             self._schedule.parts_called = True
-            self._crowds.arrived(node, ShardId(crowds_of(number)), deltas)
+            self._watch_groups.arrived(node, ShardId(group_stream_of(number)), deltas)
             return
         stream = self._streams.get(number)
         if stream is None:
             return
         self._touched[number] = None
         try:
-            if self._crowds.late_groups:  # the client must not see a response before the change that it caused
-                for watch in self._crowds.late_of(number):
+            if self._watch_groups.late_groups:  # the client must not see a response before the change that it caused
+                for watch in self._watch_groups.late_of(number):
                     self._serve_member(number, watch, now_ms)
             for delta in deltas:
                 self._on_delta(number, stream, node, delta, now_ms)
@@ -411,7 +411,7 @@ class Streams:
             self.fail(number, error, replies)
 
     def _on_replies(self, number: int, stream: LocalStream, node: NodeId, replies: list[Reply], now_ms: float) -> None:
-        if node != self._router.node:
+        if node != self._routing.node:
             replies = self._take_remote(number, stream, node, replies)
         if not (stream.watches or stream.lists or stream.arguments or stream.ended):
             stream.out_replies.extend(replies)
@@ -441,8 +441,8 @@ class Streams:
             taken.append(reply)
             if reply.failure is not None and reply.failure.reason in (NotLeader.reason, StaleRoute.reason):
                 leader = reply.failure.details.get("leader", "")
-                self._router.hint(shard, NodeId(leader) if leader != node else None)
-                self._router.learn_split(reply.failure.details.get("split", ""))
+                self._routing.hint(shard, NodeId(leader) if leader != node else None)
+                self._routing.learn_split(reply.failure.details.get("split", ""))
         return taken
 
     def _on_delta(self, number: int, stream: LocalStream, node: NodeId, delta: Delta, now_ms: float) -> None:
@@ -480,8 +480,8 @@ class Streams:
         watch.version = delta.arguments
         watch.credit_bytes -= delta.credit_bytes
         stream.out_deltas.append(delta)
-        if delta.crowd or watch.crowd is not None:
-            self._crowds.place((number, delta.watch), watch, delta.crowd)
+        if delta.crowd or watch.watch_group is not None:
+            self._watch_groups.place((number, delta.watch), watch, delta.crowd)
 
     def _serve_member(self, number: int, watch: Watch, now_ms: float) -> int:
         """Deliver the deltas of its watch group that a watch is missing, and return their number.
@@ -489,12 +489,12 @@ class Streams:
         A watch that runs out of credit leaves the group.
         """
         key = (number, watch.operation.id)
-        lacking = self._crowds.take(key, watch)
+        lacking = self._watch_groups.take(key, watch)
         for delta in lacking:
             if watch.node is None:
                 break
             if watch.credit_bytes <= 0:
-                self._crowds.leave(key, watch)
+                self._watch_groups.leave(key, watch)
                 if watch.opening:  # otherwise the reply would be ignored and the credit withheld indefinitely
                     self._failover.add(number, watch, now_ms)
                 else:
@@ -561,7 +561,7 @@ class Streams:
 
     def node_lost(self, node: NodeId, now_ms: float) -> None:
         """Fail the operations in flight to `node` and reopen its watches, because its responses may be lost."""
-        self._router.forget_node(node)
+        self._routing.forget_node(node)
         self._give_up(self._inflight.take_all(node))
         for watches in self._by_shard.values():
             self._reopen_where(watches, lambda watch: watch.node == node, now_ms)
@@ -570,7 +570,7 @@ class Streams:
         """Handle a leader change seen by a local replica. The former leader will not respond to pending operations."""
         if leader is None:
             return
-        self._router.hint(shard, leader)
+        self._routing.hint(shard, leader)
         self._new_leaders[shard] = leader
         watches = self._by_shard.get(shard)
         if watches:
@@ -579,10 +579,10 @@ class Streams:
     def tick(self, now_ms: float) -> None:
         """Reopen watches that lost their leader, serve watch groups, and time out forwarded operations, in bounded batches."""
         self._ticked_ms = now_ms
-        if self._crowds.busy:
-            self._serve_crowds(now_ms)
+        if self._watch_groups.busy:
+            self._serve_watch_groups(now_ms)
         failed: set[int] = set()
-        for number, watch in self._failover.take_due(now_ms, self._router.map, self._is_served):
+        for number, watch in self._failover.take_due(now_ms, self._routing.map, self._is_served):
             if number in failed:
                 continue
             try:
@@ -627,19 +627,19 @@ class Streams:
             stream.out_replies.append(Reply(identifier, 0, 0, b"", failure))
         self._touched[number] = None
 
-    def _serve_crowds(self, now_ms: float) -> None:
+    def _serve_watch_groups(self, now_ms: float) -> None:
         passed = 0
         for _ in range(WATCHES_SERVED_AT_ONCE):
-            key = self._crowds.first_late
+            key = self._watch_groups.first_late
             if key is None or passed >= DELTAS_PASSED_AT_ONCE:
                 break
             try:
                 passed += self._serve_member(key[0], self._streams[key[0]].watches[key[1]], now_ms)
             except Exception as error:
                 self.fail(key[0], error)
-        passed_on, self._crowds.passed_on = self._crowds.passed_on, []
-        for (node, shard, crowd), credit_bytes in passed_on:
-            self._routes.grant(node, shard, crowds_of(shard), crowd, credit_bytes)
+        passed_on, self._watch_groups.passed_on = self._watch_groups.passed_on, []
+        for (node, shard, group), credit_bytes in passed_on:
+            self._routes.grant(node, shard, group_stream_of(shard), group, credit_bytes)
 
     @property
     def answered_some(self) -> bool:
@@ -649,7 +649,7 @@ class Streams:
     @property
     def busy(self) -> bool:
         """Whether `tick` has work in the next turn."""
-        return self._crowds.busy
+        return self._watch_groups.busy
 
     @property
     def count(self) -> int:
@@ -684,17 +684,17 @@ class Streams:
         if watch is not None:
             for node in watch.asked:
                 self._inflight.take(node, number, identifier)
-            if self._router.node in watch.asked:
+            if self._routing.node in watch.asked:
                 stream.ended[identifier] = watch.shard
             self._failover.drop(number, watch)
-            self._crowds.leave((number, identifier), watch)
+            self._watch_groups.leave((number, identifier), watch)
             self._presence.drop(number, identifier)
             del self._by_shard[watch.shard][(number, identifier)]
         return watch
 
     def _resubscribe(self, number: int, watch: Watch, now_ms: float) -> None:
         operation = watch.operation
-        shard = self._router.shard_of(operation.space, operation.key)
+        shard = self._routing.shard_of(operation.space, operation.key)
         if shard != watch.shard:
             del self._by_shard[watch.shard][(number, operation.id)]
             self._by_shard.setdefault(shard, {})[(number, operation.id)] = watch
@@ -716,13 +716,13 @@ class Streams:
             for operation in group:
                 watch = stream.watches.get(operation.id)
                 if watch is not None:
-                    self._crowds.leave((number, operation.id), watch)
+                    self._watch_groups.leave((number, operation.id), watch)
                     operation.presence = watch.operation.presence  # the client may have updated its presence in the same frame
                     watch.ask(node)
                     self._watch_at(stream, node)
         if group and group[0].stays:  # empty if the frame closed every watch that it opened
             self._watch_at(stream, node)
-        if node != self._router.node:
+        if node != self._routing.node:
             self._inflight.sent(node, number, shard, group, now_ms)
         self._routes.forward(node, shard, number, group)
 
@@ -770,7 +770,7 @@ class Streams:
             return False
         epoch, index = (operation.epoch, operation.index) if operation.index >= 0 else (0, -1)
         operation.credit = operation.credit or CREDIT_DEFAULT_BYTES
-        operation.sender_takes = TAKES_CROWDS
+        operation.sender_takes = SUPPORTS_WATCH_GROUPS
         if before is not None:
             operation.session = before.operation.session  # the connection keeps its name
         elif not RULES[self._metadata.semantics].moves_connections:
@@ -804,7 +804,7 @@ class Streams:
     def _end_everywhere(self, number: int, watch: Watch) -> None:
         """Send UNWATCH to every node that serves the watch or may still open it."""
         for node in watch.asked:
-            if node != self._router.node or watch.shard in self._replicas:
+            if node != self._routing.node or watch.shard in self._replicas:
                 self._routes.forward(node, watch.shard, number, [watch.ending()])
 
     def _change_arguments(
@@ -863,7 +863,7 @@ class Streams:
         try:
             if operation.kind == Kind.LIST:  # AdminService authorizes exports
                 check_may_list(self._metadata, self._programs, self._gates, operation.space, operation.principal)
-            listing = listing_of(operation.page_token, self._router.map)
+            listing = listing_of(operation.page_token, self._routing.map)
         except ClusterError as error:
             self.reply(number, Reply(operation.id, 0, 0, b"", failure_for_clients(error)))
             return

@@ -40,14 +40,14 @@ _NEVER = float("inf")
 class _RedirectState:
     """The state for redirecting the clients of one shard, whose leader this node has been unable to reach since `since_ms`.
 
-    told: each peer's latest reply about this shard: the term, the leader, the number of nodes that the peer cannot reach, and
-    when the reply arrived.
+    replies: each peer's latest reply about this shard: the term, the leader, the number of nodes that the peer cannot reach,
+    and when the reply arrived.
     failures: the errors that redirect clients. Each error lists the best gateways, and each puts a different gateway first.
     Empty while clients should keep waiting on this node.
     """
 
     since_ms: float
-    told: dict[NodeId, tuple[Term, NodeId, int, float]] = field(default_factory=dict)
+    replies: dict[NodeId, tuple[Term, NodeId, int, float]] = field(default_factory=dict)
     failures: list[Failure] = field(default_factory=list)
     turn: int = 0
 
@@ -70,7 +70,7 @@ class UnreachableLeaders:
         self._node = context.node
         self._peers = context.peers
         self._connected = context.connected
-        self._router = context.router
+        self._routing = context.routing
         self._metadata = context.metadata
         self._liveness = context.liveness
         self._pacer = context.pacer
@@ -143,7 +143,7 @@ class UnreachableLeaders:
             self._awaited.clear()
             witnesses = self._connected
         else:
-            replicas = {place.node for shard in filter(None, map(self._router.map.get, shards)) for place in shard.replicas}
+            replicas = {place.node for shard in filter(None, map(self._routing.map.get, shards)) for place in shard.replicas}
             # Each node starts after its own name, which spreads both queries and redirected clients.
             others = sorted(heard - replicas, key=lambda node: (node < self._node, node))
             witnesses = (replicas & self._connected).union(others[:NAMED_MAX])
@@ -170,7 +170,7 @@ class UnreachableLeaders:
         for shard, term, leader in item.led:
             missed = self._missed.get(shard)
             if missed is not None:
-                missed.told[node] = (term, leader, item.unheard, now_ms)
+                missed.replies[node] = (term, leader, item.unheard, now_ms)
                 self._judge(shard, missed, heard, now_ms)
 
     def _heard(self, now_ms: float) -> set[NodeId]:
@@ -190,8 +190,8 @@ class UnreachableLeaders:
 
     def _judge(self, shard: ShardId, missed: _RedirectState, heard: set[NodeId], now_ms: float) -> None:
         """Decide whether and where to redirect the shard's clients."""
-        said = {node: told for node, told in missed.told.items() if now_ms - told[3] <= 1.5 * self._patience_ms}
-        missed.told = said
+        said = {node: reply for node, reply in missed.replies.items() if now_ms - reply[3] <= 1.5 * self._patience_ms}
+        missed.replies = said
         if not said:
             others = [node for node in self._peers if node not in heard]
             alone = 2 * (len(self._peers) - len(others) + 1) <= len(self._peers) + 1
@@ -201,15 +201,15 @@ class UnreachableLeaders:
         if leader == self._node:
             return  # stale reply: this node no longer leads the shard
         if leader in self._liveness.reachable(self._connected):
-            self._router.hint(shard, leader)  # the leader is reachable, and was merely unknown here
+            self._routing.hint(shard, leader)  # the leader is reachable, and was merely unknown here
             missed.failures = []
             return
         heard_ms = max(self._liveness.heard_ms(leader), self._began_ms)
         if not self._waited(min(missed.since_ms, heard_ms), now_ms):
             return
         ranks: dict[int, list[NodeId]] = {}
-        for node, (told_term, _, unheard, _) in said.items():
-            if told_term == term and node != leader:
+        for node, (reported_term, _, unheard, _) in said.items():
+            if reported_term == term and node != leader:
                 ranks.setdefault(unheard, []).append(node)
         # Prefer gateways that reach the most nodes. The leader is last, because it may have other failed links.
         missed.failures = self._named(leader, [*(ranks[unheard] for unheard in sorted(ranks)), [leader]])

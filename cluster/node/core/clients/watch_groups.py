@@ -52,7 +52,7 @@ class WatchMultiplexer:
     """
 
     def __init__(self) -> None:
-        self._crowds: dict[WatchGroupName, WatchGroup] = {}
+        self._watch_groups: dict[WatchGroupName, WatchGroup] = {}
         self.late_groups: dict[WatchGroupName, WatchGroup] = {}
         """The groups with members that are behind."""
         self._by_stream: dict[int, dict[Key, Watch]] = {}
@@ -72,53 +72,53 @@ class WatchMultiplexer:
     def late_of(self, stream: int) -> list[Watch]:
         """Return the watches of a stream that are behind their group."""
         members = self._by_stream.get(stream, NO_ENTRIES).items()
-        return [watch for key, watch in members if watch.crowd is not None and key in watch.crowd.late]
+        return [watch for key, watch in members if watch.watch_group is not None and key in watch.watch_group.late]
 
     def place(self, key: Key, watch: Watch, number: int) -> None:
         """Move a watch to the group that its latest delta names. A `number` of 0 means no group."""
-        if watch.crowd is not None and watch.crowd.name.number == number:
+        if watch.watch_group is not None and watch.watch_group.name.number == number:
             return
         self.leave(key, watch)
         if number and watch.node is not None:
             name = WatchGroupName(watch.node, watch.shard, number)
-            watch.crowd = self._crowds.get(name)
-            if watch.crowd is None:
-                watch.crowd = self._crowds[name] = WatchGroup(name)
-            watch.crowd.members[key] = watch
+            watch.watch_group = self._watch_groups.get(name)
+            if watch.watch_group is None:
+                watch.watch_group = self._watch_groups[name] = WatchGroup(name)
+            watch.watch_group.members[key] = watch
             self._by_stream.setdefault(key[0], {})[key] = watch
 
     def leave(self, key: Key, watch: Watch) -> None:
         """Remove a watch from its group, if it has one."""
-        crowd, watch.crowd = watch.crowd, None
-        if crowd is None:
+        group, watch.watch_group = watch.watch_group, None
+        if group is None:
             return
-        del crowd.members[key]
-        if not crowd.members:
-            del self._crowds[crowd.name]
+        del group.members[key]
+        if not group.members:
+            del self._watch_groups[group.name]
         of_stream = self._by_stream[key[0]]
         del of_stream[key]
         if not of_stream:
             del self._by_stream[key[0]]
-        self._served(key, crowd)
+        self._served(key, group)
 
     def arrived(self, node: NodeId, shard: ShardId, deltas: list[Delta]) -> None:
         """Queue deltas that a leader has sent for its watch groups."""
         for delta in deltas:
             name = WatchGroupName(node, shard, delta.watch)
-            crowd = self._crowds.get(name)
-            if crowd is None:
+            group = self._watch_groups.get(name)
+            if group is None:
                 self.passed_on.append((name, delta.credit_bytes))
                 continue
-            crowd.deltas.append(delta)
-            crowd.late.update(dict.fromkeys(crowd.members))
-            self.late_groups[name] = crowd
+            group.deltas.append(delta)
+            group.late.update(dict.fromkeys(group.members))
+            self.late_groups[name] = group
 
     def take(self, key: Key, watch: Watch) -> list[Delta]:
         """Return the group's deltas that a watch is missing, addressed to that watch, and mark it as caught up."""
-        crowd = watch.crowd
-        if crowd is None or key not in crowd.late:
+        group = watch.watch_group
+        if group is None or key not in group.late:
             return []
-        held, version, number = (watch.epoch, watch.index), watch.version, crowd.name.number
+        held, version, number = (watch.epoch, watch.index), watch.version, group.name.number
         lacking = [
             Delta(
                 key[1],
@@ -135,15 +135,15 @@ class WatchMultiplexer:
                 number,
                 delta.code,
             )
-            for delta in crowd.deltas
+            for delta in group.deltas
             if (delta.epoch, delta.index) > held  # the watch may have joined after this delta
         ]
-        self._served(key, crowd)
+        self._served(key, group)
         return lacking
 
-    def _served(self, key: Key, crowd: WatchGroup) -> None:
+    def _served(self, key: Key, group: WatchGroup) -> None:
         """Mark a member as caught up. Once all members are, return the credit so that the leader can send more."""
-        if crowd.late.pop(key, crowd) is None and not crowd.late:
-            self.passed_on.append((crowd.name, sum([delta.credit_bytes for delta in crowd.deltas])))
-            crowd.deltas = []
-            del self.late_groups[crowd.name]
+        if group.late.pop(key, group) is None and not group.late:
+            self.passed_on.append((group.name, sum([delta.credit_bytes for delta in group.deltas])))
+            group.deltas = []
+            del self.late_groups[group.name]

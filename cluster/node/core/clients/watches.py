@@ -51,7 +51,7 @@ class Watch:
     outdated_requests: the number of such requests that were sent with earlier arguments. If one of them is rejected, the
     current arguments may still be valid.
     presented_ms: when the last presence update was forwarded.
-    crowd: the watch group to which the watch belongs, if any.
+    watch_group: the watch group to which the watch belongs, if any.
     starved: whether the watch ran out of flow-control credit in a watch group. Its deltas are dropped, and it is reopened when
     the client grants more. It fails over like any other watch, because it must keep its document from expiring.
     """
@@ -74,7 +74,7 @@ class Watch:
     withheld_bytes: int = 0
     presented_ms: float = float("-inf")
     asked: tuple[NodeId, ...] = ()
-    crowd: WatchGroup | None = None
+    watch_group: WatchGroup | None = None
     starved: bool = False
 
     @property

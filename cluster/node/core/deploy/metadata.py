@@ -46,7 +46,7 @@ class MetadataSync:
         self._peers = context.peers
         self._connected = context.connected
         self._replicas = context.replicas
-        self._router = context.router
+        self._routing = context.routing
         self._barred = context.barred
         self._metadata = context.metadata
         self._liveness = context.liveness
@@ -90,7 +90,7 @@ class MetadataSync:
             self._turn.send_bulk(node, MetadataReply(encoded))  # so that a removed node learns of its removal
         shard_map = None if metadata.shard_map is None else ShardMap(metadata.shard_map)
         if shard_map is not None and metadata.recoveries[-1:] != before.recoveries[-1:]:
-            self._router.reset(shard_map)
+            self._routing.reset(shard_map)
         self._tell_parts(shard_map)
         if metadata.held_alarms != before.held_alarms:
             self._schedule.ready.update(dict.fromkeys(self._replicas))  # their alarms are now due at different times
@@ -99,9 +99,9 @@ class MetadataSync:
     def _tell_parts(self, shard_map: ShardMap | None) -> None:
         """Update all local state that depends on the cluster metadata."""
         self._schedule.parts_called = True
-        known = self._router.map
+        known = self._routing.map
         if shard_map is not None and (shard_map.version > known.version or shard_map.state == known.state):
-            self._router.adopt(shard_map)
+            self._routing.adopt(shard_map)
             self._lifecycle.map_changed()
         self._splits.decided()
         self._compilations.decided()

@@ -78,7 +78,7 @@ class Examination:
 class ShardComparison:
     """A leader's divergence detection state for one shard and term.
 
-    told: the latest digest from each follower. A digest is a sum of hashes over applied entries.
+    followers: the latest digest from each follower. A digest is a sum of hashes over applied entries.
     ahead: digests that cover entries that the leader has not applied yet. They are checked later.
     postponed: the range of entries to compare next.
     unanswered: the number of consecutive comparisons to which some replica did not respond.
@@ -90,7 +90,7 @@ class ShardComparison:
     """
 
     term: Term
-    told: dict[ReplicaId, FollowerProgress] = field(default_factory=dict)
+    followers: dict[ReplicaId, FollowerProgress] = field(default_factory=dict)
     ahead: dict[ReplicaId, AppliedItem] = field(default_factory=dict)
     comparison: Comparison | None = None
     postponed: tuple[LogIndex, LogIndex] | None = None
@@ -102,20 +102,20 @@ class ShardComparison:
 
     def since(self, item: AppliedItem) -> LogIndex:
         """Return the index after which a follower's sum covers entries that have not been compared yet."""
-        told = self.told.get(item.sender)
-        return told.index if told is not None and told.origin == item.origin else item.origin
+        progress = self.followers.get(item.sender)
+        return progress.index if progress is not None and progress.origin == item.origin else item.origin
 
     def differs_since(self, item: AppliedItem, digest: AppliedDigest) -> LogIndex | None:
         """Record a follower's sum. If it differs from the leader's over the new entries, return the index before them."""
-        told = self.told.get(item.sender)
-        if told is None or told.origin != item.origin:
-            told = self.told[item.sender] = FollowerProgress(item.origin, item.origin, 0)
-        if item.index <= told.index:
+        progress = self.followers.get(item.sender)
+        if progress is None or progress.origin != item.origin:
+            progress = self.followers[item.sender] = FollowerProgress(item.origin, item.origin, 0)
+        if item.index <= progress.index:
             return None
-        since = told.index
-        before = told.total
-        told.index = item.index
-        told.total = item.total
+        since = progress.index
+        before = progress.total
+        progress.index = item.index
+        progress.total = item.total
         earlier = digest.through(since)
         later = digest.through(item.index)
         if earlier is None or later is None:

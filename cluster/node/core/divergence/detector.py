@@ -131,7 +131,7 @@ class DivergenceDetector:
             state = self._states.get(replica.id)
             for item in list(state.ahead.values()) if state is not None else ():
                 self.on_applied(replica, item, now_ms, turn)
-        elif leader is not None and node in self._connected and replica.digest.told != replica.digest.index:
+        elif leader is not None and node in self._connected and replica.digest.reported != replica.digest.index:
             turn.send_now(node, replica.tell_applied(leader))
 
     def reconnected(self, node: NodeId) -> list[ShardId]:

@@ -142,8 +142,10 @@ class DivergenceReports:
             row, place = found
             log_index, offset, channel = row.log_index, row.offsets[place], row.commands[place].channel
             code, answer = divergence.outcome_at(replica, live.id, live.epoch, index)
-            told = [what for what, other in (("code", code != against.code), ("answer", answer != against.answer)) if other]
-            differs = divergence.merged([told, differs])
+            mismatches = [
+                what for what, other in (("code", code != against.code), ("answer", answer != against.answer)) if other
+            ]
+            differs = divergence.merged([mismatches, differs])
         differs = differs or ("history",)
         place_at = (replica.id, *name, epoch, index, log_index, offset, channel)
         return Divergence(*place_at, differs, path, sides, good, self._node, misled, remedy, replica.time_ms)

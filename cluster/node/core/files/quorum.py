@@ -35,7 +35,7 @@ class FileQuorumTracker:
         self._connected = context.connected
         self._liveness = context.liveness
         self._replicas = context.replicas
-        self._router = context.router
+        self._routing = context.routing
         self._turn = context.turn
         self._files = files
         self._fetcher = fetcher
@@ -61,7 +61,7 @@ class FileQuorumTracker:
         self._files.promised_soon.clear()
         for upload in [each for each in self._files.wanted if now_ms >= self._due_ms.get(each, -math.inf)]:
             self._look_for_bytes(upload)
-            replica = self._replicas.get(self._router.shard_of(*upload[0]))
+            replica = self._replicas.get(self._routing.shard_of(*upload[0]))
             silent = [] if replica is None or not replica.leads else self._silent(replica, upload)
             if silent and replica is not None:
                 self._due_ms[upload] = now_ms + ASK_AGAIN_MS
@@ -118,7 +118,7 @@ class FileQuorumTracker:
     def on_request(self, node: NodeId, item: HoldRequest, now_ms: float) -> None:
         """Handle a leader's request to hold a file. Raises InvalidRequest if its document belongs to another shard."""
         hold = item.hold
-        if self._router.shard_of(hold.space, hold.key) != item.shard:
+        if self._routing.shard_of(hold.space, hold.key) != item.shard:
             raise InvalidRequest(f"{hold.space}/{hold.key} does not belong to shard {item.shard}")
         if item.shard not in self._replicas or self._files.no_room:
             return  # the leader retries, and can usually proceed without this node

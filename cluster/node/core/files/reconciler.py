@@ -50,7 +50,7 @@ class FileReconciler:
         """Whether deletions are postponed, because a file with no visible reference may still be needed."""
         self._connected = context.connected
         self._replicas = context.replicas
-        self._router = context.router
+        self._routing = context.routing
         self._clocks = context.clocks
         self._turn = context.turn
         self._slice: Callable[[], Callable[[], bool]] = context.slice
@@ -181,7 +181,7 @@ class FileReconciler:
     def _look_at_promises(self, wall_ms: float) -> Iterator[None]:
         """Release expired holds, yielding after each one."""
         for hold in list(self._files.holds.values()):
-            replica = self._replicas.get(self._router.shard_of(hold.space, hold.key))
+            replica = self._replicas.get(self._routing.shard_of(hold.space, hold.key))
             if self._files.holds.get(hold.upload) is not hold:
                 continue  # it was renewed in the meantime
             if self._is_over(hold, replica, wall_ms):

@@ -58,8 +58,8 @@ class PlacementAgent:
         """The reporting and planning round in progress."""
         self.automatic = rules is not None
         rules = rules or PlacementRules()
-        self.map_sync = MapSync(streams, context.router)
-        self.load = LoadMeter(context.router, rules, self._weight_changed)
+        self.map_sync = MapSync(streams, context.routing)
+        self.load = LoadMeter(context.routing, rules, self._weight_changed)
         self.reporter = PlacementReporter(context, changes, leader, self._report, self.load.weight)
         self.orders = OrderExecutor(changes, self.reporter, rules)
         self.controller = ControllerRunner(context, rules, self._order, self.map_sync.plan_split)

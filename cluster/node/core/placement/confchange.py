@@ -73,7 +73,7 @@ class ConfigurationChanges:
         self._peers = context.peers
         self._connected = context.connected
         self._replicas = context.replicas
-        self._router = context.router
+        self._routing = context.routing
         self._metadata = context.metadata
         self._liveness = context.liveness
         self._schedule = context.schedule
@@ -265,8 +265,8 @@ class ConfigurationChanges:
 
     def _is_replaced(self, shard: ShardId, node: NodeId, now_ms: float) -> bool:
         """Return whether a node's lost replica of a shard is being replaced."""
-        told_ms = self._replacing.get(shard, {}).get(node, -math.inf)
-        return now_ms - told_ms <= REPLACING_MS
+        reported_ms = self._replacing.get(shard, {}).get(node, -math.inf)
+        return now_ms - reported_ms <= REPLACING_MS
 
     def take_step(self, replica: ShardReplica, status: ConfigurationStatus, step: Step, now_ms: float) -> None:
         """Append the configuration of a step that was computed from `status`. Raises the same errors as `change`."""
@@ -275,7 +275,7 @@ class ConfigurationChanges:
     def _leading(self, shard: ShardId) -> ShardReplica:
         replica = self._replicas.get(shard)
         if replica is None:
-            leader = self._router.hinted(shard) or ""
+            leader = self._routing.hinted(shard) or ""
             raise StaleRoute(f"node {self._node} has no replica of shard {shard}", leader=leader)
         if not replica.leads:
             leader = replica.leader_node or ""

@@ -76,7 +76,7 @@ class ControllerRunner:
         self._node = context.node
         self._peers = context.peers
         self._replicas = context.replicas
-        self._router = context.router
+        self._routing = context.routing
         self._metadata = context.metadata
         self._liveness = context.liveness
         self._clocks = context.clocks
@@ -135,8 +135,8 @@ class ControllerRunner:
                 self._shards[state.shard] = _ReportedShard(node, state)
 
     def _forget(self, shard: ShardId, node: NodeId) -> None:
-        told = self._shards.get(shard)
-        if told is not None and told.node == node:
+        reported = self._shards.get(shard)
+        if reported is not None and reported.node == node:
             del self._shards[shard]
 
     # -- planning ----------------------------------------------------------------------------------------------------
@@ -184,7 +184,7 @@ class ControllerRunner:
 
     def _make_plan(self, nodes: Mapping[NodeId, NodeView], now_ms: float) -> Generator[None, None, tuple[ClusterView, Plan]]:
         """Compute a plan from the current reports. Reports that arrive in the meantime apply to the next plan."""
-        shard_map, told = self._router.map, self._shards.copy()
+        shard_map, reported = self._routing.map, self._shards.copy()
         shards: dict[ShardId, ShardReport | None] = {}
         view = ClusterView(
             term=self._term,
@@ -199,16 +199,16 @@ class ControllerRunner:
             expects_hosts=self._metadata.current.expects_hosts,
         )
         for shard in shard_map.shards:
-            shards[shard.shard] = _report_on(shard, told.get(shard.shard))
+            shards[shard.shard] = _report_on(shard, reported.get(shard.shard))
             yield
         return view, (yield from self._controller.plan(view, now_ms))
 
     def _send_orders(self, plan: Plan, now_ms: float) -> None:
         orders: dict[NodeId, list[OrderedMove | OrderedTransfer]] = {}
         for order in plan.orders:
-            told = self._shards.get(order.shard)
-            if told is not None:
-                orders.setdefault(told.node, []).append(_ordered(order, self.view))
+            reported = self._shards.get(order.shard)
+            if reported is not None:
+                orders.setdefault(reported.node, []).append(_ordered(order, self.view))
         for node in sorted(orders.keys() | self._ordered | self._unconfirmed):
             reporter = self._reporters.get(node)
             version = reporter.version if reporter is not None else 0
@@ -256,14 +256,14 @@ class ControllerRunner:
         return (Liveness.DEAD, since_ms[majority - 1]) if len(since_ms) >= majority else (Liveness.ALIVE, self._led_since_ms)
 
 
-def _report_on(shard: Shard, told: _ReportedShard | None) -> ShardReport | None:
+def _report_on(shard: Shard, reported: _ReportedShard | None) -> ShardReport | None:
     """Return a shard's report for the planner, omitting a weight that was measured before the shard's latest split."""
-    if told is None:
+    if reported is None:
         return None
-    if told.report is None:
-        state = told.state
-        told.report = ShardReport(_status(told.node, state), state.held, state.weight)
-    report = told.report
+    if reported.report is None:
+        state = reported.state
+        reported.report = ShardReport(_status(reported.node, state), state.held, state.weight)
+    report = reported.report
     return replace(report, weight=None) if report.weight is not None and report.weight.end != shard.end else report
 
 

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from cluster.errors import ClusterError
 from cluster.ids import ShardId
-from cluster.router.routing import Router
+from cluster.router.routing import RoutingTable
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.map.split import find_split_point
 from cluster.shard.messages.placement import Weight
@@ -70,8 +70,8 @@ class LoadMeter:
     changed: called when the size or load to report for a shard changes.
     """
 
-    def __init__(self, router: Router, rules: PlacementRules, changed: Callable[[ShardId], None]) -> None:
-        self._router = router
+    def __init__(self, routing: RoutingTable, rules: PlacementRules, changed: Callable[[ShardId], None]) -> None:
+        self._routing = routing
         self._rules = rules
         self._changed = changed
         self._sizes = SizeCounter(rules)
@@ -93,7 +93,7 @@ class LoadMeter:
 
     def look_at(self, replica: ShardReplica) -> None:
         """Start, continue or stop measuring a shard. Housekeeping calls this for each shard that was active."""
-        owned = self._router.map.get(replica.id)
+        owned = self._routing.map.get(replica.id)
         interval = (owned.start, owned.end) if owned is not None and replica.serves else (0, 0)
         if self._intervals.get(replica.id, interval) != interval or interval == (0, 0):
             self.forget(replica.id)

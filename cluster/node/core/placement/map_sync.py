@@ -15,7 +15,7 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, ShardId
 from cluster.node.core.clients.streams import Streams
 from cluster.raft.messages import Configuration
-from cluster.router.routing import Router
+from cluster.router.routing import RoutingTable
 from cluster.shard.map.map import Placement, Split
 from cluster.shard.model.entries import RULES
 from cluster.shard.replica import ShardReplica
@@ -28,9 +28,9 @@ class MapSync:
     streams: the client streams over which the proposals are sent.
     """
 
-    def __init__(self, streams: Streams, router: Router) -> None:
+    def __init__(self, streams: Streams, routing: RoutingTable) -> None:
         self._streams = streams
-        self._router = router
+        self._routing = routing
         self._stream = 0
         self._proposed = 0
 
@@ -39,7 +39,7 @@ class MapSync:
         if not replica.leads:
             return False
         index = replica.raft.committed_configured_index
-        known = self._router.map.get(replica.id)
+        known = self._routing.map.get(replica.id)
         if index == 0 or known is None or not known.precedes(index, replica.replica):
             return False
         committed = replica.raft.committed_configuration

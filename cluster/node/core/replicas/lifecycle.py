@@ -82,7 +82,7 @@ class ReplicaLifecycle:
     ) -> None:
         self._node = context.node
         self._replicas = context.replicas
-        self._router = context.router
+        self._routing = context.routing
         self._metadata = context.metadata
         self._barred = context.barred
         self._liveness = context.liveness
@@ -193,7 +193,7 @@ class ReplicaLifecycle:
     def vacate(self, shard: ShardId) -> Vacancy:
         """Start to set aside a stopped copy whose place a split needs."""
         if shard in self._held.lost and self._lost_logs.has_data(shard):
-            salvage, known = self._lost_logs.salvage(shard), self._router.map.get(shard)
+            salvage, known = self._lost_logs.salvage(shard), self._routing.map.get(shard)
             if isinstance(salvage, Salvage) and salvage.configuration.voters:
                 return Vacancy.TAKEN
             places = () if known is None or len(known.replicas) == 1 else known.replicas
@@ -307,7 +307,7 @@ class ReplicaLifecycle:
                 self._replica_changed(replica, now_ms)
         for child in children:  # the shard map lists them only later
             shard = child.shard
-            self._router.apply_split(child.split, shard.end, shard.configured, shard.replicas)
+            self._routing.apply_split(child.split, shard.end, shard.configured, shard.replicas)
 
     # -- removal -----------------------------------------------------------------------------------------------------
 
@@ -328,7 +328,7 @@ class ReplicaLifecycle:
             )
         self._remove(replica, item.term)
         if item.shard not in self._replicas and (leader := item.leader) and leader != self._node:
-            self._router.hint(item.shard, leader)
+            self._routing.hint(item.shard, leader)
 
     def _outlasts(self, replica: ShardReplica, term: Term) -> bool:
         """Whether a replica ignores its removal by a sender in `term`. The sender retries."""
@@ -356,7 +356,7 @@ class ReplicaLifecycle:
 
     def map_changed(self) -> None:
         """Find the local replicas that the shard map does not list. Only the changed shards are examined."""
-        before, self._map = self._map, self._router.map
+        before, self._map = self._map, self._routing.map
         for known in self._map.other_than(before):
             replica = self._replicas.get(known.shard)
             if replica is None:
@@ -372,7 +372,7 @@ class ReplicaLifecycle:
             self._schedule.moved[replica.id] = None
 
     def _check_named(self, shard: ShardId) -> None:
-        known = self._router.map.get(shard)
+        known = self._routing.map.get(shard)
         if known is not None and known.replica_on(self._node) != self._replicas[shard].replica:
             self._held.unnamed[shard] = None
         else:
@@ -381,7 +381,7 @@ class ReplicaLifecycle:
     def inquire(self, connected: set[NodeId]) -> None:
         """Ask peers whether the replicas that the map does not list were removed. Called in each housekeeping round."""
         for shard in self._held.unnamed:
-            known = self._router.map.get(shard)
+            known = self._routing.map.get(shard)
             replica = self._replicas[shard]
             for place in known.replicas if known is not None else ():
                 if place.node in connected:

@@ -74,7 +74,7 @@ class LostLogs:
         self._node = context.node
         self._connected = context.connected
         self._replicas = context.replicas
-        self._router = context.router
+        self._routing = context.routing
         self._liveness = context.liveness
         self._turn = context.turn
         self._replica_changed = context.replica_changed
@@ -197,7 +197,7 @@ class LostLogs:
         if replica is not None:  # an interrupted recovery may have revived it
             return _is_only_voter(record.lost, replica.raft.configuration)
         if isinstance(salvage, Unsalvageable) and shard in self._held.places:  # a recovery may use a retired copy
-            known = self._router.map.get(shard)
+            known = self._routing.map.get(shard)
             return known is not None and [each.replica for each in known.replicas] == [record.lost]
         return isinstance(salvage, Salvage) and _is_only_voter(record.lost, salvage.configuration)
 

@@ -16,7 +16,7 @@ from cluster.node.core.context import CoreContext
 from cluster.node.core.snapshot.transfers import Transfers
 from cluster.raft.events import Event, LeaderLost, LivenessChanged
 
-TOLD_PER_TURN = 512
+NOTIFIED_PER_TURN = 512
 """The number of groups to notify in one turn, which takes a few milliseconds."""
 
 PeerEvent = tuple[NodeId, Event | None]
@@ -93,12 +93,12 @@ class PeerFailures:
         once.
         """
         waiting = self._telling.pop(news, OrderedDict())
-        waiting.update(dict.fromkeys([shard for shard, replica in self._replicas.items() if not replica.raft.asleep]))
+        waiting.update(dict.fromkeys([shard for shard, replica in self._replicas.items() if not replica.raft.quiesced]))
         self._telling[news] = waiting
         self._tell_next(now_ms)
 
     def _tell_next(self, now_ms: float) -> None:
-        for _ in range(TOLD_PER_TURN):
+        for _ in range(NOTIFIED_PER_TURN):
             while self._telling and not next(iter(self._telling.values())):
                 self._telling.popitem(last=False)
             if not self._telling:
@@ -106,7 +106,7 @@ class PeerFailures:
             (node, event), waiting = next(iter(self._telling.items()))
             shard, _ = waiting.popitem(last=False)
             replica = self._replicas.get(shard)
-            if replica is None or replica.raft.asleep:
+            if replica is None or replica.raft.quiesced:
                 continue
             with self._work_for(replica):
                 if event is None:

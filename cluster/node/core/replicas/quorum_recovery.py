@@ -50,13 +50,13 @@ from cluster.node.core.replicas.survivors import Survivors, surviving
 from cluster.raft.configuration import encode, highest_of, single_survivor
 from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Message, RequestVote, Run
+from cluster.raft.quorum import has_quorum
 from cluster.raft.state import NOBODY
 from cluster.shard.faults.salvage import Salvage
 from cluster.shard.map.map import Split
 from cluster.shard.map.recoveries import IDS_SKIPPED, recorded_system_fork, recorded_system_replica
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
 from cluster.shard.recovery.plan import ShardRecovery
-from cluster.shard.recovery.sources import has_quorum
 from cluster.shard.recovery.surveys import Ceilings, Continuation, Extent, ShardStart, Survey, SurvivingReplica
 from cluster.shard.replica import ShardReplica
 
@@ -93,7 +93,7 @@ class QuorumRecovery:
         self._connected = context.connected
         self._barred = context.barred
         self._replicas = context.replicas
-        self._router = context.router
+        self._routing = context.routing
         self._metadata = context.metadata
         self._liveness = context.liveness
         self._turn = context.turn
@@ -137,7 +137,7 @@ class QuorumRecovery:
 
         Raises StaleConfiguration while a replica is about to be opened.
         """
-        shard_map = self._router.map
+        shard_map = self._routing.map
         placed = {place.node for shard in shard_map.shards for place in shard.replicas}
         decided = self._metadata.current
         registered = {each.node: each for each in decided.nodes}
@@ -175,7 +175,7 @@ class QuorumRecovery:
 
     def _ceilings(self) -> Ceilings:
         records, rafts = self._held.records.values(), [replica.raft for replica in self._replicas.values()]
-        ids = [self._router.map.state.next_replica - 1, *[each.highest for each in records]]
+        ids = [self._routing.map.state.next_replica - 1, *[each.highest for each in records]]
         ids += [highest_of(raft.configuration) for raft in rafts]
         terms = [each.term for each in records] + [raft.term for raft in rafts]
         metadata = self._metadata.current
@@ -187,7 +187,7 @@ class QuorumRecovery:
         decided = self._metadata.current.shard_map
         reported = {shard.shard: shard.start for shard in decided.shards} if decided is not None else {}
         starts = {split.child: split.at for split in decided.splits} if decided is not None else {}
-        known = [*self._router.map.shards, *self._held.reserved, *[record.shard for record in self._held.lost.values()]]
+        known = [*self._routing.map.shards, *self._held.reserved, *[record.shard for record in self._held.lost.values()]]
         known += [replica.shard for replica in self._replicas.values()]
         starts |= {shard.shard: shard.start for shard in known} | reported
         return tuple([ShardStart(shard, start, shard in reported) for shard, start in sorted(starts.items())])
@@ -394,7 +394,7 @@ class QuorumRecovery:
             for each in decided.recoveries
             for row in each.shards
             # If the recovered system shard has lost a split, the next plan leaves the child's range with its parent.
-            if each is decided.recoveries[-1] or row.shard in records or self._router.map.get(row.shard) is not None
+            if each is decided.recoveries[-1] or row.shard in records or self._routing.map.get(row.shard) is not None
         }
         lost = {
             node

@@ -48,7 +48,7 @@ class ReplicaRegistry:
         document_streams: DocumentStreams,
     ) -> None:
         self._replicas = context.replicas
-        self._router = context.router
+        self._routing = context.routing
         self._liveness = context.liveness
         self._schedule = context.schedule
         self._turn = context.turn
@@ -241,7 +241,7 @@ class ReplicaRegistry:
             if staging is not None and staging.split.child == shard and staging.copied and not staging.superseded:
                 parent.split_staging = parent.stored.prepare(staging.split)  # otherwise it could split without its copies
         was = self.records[shard].shard
-        known = self._router.map
+        known = self._routing.map
         children = [child.shard for child in known.starting_in(was.start + 1, was.end)]
         children += [split.child for split in known.state.splits if split.shard == shard]
         self.erase_staged(children)

@@ -63,7 +63,7 @@ class SplitExecutor:
     ) -> None:
         self._node = context.node
         self._replicas = context.replicas
-        self._router = context.router
+        self._routing = context.routing
         self._metadata = context.metadata
         self._turn = context.turn
         self._replica_changed = context.replica_changed
@@ -146,14 +146,14 @@ class SplitExecutor:
         self._divergences.reset(replica)
         self._divergences.reports.divided(replica, leaving.heir.shard)
         if leaving.heir.shard == NO_HEIR:  # a snapshot delivered the state after the split, so the copies are not needed
-            for shard in self._router.map.starting_in(replica.cache.interval[1], leaving.heir.end):
+            for shard in self._routing.map.starting_in(replica.cache.interval[1], leaving.heir.end):
                 self._forget_copies(shard.shard)
 
     def _forget_copies(self, child: ShardId) -> None:
         self._held.erase_staged([child])
 
     def _route(self, split: Split, child: ShardReplica) -> None:
-        self._router.apply_split(split, child.shard.end, child.shard.configured, child.shard.replicas)
+        self._routing.apply_split(split, child.shard.end, child.shard.configured, child.shard.replicas)
 
     def tick(self, now_ms: float) -> None:
         """Do the next slice or step of every split.

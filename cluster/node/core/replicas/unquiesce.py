@@ -95,7 +95,7 @@ class Unquiescer:
             with self._work_for(replica):
                 for node in sorted(restarted):
                     replica.peer_unreachable(node, now_ms, self._turn)
-                if replica.raft.asleep:
+                if replica.raft.quiesced:
                     replica.handle(LivenessChanged(), now_ms, self._turn)
             self._replica_changed(replica, now_ms)
 
@@ -104,7 +104,7 @@ class Unquiescer:
         news = self._liveness.take_news()
         for shard in sorted(news.shards):
             replica = self._replicas.get(shard)
-            if replica is not None and replica.raft.asleep:
+            if replica is not None and replica.raft.quiesced:
                 self._enqueue(shard)
         for node in sorted(news.nodes):
             self._news.append(_LivenessChange(node, node in news.restarted, list(self._replicas)))
@@ -123,7 +123,7 @@ class Unquiescer:
     def _look_at(self, shard: ShardId, news: _LivenessChange) -> None:
         replica = self._replicas.get(shard)
         # A group that is awake now may have been quiescent when the connection to the previous process was lost.
-        if replica is not None and (replica.raft.asleep or news.restarted) and _concerns(replica, news.node):
+        if replica is not None and (replica.raft.quiesced or news.restarted) and _concerns(replica, news.node):
             restarted = self._enqueue(shard)
             if news.restarted:
                 restarted.add(news.node)

@@ -224,7 +224,7 @@ class SnapshotSender:
         if transfer is None or transfer.number != pull.transfer:
             _close(replica, pull.sender, pull.transfer, turn)
         elif not replica.raft.snapshot.index <= pull.point <= transfer.point:
-            self._end(place, now_ms, turn, failed=True, told=True)
+            self._end(place, now_ms, turn, failed=True, notify_peer=True)
         else:
             transfer.heard_ms = now_ms
             transfer.pull = pull
@@ -287,7 +287,7 @@ class SnapshotSender:
         node = transfer.replica.members.node_of(transfer.peer)
         point = transfer.point if transfer.pull is None else transfer.pull.point
         if not transfer.replica.serves or node is None or point < transfer.replica.raft.snapshot.index:
-            self._end(place, now_ms, turn, failed=True, told=True)
+            self._end(place, now_ms, turn, failed=True, notify_peer=True)
         elif not transfer.offered:
             self._offer(transfer, node, now_ms, turn)
         elif transfer.pull is not None:
@@ -305,7 +305,7 @@ class SnapshotSender:
         try:
             records = replica.stored.read(replica.cache.generation, pull.after, self._chunk_bytes)
         except StorageDamaged as error:
-            self._end(place, now_ms, turn, failed=True, told=True)
+            self._end(place, now_ms, turn, failed=True, notify_peer=True)
             replica.found_unreadable(error.message, turn)
             return
         doubted = transfer.doubted or bool(replica.cache.doubted)
@@ -352,12 +352,12 @@ class SnapshotSender:
         end, omitted = replica.cache.interval[1], gap if pull.partial else None
         turn.send_bulk(node, HistoryChunk(*head, rows, through, not through, False, pull.last, end, gap=omitted))
 
-    def _end(self, place: ReplicaKey, now_ms: float, turn: ReadyBuilder, *, failed: bool, told: bool = False) -> None:
+    def _end(self, place: ReplicaKey, now_ms: float, turn: ReadyBuilder, *, failed: bool, notify_peer: bool = False) -> None:
         transfer = self._outgoing.pop(place)
         replica = transfer.replica
         peer = transfer.peer
         replica.retention = replica.retention.end(peer, interrupted=failed and replica.leads)
-        if told:
+        if notify_peer:
             _close(replica, peer, transfer.number, turn)
         if failed:
             replica.snapshot_failed(peer, now_ms, turn)

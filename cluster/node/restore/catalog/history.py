@@ -24,7 +24,7 @@ from cluster.shard.model.entries import decode_first_row, is_cut
 from cluster.shard.persistence.last_rows import returned
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore, StoredCommands
-from cluster.shard.storage.keys import record_name
+from cluster.shard.storage.keys import checkpoint_name
 from cluster.shard.storage.memory import MemoryEngine
 
 OBJECTS_MAX: Final = 4
@@ -101,7 +101,7 @@ def read_packed(cluster: str, document: DocumentId, pack: str, objects: ObjectRe
     Raises ArchiveDamaged and Unavailable.
     """
     records, rows = decode_pack(pack, objects.read(pack), cluster)
-    name = record_name(document)
+    name = checkpoint_name(document)
     row = next((StoredCommands(*row[1:]) for row in rows if row[0] == name), None)
     if row is None:
         raise ArchiveDamaged(f"{pack} does not contain the last command of {document}", object=pack)

@@ -15,7 +15,7 @@ from cluster.node.restore.catalog.catalog import Archive
 from cluster.shard.archive.names import digest_in
 from cluster.shard.archive.packs import Pack
 from cluster.shard.model.document import decode_record
-from cluster.shard.storage.keys import record_name
+from cluster.shard.storage.keys import checkpoint_name
 
 
 class Stub(NamedTuple):
@@ -50,7 +50,7 @@ def check_packs(archive: Archive, names: Iterable[str], stubs: Iterable[Stub]) -
 def _mismatch(pack: Pack, stubs: Iterable[Stub]) -> ArchiveDamaged | None:
     bodies = dict(pack.records)
     for stub in stubs:
-        body = bodies.get(record_name(stub.document))
+        body = bodies.get(checkpoint_name(stub.document))
         if body is None or decode_record(body).chain != stub.chain:
             return ArchiveDamaged(
                 f"{stub.pack} is damaged: it contains documents from a different history of the cluster", object=stub.pack

@@ -52,14 +52,14 @@ _PAGE: Final = """<!doctype html>
 <style>{style}</style>
 <main>
 <h1>{title}</h1>
-<p>{told}</p>
+<p>{explanation}</p>
 {more}<details{open}><summary>Details for developers</summary><p>{status} {reason}: {message}</p><p>{next}</p></details>
 </main>
 </html>
 """
 _ASK_NAME: Final = """<form><input name="as" value="ann@acme" aria-label="Your name"><button>Open the page</button></form>
 """
-_TOLD: Final[Mapping[int, tuple[str, str]]] = {
+_TEXTS: Final[Mapping[int, tuple[str, str]]] = {
     401: ("You are not logged in", "This page requires a login. Ask the person who sent you the link where to log in."),
     402: ("This page is paused", "Its balance is used up. Its owner can add to it."),
     403: ("You do not have access to this page", "Ask its owner for access, or log in as a different user."),
@@ -80,18 +80,18 @@ _OTHERS: Final = ("That did not work", "Go back, or check the address.")
 def error_page(status: int, error: Mapping[str, Any]) -> bytes:
     """Render the page for an error. `error` is the object that programs get as JSON."""
     is_unnamed = status == 401 and not error["details"]
-    title, told = _UNNAMED if is_unnamed else _TOLD.get(status, _OTHERS)
+    title, explanation = _UNNAMED if is_unnamed else _TEXTS.get(status, _OTHERS)
     details, message = error["details"], error["message"]
     more = _ASK_NAME if is_unnamed else ""
     if "name" in details and message:
-        told = message  # the document's own refusal is written for end users
+        explanation = message  # the document's own refusal is written for end users
     if page := details.get(CREATE):
-        told, more = "There is no such document yet.", f'<p><a href="{escape(page)}">Create it</a></p>\n'
+        explanation, more = "There is no such document yet.", f'<p><a href="{escape(page)}">Create it</a></p>\n'
     if error_id := details.get("error_id"):
         message += f" ({error_id})"
     return _PAGE.format(
         title=title,
-        told=escape(told),
+        explanation=escape(explanation),
         more=more,
         open=" open" if error_id or is_unnamed else "",  # in a plain cluster, the user is the developer
         style=_STYLE,

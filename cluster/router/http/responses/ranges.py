@@ -45,8 +45,8 @@ def extent_of(headers: Headers, size: int, asked: Mapping[str, str]) -> tuple[in
     start = int(first) if first else max(size - int(last), 0)
     stop = min(int(last) + 1, size) if first and last else size
     if start >= size:
-        told = [(b"content-range", b"bytes */%d" % size), (b"content-length", b"0"), (b"cache-control", b"no-store")]
-        return 416, told, range(0)
+        error_headers = [(b"content-range", b"bytes */%d" % size), (b"content-length", b"0"), (b"cache-control", b"no-store")]
+        return 416, error_headers, range(0)
     kept = [(name, value) for name, value in headers if name != b"content-length"]
     kept += [(b"content-range", b"bytes %d-%d/%d" % (start, stop - 1, size)), (b"content-length", b"%d" % (stop - start))]
     return 206, kept, range(start, stop)
@@ -56,5 +56,5 @@ def _is_same(headers: Headers, condition: str | None) -> bool:
     """Whether the If-Range condition holds. A weak entity tag never matches."""
     if condition is None:
         return True
-    told = {value.decode("latin-1") for name, value in headers if name in (b"etag", b"last-modified")}
-    return condition.strip() in told and not condition.strip().startswith("W/")
+    validators = {value.decode("latin-1") for name, value in headers if name in (b"etag", b"last-modified")}
+    return condition.strip() in validators and not condition.strip().startswith("W/")

@@ -181,8 +181,8 @@ def _stored(kind: str, value: str) -> str:
 
 def _digest(ends: list[CallOutcome]) -> str:
     """Where a trap was is left out: its text is for operators."""
-    told = [[end.answer.hex(), end.trap.strip().rpartition("\n")[2].strip(), end.limit, end.fuel] for end in ends]
-    return hashlib.blake2b(json.dumps(told).encode(), digest_size=8).hexdigest()
+    results = [[end.answer.hex(), end.trap.strip().rpartition("\n")[2].strip(), end.limit, end.fuel] for end in ends]
+    return hashlib.blake2b(json.dumps(results).encode(), digest_size=8).hexdigest()
 
 
 def main() -> int:

@@ -28,7 +28,7 @@ def test_a_request_arrives_and_its_answer_goes_back() -> None:
     pair.exchange()
     assert pair.answered(stream) == b"answer"
     assert pair.ended(stream)
-    (trailers,) = [each for each in pair.told if isinstance(each, h2.events.TrailersReceived)]
+    (trailers,) = [each for each in pair.client_events if isinstance(each, h2.events.TrailersReceived)]
     assert trailers.headers == [(b"grpc-status", b"0")]
     assert pair.server.streams == {}
 
@@ -137,7 +137,7 @@ def test_an_answer_before_the_end_of_the_request_ends_the_stream() -> None:
     pair.server.finish(stream, HEAD + TRAILERS)
     pair.client.send_data(stream.id, b"too late")
     pair.exchange()
-    (reset,) = [each for each in pair.told if isinstance(each, h2.events.StreamReset)]
+    (reset,) = [each for each in pair.client_events if isinstance(each, h2.events.StreamReset)]
     assert reset.error_code == h2.errors.ErrorCodes.NO_ERROR
     assert not pair.server.over
 
@@ -223,7 +223,7 @@ def test_a_paused_socket_lets_data_wait_and_control_frames_pass() -> None:
     pair.client.ping(b"12345678")
     pair.exchange()
     assert pair.answered(stream) == b""
-    assert any(isinstance(each, h2.events.PingAckReceived) for each in pair.told)
+    assert any(isinstance(each, h2.events.PingAckReceived) for each in pair.client_events)
     pair.events += pair.server.resume()
     pair.exchange()
     assert pair.answered(stream) == b"data"

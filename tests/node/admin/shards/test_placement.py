@@ -20,7 +20,7 @@ class Node:
         self.program = program
         self.instance = instance
         self.current = instance.metadata
-        core = SimpleNamespace(metadata=self, router=SimpleNamespace(map=MAP))
+        core = SimpleNamespace(metadata=self, routing=SimpleNamespace(map=MAP))
         self.context = cast(AdminContext, SimpleNamespace(core=core, system_document=self, freezing=asyncio.Lock()))
 
     async def send(self, channel: str, payload: dict[str, Any]) -> dict[str, Any]:

@@ -147,7 +147,7 @@ def add(client: Client, store: Store, times: int) -> None:
 
 
 def shard_of(world: World) -> ShardId:
-    return world.nodes[NodeId("n1")].core.router.shard_of("tally", "a")
+    return world.nodes[NodeId("n1")].core.routing.shard_of("tally", "a")
 
 
 def leader_of(world: World, shard: ShardId):  # type: ignore[no-untyped-def]

@@ -182,7 +182,7 @@ def test_a_file_deleted_while_unreferenced_is_archived_again(monkeypatch: pytest
     hung(client, size=SIZE)
     if fails_over:
         world.run(200)
-        leader_of(world, world.nodes["n1"].core.router.shard_of("album", "wall")).crash()
+        leader_of(world, world.nodes["n1"].core.routing.shard_of("album", "wall")).crash()
     until_complete(store)
     assert names(store, hash)
 
@@ -213,7 +213,7 @@ def test_deleted_packs_are_reported(monkeypatch: pytest.MonkeyPatch, finder: str
     if finder == "base":
         monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)
         monkeypatch.setattr(Scrubber, "begin_round", lambda *_: None)
-        client.insist(Kind.CREATE, next(key for key in "bcdefgh" if world.leader(key).core.router.shard_of("tally", key) == 1))
+        client.insist(Kind.CREATE, next(key for key in "bcdefgh" if world.leader(key).core.routing.shard_of("tally", key) == 1))
     store.run(CHECK_MS + 200)
     assert findings(world) == [
         f"shard {shard_of(world)}: the archive is missing packs of cold documents and cannot be restored"
@@ -247,7 +247,7 @@ def test_later_bases_do_not_read_a_pack_again(monkeypatch: pytest.MonkeyPatch) -
     store.run(500)
     before, read = len(store.bases(shard_of(world))), []
     store.unreadable = lambda name: name.endswith("#check") and read.append(name)
-    client.insist(Kind.CREATE, next(key for key in "bcdefgh" if world.leader(key).core.router.shard_of("tally", key) == 1))
+    client.insist(Kind.CREATE, next(key for key in "bcdefgh" if world.leader(key).core.routing.shard_of("tally", key) == 1))
     store.run(500)
     assert (len(store.bases(shard_of(world))), read, findings(world)) == (before + 1, [], [])
 

@@ -29,7 +29,7 @@ from cluster.shard.storage.keys import log_entry
 from tests.node.core import moving
 from tests.node.core.archiving.store import SMALL, Store, add, leader_of, shard_of, started
 from tests.node.core.world import SimulatedNode, World
-from tests.shard.apply.operations import erase, told
+from tests.shard.apply.operations import erase, with_forgotten_secret
 from tests.shard.parts import SHARD
 
 pytestmark = pytest.mark.slow
@@ -92,8 +92,8 @@ def test_leaders_periodically_announce_the_archive_position_of_idle_shards(monke
     before = set(store.objects)
     store.run(20_000)
     new = [piece for name in store.objects.keys() - before for piece in decode_log(name, store.objects[name], "")]
-    told = {part.shard: (part.last, runs) for part, runs in new}
-    assert told == {shard: (leader_of(world, shard).core.replicas[shard].applied, []) for shard in (0, 1, 2)}
+    with_forgotten_secret = {part.shard: (part.last, runs) for part, runs in new}
+    assert with_forgotten_secret == {shard: (leader_of(world, shard).core.replicas[shard].applied, []) for shard in (0, 1, 2)}
     assert all(leader_of(world, shard).core.archiver.lag_ms(world.now_ms) == 0 for shard in (0, 1, 2))
 
 
@@ -419,7 +419,7 @@ def test_a_new_cluster_with_the_settings_of_an_old_one_stays_out_of_its_archive(
 
 
 def test_an_erasure_is_recorded_even_if_its_history_is_unreadable() -> None:
-    parts = told()
+    parts = with_forgotten_secret()
     parts.apply(order := erase(parts))
     ((key, _),) = parts.engine.scan(Family.HISTORY, b"", b"\xff" * 16)
     batch = Batch()

@@ -57,7 +57,7 @@ def test_an_archive_without_a_split_is_incomplete(monkeypatch):
     with monkeypatch.context() as patch:
         hold_back_system_log(world, patch)
         world.tell_system("split", {"shard": shard_of(world), "at": (start + end) // 2})
-        world.run_until(lambda: all(len(node.core.router.map.shards) == 4 for node in world.others()))
+        world.run_until(lambda: all(len(node.core.routing.map.shards) == 4 for node in world.others()))
         store.run(1_000)
         assert findings(world)
     world.tell_system("require", {"protocol": 4})

@@ -27,7 +27,7 @@ class Follower:
         self.client = client
         self.after = ""
         self.copy: dict[str, int] = {}
-        self.told: list[str] = []
+        self.delivered: list[str] = []
 
     def page(self) -> bool:
         """Ask for a page and take it. Returns whether there is more."""
@@ -36,7 +36,7 @@ class Follower:
     def take(self, reply: Reply) -> bool:
         page = msgspec.json.decode(reply.payload)
         for change in page["changes"]:
-            self.told.append(change["document"])
+            self.delivered.append(change["document"])
             if change["value"] is None:
                 self.copy.pop(change["document"], None)
             else:

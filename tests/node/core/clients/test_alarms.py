@@ -36,7 +36,7 @@ def test_an_alarm_fires_once_at_its_time_and_not_before() -> None:
 
 def test_a_due_alarm_waits_for_a_leadership_transfer_to_end() -> None:
     world, client = with_clock()
-    leader, shard = leader_of(world, "a"), client.node.core.router.shard_of("clock", "a")
+    leader, shard = leader_of(world, "a"), client.node.core.routing.shard_of("clock", "a")
     replica = leader.core.replicas[shard]
     heir = next(node for node in world.others(leader) if node is not world.leader_of(SYSTEM_SHARD))
     client = world.client(leader.name)
@@ -144,7 +144,7 @@ def test_a_snapshot_includes_pending_alarms_and_asks() -> None:
         make(client, f"d{number}")
         world.run(200)
     away.boot()
-    replica = away.core.replicas[leader_of(world, "a").core.router.shard_of("clock", "a")]
+    replica = away.core.replicas[leader_of(world, "a").core.routing.shard_of("clock", "a")]
     world.run_until(lambda: replica.stored.partial is None and replica.cache.generation > 0)
     assert replica.cache.due(b"", 1 << 60, 9) != []
 
@@ -188,7 +188,7 @@ def test_a_heap_refilled_from_the_index_loses_no_alarm(monkeypatch: pytest.Monke
         make(client, key)
         send(client, key, "arm", name="x", after_ms=60_000)
     leader = leader_of(world, "d0")
-    cache = leader.core.replicas[leader.core.router.shard_of("clock", "d0")].cache
+    cache = leader.core.replicas[leader.core.routing.shard_of("clock", "d0")].cache
     batch = Batch()
     cache.save_all(batch)
     leader.engine.write(batch)
@@ -233,7 +233,7 @@ def test_a_duplicate_leader_proposed_command_changes_nothing(monkeypatch: pytest
     """Two leaders may propose the same firing: only the first that is applied counts, and the other moves no position."""
     world, client = with_clock()
     send(client, "a", "arm", name="x", after_ms=100)
-    shard = leader_of(world, "a").core.replicas[leader_of(world, "a").core.router.shard_of("clock", "a")]
+    shard = leader_of(world, "a").core.replicas[leader_of(world, "a").core.routing.shard_of("clock", "a")]
     live = shard.cache.get("clock", "a")
     assert live.instance is not None
     due = live.instance.pending.due(1 << 60, 9)
@@ -265,7 +265,7 @@ def test_a_document_copied_from_another_replica_fires_that_replicas_alarms() -> 
     """The record of the majority replaces a leader's own: what it has armed is what counts, at once and after a restart."""
     world, client = with_clock(shards=1)
     send(client, "a", "arm", name="x", after_ms=2_000)
-    replica = leader_of(world, "a").core.replicas[leader_of(world, "a").core.router.shard_of("clock", "a")]
+    replica = leader_of(world, "a").core.replicas[leader_of(world, "a").core.routing.shard_of("clock", "a")]
     body = replica.cache.get("clock", "a").record()
     batch = Batch()
     alarms_of = replica.request_tracker.leader_tasks.find(alarms.Alarms)

@@ -334,7 +334,7 @@ def test_a_restart_grants_nothing_extra_and_loses_one_lease_per_node() -> None:
 def test_without_its_account_a_space_continues_for_one_lease() -> None:
     shops = Shops(shards=3)
     shops.fund(10_000 * shops.cost)
-    place = shops.client.node.core.router.shard_of
+    place = shops.client.node.core.routing.shard_of
     key = next(key for key in map(str, range(100)) if place(SPACE, key) != place(ACCOUNTS, SPACE))
     leader = shops.world.leader_of(place(SPACE, key))
     client = shops.world.client(leader.name)

@@ -21,11 +21,11 @@ from tests.node.core.lobby import (
     DEAF,
     SOURCE,
     Guest,
+    count_arrivals,
     leader_of,
     lobbies,
     name_of,
     send,
-    told_in_turn,
     unwatch,
     view,
     watch,
@@ -62,7 +62,7 @@ def test_closing_a_stream_ends_its_connections_including_those_in_flight() -> No
     bob.node.core.clients.close_stream(bob.number)
     world.run(200)
     heard = view(client)["heard"]
-    assert told_in_turn(heard)[name_of(bob, open_already, "bob")] == 1
+    assert count_arrivals(heard)[name_of(bob, open_already, "bob")] == 1
     assert view(client)["here"] == []
 
 
@@ -75,7 +75,7 @@ def test_a_watch_that_is_not_open_yet_ends_with_its_stream() -> None:
     late.node.core.clients.close_stream(late.number)
     world.run(200)
     assert view(client)["here"] == []
-    assert len(leader.core.replicas[leader.core.router.shard_of("lobby", "one")].fanout) == 0
+    assert len(leader.core.replicas[leader.core.routing.shard_of("lobby", "one")].fanout) == 0
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_a_failing_disconnect_is_reported_to_operators_and_the_connection_is_gon
     world.run(100)
     leader = leader_of(world)
     assert [(one.channel, one.sender) for one in leader.failures] == [("-disconnect", "clumsy@acme")]
-    live = leader.core.replicas[leader.core.router.shard_of("lobby", "one")].cache.get("lobby", "one")
+    live = leader.core.replicas[leader.core.routing.shard_of("lobby", "one")].cache.get("lobby", "one")
     assert live.instance is not None
     assert live.instance.connections == {}
 
@@ -242,7 +242,7 @@ def test_a_snapshot_includes_connections_and_their_pending_checks() -> None:
     world.run(6_000)
     behind.boot()
     world.run_until(lambda: len(set(world.records("one", "lobby"))) == 1 and len(world.records("one", "lobby")) == 3)
-    shard = behind.core.router.shard_of("lobby", "one")
+    shard = behind.core.routing.shard_of("lobby", "one")
     world.run(6_000)
     assert behind.core.replicas[shard].cache.connected(b"", 9) == [b"lobby\0one"]
     name = name_of(client, number, "bob")
@@ -302,7 +302,7 @@ def test_after_random_faults_the_document_knows_exactly_its_viewers(seed: int) -
 
     world.run_until(agreed, within_ms=60_000)
     shown = view(client)
-    came = told_in_turn(shown["heard"])
+    came = count_arrivals(shown["heard"])
     assert sum(came.values()) > len(guests)
     world.run(2 * GRACE_MS)
     assert view(client)["heard"] == shown["heard"], "nobody comes or goes any more"

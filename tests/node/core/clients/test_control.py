@@ -18,7 +18,7 @@ def test_a_call_reaches_the_leader_of_its_shard_and_gets_a_response() -> None:
     leader = world.leader("a")
     asked = next(node for node in world.nodes.values() if node is not leader)
     client = world.client(asked.name)
-    shard = leader.core.router.shard_of("tally", "a")
+    shard = leader.core.routing.shard_of("tally", "a")
     asked.core.clients.streams.submit_to(client.number, shard, call(), world.now_ms)
     world.run_until(lambda: bool(leader.core.clients.control))
     assert not any(node.core.clients.control for node in world.nodes.values() if node is not leader)

@@ -129,7 +129,7 @@ def test_a_shard_serves_other_documents_while_a_slow_viewer_catches_up(monkeypat
     credit = 1 if cause == "credit" else 0
     number = client.submit(Kind.WATCH, "a", index=-1, principal="ann@acme", credit=credit, **DESK)
     client.reply_to(number)
-    shard_of = client.node.core.router.map.shard_of
+    shard_of = client.node.core.routing.map.shard_of
     neighbour = next(key for key in map(str, range(100)) if shard_of("desk", key) == shard_of("desk", "a"))
     monkeypatch.setattr(visible_rows, "SLICE_STEPS", 1)
     monkeypatch.setattr(budget, "FIELD_STEPS_MAX", 1)

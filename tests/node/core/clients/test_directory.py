@@ -21,7 +21,7 @@ def test_every_node_knows_the_leader_and_whether_a_move_would_be_noticed(space: 
     world, _ = authored(space, bundle.from_path(EXAMPLES / f"{space}.py").encode())
     gateways = {name: f"{name}:7400" for name in world.nodes}
     for core in [node.core for node in world.nodes.values()]:
-        directory = DocumentDirectory(core.router, core.clients.routes, core.metadata, core.programs, gateways)
+        directory = DocumentDirectory(core.routing, core.clients.routes, core.metadata, core.programs, gateways)
         assert directory.leader((space, "a")) == gateways[world.leader("a", space).name]
         assert directory.leader((space, "")) == ""
         assert directory.pins_viewers((space, "a")) == pins

@@ -82,7 +82,7 @@ def test_a_viewer_on_another_node_keeps_its_document(disturb: Callable[[World], 
 
 @pytest.mark.parametrize("disturb", [fail_over, split])
 def test_a_group_member_without_credit_keeps_its_document(disturb: Callable[[World], None]) -> None:
-    world, client = started(crowds=WatchGroupLimits(viewers_min=1, joining_bytes=1))
+    world, client = started(watch_group_limits=WatchGroupLimits(viewers_min=1, joining_bytes=1))
     client.result(Kind.CREATE, "room", space=SPACE)
     watch = client.insist(Kind.WATCH, "room", credit=200, space=SPACE).id
     for _ in range(20):

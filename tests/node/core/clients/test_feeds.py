@@ -36,17 +36,17 @@ def test_a_feed_delivers_every_document_once_and_then_its_changes() -> None:
     assert client.insist(Kind.CREATE, "idle", "", {"name": "idle"}, **SCORE).failure is None
     follower = Follower(client)
     assert follower.catch_up() == {key: number for number, key in enumerate(KEYS, 1)}
-    assert sorted(follower.told) == KEYS, "a document that takes no part is not told"
-    follower.told.clear()
+    assert sorted(follower.delivered) == KEYS, "a document that takes no part is not told"
+    follower.delivered.clear()
     put(client, "k3", 70)
     put(client, "k3", 60)  # its number only rises: this changes nothing
     assert client.insist(Kind.DELETE, "k5", **SCORE).failure is None
     assert client.insist(Kind.CREATE, "later", "", {"name": "later"}, **SCORE).failure is None
     expected = {key: number for number, key in enumerate(KEYS, 1) if key != "k5"} | {"k3": 70}
-    assert (follower.catch_up(), sorted(follower.told)) == (expected, ["k3", "k5"])
-    follower.told.clear()
+    assert (follower.catch_up(), sorted(follower.delivered)) == (expected, ["k3", "k5"])
+    follower.delivered.clear()
     follower.catch_up()
-    assert not follower.told
+    assert not follower.delivered
 
 
 @pytest.mark.slow
@@ -125,9 +125,9 @@ def test_a_shard_that_lost_what_a_consumer_has_seen_is_delivered_again() -> None
     survivor.boot()
     recover(world, "n2", "n3")
     follower.client = world.client("n1")
-    follower.told.clear()
+    follower.delivered.clear()
     assert follower.catch_up() == {key: number for number, key in enumerate(KEYS, 1)}
-    assert sorted(follower.told) == KEYS
+    assert sorted(follower.delivered) == KEYS
 
 
 @pytest.mark.parametrize("outdated_max", [100, 2])
@@ -174,7 +174,7 @@ def test_many_shards_are_queried_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch
     _, client = started(shards=5)
     follower = Follower(client)
     assert follower.catch_up() == {key: number for number, key in enumerate(KEYS, 1)}
-    assert sorted(follower.told) == KEYS
+    assert sorted(follower.delivered) == KEYS
 
 
 def test_a_node_that_does_not_know_of_a_split_yet_loses_no_cursor(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -96,7 +96,7 @@ def test_a_dismissed_recipient_cannot_close_the_ask_and_its_timeout_leaves_nothi
 
 
 def replicas_of(world):
-    return [node.core.replicas[node.core.router.shard_of("clock", "a")] for node in world.nodes.values()]
+    return [node.core.replicas[node.core.routing.shard_of("clock", "a")] for node in world.nodes.values()]
 
 
 ASKING_DESK = office.SOURCE.replace("from moot import", "from datetime import timedelta\nfrom moot import Maybe,").replace(

@@ -45,7 +45,7 @@ class Shop:
     """A shop with three viewers, at its leader or at another node."""
 
     def __init__(self, *, remote, grouped=False):
-        self.world, _ = authored("shop", SOURCE, shards=1, **({"crowds": LIMITS} if grouped else {}))
+        self.world, _ = authored("shop", SOURCE, shards=1, **({"watch_group_limits": LIMITS} if grouped else {}))
         self.leader = self.world.leader("a", "shop")
         node = self.world.others(self.leader)[0] if remote else self.leader
         self.viewers = [self.world.client(node.name) for _ in range(3)]

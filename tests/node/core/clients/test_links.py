@@ -379,7 +379,7 @@ def test_links_continue_after_a_split() -> None:
     for one, other in ("ab", "bc", "cd", "da"):
         ask(client, Kind.SEND, one, "look", keys=[other])
     world.tell_system("split", {"shard": 1, "at": 1 << 31})
-    world.run_until(lambda: all(len(node.core.router.map.shards) == 3 for node in world.nodes.values()))
+    world.run_until(lambda: all(len(node.core.routing.map.shards) == 3 for node in world.nodes.values()))
     for number, key in enumerate("abcd", 1):
         ask(client, Kind.SEND, key, "put", number=number)
     for number, key in enumerate("dabc", 1):

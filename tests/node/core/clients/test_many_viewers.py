@@ -16,7 +16,7 @@ from cluster.node.core.schedule import Schedule
 from cluster.raft.config import RaftConfig
 from cluster.raft.events import Transfer
 from cluster.shard.reads import fanout, reader
-from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
+from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
 from tests.node.core.world import Client, SimulatedNode, World, tallies
 from tests.seeds import share
 
@@ -48,21 +48,21 @@ def check_order(client: Client, *, moved: bool) -> None:
 
 
 @pytest.mark.parametrize("moved", [False, True])
-@pytest.mark.parametrize("crowds", [USUAL_CROWDS, WatchGroupLimits(2, 1, 1), WatchGroupLimits(1, 1, 500)])
+@pytest.mark.parametrize("watch_group_limits", [DEFAULT_GROUP_LIMITS, WatchGroupLimits(2, 1, 1), WatchGroupLimits(1, 1, 500)])
 @pytest.mark.parametrize("seed", share(range(3), 1))
 def test_each_clients_view_is_consistent_with_its_responses(
-    seed: int, crowds: WatchGroupLimits, moved: bool, monkeypatch: pytest.MonkeyPatch
+    seed: int, watch_group_limits: WatchGroupLimits, moved: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(streams, "WATCHES_SERVED_AT_ONCE", 1)
     monkeypatch.setattr(fanout, "VIEWERS_AT_ONCE", 1)
     monkeypatch.setattr(reader, "READS_AT_ONCE", 1)
     monkeypatch.setattr("cluster.shard.request_tracker.READS_AT_ONCE", 1)
     monkeypatch.setattr(watch_failover, "WATCHES_REOPENED_AT_ONCE", 1)
-    world, _ = tallies("a", shards=1, seed=seed, core=CoreConfig(apply_slice_ms=0.0), crowds=crowds)
+    world, _ = tallies("a", shards=1, seed=seed, core=CoreConfig(apply_slice_ms=0.0), watch_group_limits=watch_group_limits)
     clients = [world.client(world.names[number % 3]) for number in range(VIEWERS)]
     for client in clients:
         client.submit(Kind.WATCH, "a")
-    shard = clients[0].node.core.router.shard_of("tally", "a")
+    shard = clients[0].node.core.routing.shard_of("tally", "a")
     for number in range(150):
         writer = world.random.choice(clients)
         writer.submit(Kind.SEND, "a", "add", {"amount": number})
@@ -84,7 +84,7 @@ def test_viewers_of_a_shard_without_a_leader_wait_together(monkeypatch: pytest.M
     monkeypatch.setattr(streams.Streams, "_resubscribe", lambda *arguments: (tried.append(1), resubscribe(*arguments)))
     world, _ = tallies("a", shards=1)
     leader = world.leader("a")
-    gateway, other = (node for node in world.holders(leader.core.router.shard_of("tally", "a")) if node is not leader)
+    gateway, other = (node for node in world.holders(leader.core.routing.shard_of("tally", "a")) if node is not leader)
     viewers = [world.client(gateway.name) for _ in range(VIEWERS)]
     for viewer in viewers:
         viewer.submit(Kind.WATCH, "a")
@@ -101,7 +101,7 @@ def test_viewers_of_a_shard_without_a_leader_wait_together(monkeypatch: pytest.M
 def test_viewers_that_no_node_serves_get_an_error() -> None:
     """Also those that wait for their first view, together with others that have had one."""
     waiting, now_ms = watch_failover.WatchFailover(Schedule()), 1_000.0
-    shard_map = World(shards=1).nodes["n1"].core.router.map
+    shard_map = World(shards=1).nodes["n1"].core.routing.map
     assert not waiting.take_due(now_ms, shard_map, lambda shard: False)
     for number in range(4):
         watch = Watch(Operation(1, Kind.WATCH, "tally", "a", "ann@acme"), ShardId(1), 0, -1, 1, now_ms + 5_000, 0)
@@ -121,7 +121,7 @@ def test_the_time_slice_is_checked_after_each_read_of_a_large_document(
     monkeypatch.setattr(reader, "LARGE_BYTES", 0)
     monkeypatch.setattr(fanout, "LARGE_BYTES", 0)
     world, client = tallies("a", shards=1, core=CoreConfig(apply_slice_ms=0.0), raft=RaftConfig(lease_reads=lease_reads))
-    leader = world.leader_of(client.node.core.router.shard_of("tally", "a"))
+    leader = world.leader_of(client.node.core.routing.shard_of("tally", "a"))
     answers = _count_answers(leader, monkeypatch)
     asked = [client.submit(kind, "a") for kind in (Kind.READ, Kind.WATCH, Kind.READ) * 10]
     world.run_until(lambda: all(number in client.replies for number in asked))
@@ -135,7 +135,7 @@ def test_reads_of_small_documents_are_answered_in_batches(lease_reads: bool, mon
     monkeypatch.setattr(reader, "READS_AT_ONCE", 4)
     monkeypatch.setattr("cluster.shard.request_tracker.READS_AT_ONCE", 4)
     world, client = tallies("a", shards=1, core=CoreConfig(apply_slice_ms=0.0), raft=RaftConfig(lease_reads=lease_reads))
-    leader = world.leader_of(client.node.core.router.shard_of("tally", "a"))
+    leader = world.leader_of(client.node.core.routing.shard_of("tally", "a"))
     answers = _count_answers(leader, monkeypatch)
     asked = [client.submit(Kind.READ, "a") for _ in range(30)]
     world.run_until(lambda: all(number in client.replies for number in asked))

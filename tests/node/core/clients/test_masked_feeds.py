@@ -36,7 +36,7 @@ def test_consumers_follow_a_wider_aggregate_and_its_rollback(pages: int, monkeyp
     put(client, "k1", 60)
     for follower in (early, slow, late):
         assert follower.catch_up() == {key: NUMBERS[key] for key in KEYS[:7]} | {"k1": 60}
-        assert "gone" not in follower.told
+        assert "gone" not in follower.delivered
 
 
 def test_a_deployment_that_masks_nothing_repeats_nothing() -> None:
@@ -45,7 +45,7 @@ def test_a_deployment_that_masks_nothing_repeats_nothing() -> None:
     follower.catch_up()
     client.deploy("score", newer(CODE), plan={"keys": ["nobody"]})
     world.run(100)
-    assert (follower.catch_up(), follower.told) == (NUMBERS, KEYS)
+    assert (follower.catch_up(), follower.delivered) == (NUMBERS, KEYS)
 
 
 def test_a_rewound_cursor_remembers_which_purges_it_has_passed() -> None:

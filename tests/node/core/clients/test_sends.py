@@ -173,7 +173,7 @@ def test_sends_continue_after_a_split() -> None:
     for one, other in ("ab", "bc", "cd", "da"):
         purses.pay(one, other, coins=2)
     purses.world.tell_system("split", {"shard": 1, "at": 1 << 31})
-    purses.world.run_until(lambda: all(len(node.core.router.map.shards) == 3 for node in purses.world.nodes.values()))
+    purses.world.run_until(lambda: all(len(node.core.routing.map.shards) == 3 for node in purses.world.nodes.values()))
     for one, other in ("ab", "bc", "cd", "da"):
         purses.pay(one, other, coins=4)
     purses.world.run(1_000)

@@ -50,7 +50,7 @@ class Songs:
     def __init__(self, settings: Settings | None = None, **options: Any) -> None:
         self.world, _ = authored(SPACE, SOURCE, settings, **options)
         self.clients = [self.world.client(name) for name in self.world.names]
-        self.shard = self.clients[0].node.core.router.shard_of(SPACE, "a")
+        self.shard = self.clients[0].node.core.routing.shard_of(SPACE, "a")
 
     def add(self, client: Client, *, tally: str = "plays", who: str = "fan@acme", key: str = "a", by: int = 1) -> int:
         return client.submit(Kind.ADD, key, tally, {"by": by}, space=SPACE, principal=who)
@@ -114,9 +114,9 @@ def test_a_shard_without_a_leader_is_retried_while_others_answer(monkeypatch: py
     """Time passes during a turn. So a sum may be sent again while answers are taken, and be refused at once."""
     songs = Songs()
     world = songs.world
-    router = songs.clients[0].node.core.router
-    other = next(key for key in "bcdefghijk" if router.shard_of(SPACE, key) != songs.shard)
-    leader = world.leader_of(router.shard_of(SPACE, other))
+    routing = songs.clients[0].node.core.routing
+    other = next(key for key in "bcdefghijk" if routing.shard_of(SPACE, key) != songs.shard)
+    leader = world.leader_of(routing.shard_of(SPACE, other))
     client = next(client for client in songs.clients if client.node is leader)
     songs.answers(client, [songs.add(client), songs.add(client, key=other)])
     routes, away = client.node.core.clients.routes, {songs.shard}

@@ -45,7 +45,7 @@ def test_a_gateway_partitioned_from_a_leader_names_gateways_that_reach_it() -> N
 def test_a_gateway_without_a_replica_also_detects_an_unreachable_leader() -> None:
     world, _ = tallies("a", nodes=5, shards=1)
     leader = world.leader("a")
-    holders = world.holders(world.nodes[NodeId("n1")].core.router.shard_of("tally", "a"))
+    holders = world.holders(world.nodes[NodeId("n1")].core.routing.shard_of("tally", "a"))
     gateway = next(node for node in world.nodes.values() if node not in holders)
     world.cut_off(leader.name, gateway.name)
     failure = refused(world.client(gateway.name))

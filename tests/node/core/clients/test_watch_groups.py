@@ -18,7 +18,7 @@ VIEWERS = 12
 
 def gathered(limits: WatchGroupLimits = LIMITS) -> tuple[World, list[Client], Client]:
     """A document, its viewers at a node that does not lead, and somebody who changes it there."""
-    world, _ = tallies("a", shards=1, crowds=limits)
+    world, _ = tallies("a", shards=1, watch_group_limits=limits)
     leader = world.leader("a")
     gateway = next(node for node in world.nodes.values() if node is not leader)
     viewers = [world.client(gateway.name) for _ in range(VIEWERS)]
@@ -108,7 +108,7 @@ def test_a_turn_forwards_a_limited_number_of_changes(monkeypatch: pytest.MonkeyP
     before = [len(viewer.deltas) for viewer in viewers]
     monkeypatch.setattr(streams, "DELTAS_PASSED_AT_ONCE", 4)
     here = viewers[0].node.core.clients.streams
-    here._serve_crowds(world.now_ms)
+    here._serve_watch_groups(world.now_ms)
     passed = [len(here._streams[viewer.number].out_deltas) for viewer in viewers]
     assert sorted(passed) == [*[0] * (VIEWERS - 2), 3, 3]
     world.run_until(lambda: all(viewer.deltas[-1].index == at for viewer in viewers))
@@ -117,7 +117,7 @@ def test_a_turn_forwards_a_limited_number_of_changes(monkeypatch: pytest.MonkeyP
 
 def test_a_leader_regains_its_credit_even_if_all_viewers_have_left() -> None:
     world, viewers, writer = gathered(WatchGroupLimits(2, 1, 1))
-    crowds = viewers[0].node.core.clients.streams._crowds
+    watch_groups = viewers[0].node.core.clients.streams._watch_groups
     for _ in range(3):
         change(world, viewers, writer)
     for viewer in viewers:
@@ -126,12 +126,12 @@ def test_a_leader_regains_its_credit_even_if_all_viewers_have_left() -> None:
         viewer.node.core.submit(viewer.number, [ending], world.now_ms)
     writer.insist(Kind.SEND, "a", "add", {"amount": 1})
     world.run(100)
-    assert (crowds._crowds, crowds.late_groups, crowds.passed_on) == ({}, {}, [])
+    assert (watch_groups._watch_groups, watch_groups.late_groups, watch_groups.passed_on) == ({}, {}, [])
 
 
 def test_a_viewer_that_runs_out_of_credit_during_a_reopen_later_resumes() -> None:
     """Its earlier subscription puts it in a watch group, which it leaves when its credit runs out."""
-    world, _ = tallies("a", shards=1, crowds=LIMITS)
+    world, _ = tallies("a", shards=1, watch_group_limits=LIMITS)
     leader = world.leader("a")
     gateway = world.others(leader)[0]
     slow, other, writer = world.client(gateway.name), world.client(gateway.name), world.client(leader.name)

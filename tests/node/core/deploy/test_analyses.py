@@ -72,7 +72,7 @@ def test_a_node_that_restarts_resumes_as_soon_as_its_code_is_analysed() -> None:
     cluster.add()
     cluster.held = {node}
     node.boot()
-    shard = node.core.router.shard_of("tally", "a")
+    shard = node.core.routing.shard_of("tally", "a")
     world.run_until(lambda: node.core.replicas[shard].health.stalled)
     cluster.add()
     applied = node.core.replicas[shard].applied
@@ -97,7 +97,7 @@ def test_a_replica_that_waits_for_code_is_replaying_only_if_the_entries_predate_
     else:
         deploy(world, cluster.client, SECOND)
     cluster.add()
-    shard = node.core.router.shard_of("tally", "a")
+    shard = node.core.routing.shard_of("tally", "a")
     world.run_until(lambda: node.core.replicas[shard].health.stalled)
     clocks = {"wall_ms": lambda: world.wall_ms, "monotonic_ms": lambda: world.now_ms, "started_ms": started_ms}
     context = SimpleNamespace(core=node.core, **clocks)
@@ -112,7 +112,7 @@ def test_a_new_leader_that_waits_for_code_yields_to_a_voter_that_has_it() -> Non
     world = cluster.world
     old = world.leader("a")
     waiting, ready = world.others(old)
-    shard = old.core.router.shard_of("tally", "a")
+    shard = old.core.routing.shard_of("tally", "a")
     waiting.crash()
     assert world.client(old.name).insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
     cluster.held = {waiting}

@@ -66,7 +66,7 @@ def held(*versions: tuple[str, str]) -> frozenset[str]:
         client.deploy("room", bundle)
     world.run(50)
     core = world.leader("a", "room").core
-    replica = core.replicas[core.router.shard_of("room", "a")]
+    replica = core.replicas[core.routing.shard_of("room", "a")]
     search = FieldValueScan(core.metadata.space("room"), frozenset(BOTH), Plan(), core.programs)
     while not search.complete:
         search.take(replica.cache, replica.stored.read(replica.cache.generation, search.after, PIECE_BYTES))

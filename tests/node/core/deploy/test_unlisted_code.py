@@ -48,7 +48,7 @@ def slept_through(*bundles: bytes) -> tuple[World, Client]:
 
 def live(world: World, key: str = "a") -> LiveDocument:
     core = world.leader(key, "room").core
-    return core.replicas[core.router.shard_of("room", key)].cache.get("room", key)
+    return core.replicas[core.routing.shard_of("room", key)].cache.get("room", key)
 
 
 def view(client: Client) -> object:

@@ -38,7 +38,7 @@ pytestmark = pytest.mark.slow
 
 def upgrades(node: SimulatedNode, key: str) -> list[tuple[int, int]]:
     """Index and outcome of every upgrade in a document's history."""
-    shard = node.core.router.shard_of("tally", key)
+    shard = node.core.routing.shard_of("tally", key)
     live = node.core.replicas[shard].cache.get("tally", key)
     found = []
     for first, _, body in HistoryStore(node.engine, shard).read(live.id, live.epoch, 1, 1000):
@@ -143,7 +143,7 @@ def test_a_watch_that_ends_while_it_waits_for_new_code_is_never_opened() -> None
     watch = client.submit(Kind.WATCH, "a", "", None, epoch=0, index=-1)
     client.submit_all(client.operation(Kind.READ, "a"))
     leader = world.leader("a")
-    replica = leader.core.replicas[leader.core.router.shard_of("tally", "a")]
+    replica = leader.core.replicas[leader.core.routing.shard_of("tally", "a")]
     world.run_until(lambda: replica.request_tracker._reads._held)
     client.submit_all(Operation(watch, Kind.UNWATCH, "tally", "a", "alice@acme"))
     world.run(100)
@@ -177,7 +177,7 @@ def test_each_read_waits_for_the_upgrade_of_its_own_document_alone(monkeypatch: 
 def test_a_leader_scans_no_documents_until_their_code_arrives() -> None:
     """It would do so in each turn, and in vain."""
     world, _ = started("a")
-    replica = world.leader("a").core.replicas[world.leader("a").core.router.shard_of("tally", "a")]
+    replica = world.leader("a").core.replicas[world.leader("a").core.routing.shard_of("tally", "a")]
     replica.cache.touch(("tally", "a"))
     assert replica.needs_step
     replica.health = replica.health.after(HealthEvent.CODE_MISSING, "it is being fetched")

@@ -15,4 +15,4 @@ def deploy(world: World, client: Client, code: bytes, **plan: object) -> None:
 
 def code_of(world: World, key: str) -> bytes:
     node = world.leader(key)
-    return node.core.replicas[node.core.router.shard_of("tally", key)].cache.get("tally", key).code_hash
+    return node.core.replicas[node.core.routing.shard_of("tally", key)].cache.get("tally", key).code_hash

@@ -27,13 +27,13 @@ def order(node: SimulatedNode, epoch: int, reason: str = "it is right", record: 
     return {"node": node.name, "reason": reason, "epoch": epoch, "record": base64.b64encode(found).decode()}
 
 
-def thaw(client: Client, told: dict[str, object]) -> Reply:
-    return client.insist(Kind.THAW, "a", payload=told, space="board", principal="root@acme")
+def thaw(client: Client, order: dict[str, object]) -> Reply:
+    return client.insist(Kind.THAW, "a", payload=order, space="board", principal="root@acme")
 
 
 def erase(client: Client, *, history: bool) -> Reply:
-    told = {"reason": "she asked for it", "history": history}
-    return client.insist(Kind.ERASE, "a", payload=told, space="board", principal="root@acme")
+    order = {"reason": "she asked for it", "history": history}
+    return client.insist(Kind.ERASE, "a", payload=order, space="board", principal="root@acme")
 
 
 def report_on(node: SimulatedNode) -> Divergence:

@@ -319,7 +319,7 @@ def test_log_line_names_no_key_of_a_private_table() -> None:
     assert claim(client, 4711, MARKER).failure is None
     leader = leader_of(world)
     world.run_until(lambda: healed(world))
-    lines = [report.told() for report in leader.core.replica_set.divergences.reports.news]
+    lines = [report.describe() for report in leader.core.replica_set.divergences.reports.news]
     assert len(lines) == 3, "found, in a new epoch, and healed"
     assert "it continues in epoch 2" in lines[1]
     for line in lines:
@@ -365,7 +365,7 @@ def test_invalid_peer_input_is_counted_and_changes_nothing() -> None:
     leader = leader_of(world)
     follower, other = followers_of(world)
     mine, theirs = replica_of(follower), replica_of(leader)
-    foreign = next(key for key in "bcdefgh" if leader.core.router.shard_of("board", key) != mine.id)
+    foreign = next(key for key in "bcdefgh" if leader.core.routing.shard_of("board", key) != mine.id)
     head = (mine.id, theirs.replica, mine.replica)
     side = Side(b"1" * 8, (follower.name,))
     report = Divergence(
@@ -395,7 +395,7 @@ def test_invalid_peer_input_is_counted_and_changes_nothing() -> None:
 def test_a_report_is_settled_when_the_replica_that_diverged_is_moved_away(replaced: bool) -> None:
     """It cannot be repaired any more. Neither the remaining replicas nor the node that it left keep the report open."""
     world, leaking = leaky(nodes=4)
-    shard = leader_of(world).core.router.shard_of("board", "a")
+    shard = leader_of(world).core.routing.shard_of("board", "a")
     victim = next(node for node in world.holders(shard) if not replica_of(node).leads)
     leaking.add(victim.name)
     restarted(world, victim)

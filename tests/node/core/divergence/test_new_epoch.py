@@ -261,4 +261,4 @@ def test_with_older_nodes_a_document_that_could_not_be_thawed_is_healed_in_its_e
     world, victim, _ = with_one_that_differs()
     assert claim(world.client(leader_of(world).name), 1, MARKER).failure is None
     world.run_until(lambda: healed(world))
-    assert "it stays in epoch 1" in reports(world)[victim.name][0].told()
+    assert "it stays in epoch 1" in reports(world)[victim.name][0].describe()

@@ -90,7 +90,7 @@ def test_a_voter_with_a_full_disk_blocks_no_uploads(monkeypatch: pytest.MonkeyPa
 
 def test_a_new_leader_asks_the_others_for_an_upload_that_it_does_not_know() -> None:
     world, _, sent = with_upload()
-    shard = world.nodes[NodeId("n1")].core.router.shard_of("album", "wall")
+    shard = world.nodes[NodeId("n1")].core.routing.shard_of("album", "wall")
     old = world.leader_of(shard)
     old.crash()
     world.run_until(lambda: world.settled_without(old))
@@ -125,7 +125,7 @@ def test_a_copy_that_references_an_erased_file_is_refused() -> None:
     hang(client, "wall", "a", sent)
     world.run(100)
     leader = world.leader("wall", "album")
-    replica = leader.core.replicas[leader.core.router.shard_of("album", "wall")]
+    replica = leader.core.replicas[leader.core.routing.shard_of("album", "wall")]
     record = decode_record(replica.cache.record(DocumentId("album", "wall")))
     client.insist(Kind.SEND, "wall", "take_down", {"name": "a"}, **ALBUM)
     later(world, 2 * HOLD_MS)
@@ -157,7 +157,7 @@ def test_deleting_a_document_deletes_its_files() -> None:
 
 def test_a_node_that_was_offline_fetches_what_it_missed() -> None:
     world, client = opened()
-    shard = world.nodes[NodeId("n1")].core.router.shard_of("album", "wall")
+    shard = world.nodes[NodeId("n1")].core.routing.shard_of("album", "wall")
     away = next(node for node in world.holders(shard) if node is not world.leader_of(shard) and node.name != "n1")
     away.crash()
     sent = uploaded(client, "wall", film(1))
@@ -374,7 +374,7 @@ def test_a_duplicate_chunk_changes_nothing() -> None:
 def test_a_replica_moves_only_with_the_files_that_its_documents_reference() -> None:
     world, client, sent = with_upload(nodes=4)
     hang(client, "wall", "a", sent)
-    shard = world.nodes[NodeId("n1")].core.router.shard_of("album", "wall")
+    shard = world.nodes[NodeId("n1")].core.routing.shard_of("album", "wall")
     held = world.holders(shard)
     joining = next(node for node in world.nodes.values() if node not in held)
     leaving = next(node for node in held if node is not world.leader_of(shard))
@@ -409,7 +409,7 @@ def test_a_corrupt_file_reference_does_not_block_a_move() -> None:
 
 def test_a_snapshot_carries_file_references_and_the_node_fetches_the_files() -> None:
     world, client = opened(compaction=CompactionConfig(every_entries=8, kept_entries=2, lagging_entries=4))
-    shard = world.nodes[NodeId("n1")].core.router.shard_of("album", "wall")
+    shard = world.nodes[NodeId("n1")].core.routing.shard_of("album", "wall")
     away = next(node for node in world.holders(shard) if node is not world.leader_of(shard) and node.name != "n1")
     away.crash()
     sent = uploaded(client, "wall", film(1))

@@ -43,7 +43,7 @@ def create(world: World, keys: list[str]) -> None:
 
 def cuts(world: World) -> list[int]:
     """Where the shard was split, or will be, as the first node knows."""
-    known = world.nodes[NodeId("n1")].core.router.map.state
+    known = world.nodes[NodeId("n1")].core.routing.map.state
     return sorted({shard.start for shard in known.shards if shard.start} | {split.at for split in known.splits})
 
 

@@ -41,7 +41,7 @@ def mapped(world: World) -> bool:
     """Whether every node's map names exactly the existing replicas."""
     here = {(s, node.name, node.core.replicas[s].replica) for node in world.nodes.values() for s in node.core.replicas}
     return all(
-        {(shard.shard, place.node, place.replica) for shard in node.core.router.map.shards for place in shard.replicas} == here
+        {(shard.shard, place.node, place.replica) for shard in node.core.routing.map.shards for place in shard.replicas} == here
         for node in world.nodes.values()
     )
 
@@ -49,7 +49,7 @@ def mapped(world: World) -> bool:
 @pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 2)))
 def test_acknowledged_writes_survive_random_replica_moves(seed: int) -> None:
     world, client = tallies(nodes=NODES, shards=SHARDS, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
-    assert {client.node.core.router.shard_of("tally", key) for key in KEYS} == {1, 2}
+    assert {client.node.core.routing.shard_of("tally", key) for key in KEYS} == {1, 2}
     client.create(*KEYS)
     one, other = KEYS
     writers = [Writer(world, key, number, MESSAGES) for number, key in enumerate((one, one, other, other))]

@@ -235,11 +235,11 @@ def test_a_quiescent_shard_is_moved_and_quiesces_again() -> None:
     """Trap 50: no quiescent replica may miss a change, and the shard must be idle again after the move."""
     world = started()
     world.run(5_000)
-    assert all(node.core.replicas[SHARD].raft.asleep for node in world.holders(SHARD))
+    assert all(node.core.replicas[SHARD].raft.quiesced for node in world.holders(SHARD))
     move(world, leader_of(world).name, "n4")
     world.run_until(lambda: settled(world, 3))
     world.run(5_000)
-    assert all(node.core.replicas[SHARD].raft.asleep for node in world.holders(SHARD))
+    assert all(node.core.replicas[SHARD].raft.quiesced for node in world.holders(SHARD))
     assert all(SHARD not in node.core._schedule.moved for node in world.nodes.values())
 
 

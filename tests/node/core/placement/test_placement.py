@@ -107,11 +107,11 @@ def write(world: World, writers: list[Writer], holds: Callable[[], bool], within
 
 def test_a_balanced_cluster_is_not_changed() -> None:
     world = started()
-    before = {number: world.nodes[world.names[0]].core.router.map.shard(ShardId(number)) for number in range(1, 5)}
+    before = {number: world.nodes[world.names[0]].core.routing.map.shard(ShardId(number)) for number in range(1, 5)}
     world.run_until(lambda: settled(world))
     world.run(20_000)
     assert settled(world)
-    now = {number: world.nodes[world.names[0]].core.router.map.shard(ShardId(number)) for number in range(1, 5)}
+    now = {number: world.nodes[world.names[0]].core.routing.map.shard(ShardId(number)) for number in range(1, 5)}
     assert now == before
     assert max(leads(world).values()) - min(leads(world).values()) <= 1
 

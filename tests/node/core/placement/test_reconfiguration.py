@@ -71,12 +71,12 @@ def test_an_active_leader_probes_a_restarted_follower() -> None:
     world = started()
     leader = leader_of(world)
     replica = leader.core.replicas[SHARD]
-    world.run_until(lambda: replica.raft.asleep)
+    world.run_until(lambda: replica.raft.quiesced)
     follower = next(node for node in world.holders(SHARD) if node is not leader)
     world.delay_ms = lambda sender, receiver, lane: 20.0
     world.client(leader.name).submit(Kind.READ, KEY)
     world.run(5)
-    assert not replica.raft.asleep
+    assert not replica.raft.quiesced
     store = leader.core.network.heartbeats._stores[follower.name]
     beat = Heartbeat(follower.generation + 1, store, 1 << 40, digest_of(()), ())
     leader.core.network.on_frame(follower.name, Lane.LIVENESS, pack_liveness([beat]), world.now_ms)

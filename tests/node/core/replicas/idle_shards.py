@@ -54,7 +54,7 @@ def replicas(world: World) -> list[ShardReplica]:
 
 
 def all_asleep(world: World) -> bool:
-    return all(replica.raft.asleep for replica in replicas(world))
+    return all(replica.raft.quiesced for replica in replicas(world))
 
 
 def sleeping_world(nodes: int = 3, shards: int = 8, seed: int = 1) -> tuple[World, Client]:

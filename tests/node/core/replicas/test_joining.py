@@ -123,9 +123,9 @@ def test_the_map_is_corrected_on_nodes_without_the_system_shard_too() -> None:
     world, _, n4 = grown()
     leaving = followers(world)[0]
     move(world, leaving, "n4")
-    world.run_until(lambda: n4.core.router.map.shard(SHARD).replica_on(N4) is not None)
+    world.run_until(lambda: n4.core.routing.map.shard(SHARD).replica_on(N4) is not None)
     world.run_until(lambda: knows_as_much(world, n4))
-    assert n4.core.router.map.shard(SHARD).replica_on(NodeId(leaving)) is None
+    assert n4.core.routing.map.shard(SHARD).replica_on(NodeId(leaving)) is None
 
 
 def test_the_system_shard_moves_like_any_other() -> None:
@@ -135,7 +135,7 @@ def test_the_system_shard_moves_like_any_other() -> None:
     assert [node.name for node in world.holders(SYSTEM_SHARD)] == ["n2", "n3", "n4"]
     decide(client, "deploy", space="later", bundle=base64.b64encode(b"tally 7").decode())
     world.run_until(lambda: all(node.core.metadata.find_space("later") for node in world.nodes.values()))
-    world.run_until(lambda: n4.core.router.map.shard(SYSTEM_SHARD).replica_on(NodeId("n1")) is None)
+    world.run_until(lambda: n4.core.routing.map.shard(SYSTEM_SHARD).replica_on(NodeId("n1")) is None)
     world.run_until(lambda: knows_as_much(world, n4))
     world.nodes[NodeId("n2")].crash()
     decide(client, "deploy", space="last", bundle=base64.b64encode(b"tally 8").decode())

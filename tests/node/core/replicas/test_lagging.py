@@ -102,7 +102,7 @@ def test_quiescent_shards_whose_follower_is_gone_cost_nothing(monkeypatch: pytes
     world.run(LAGGING_AFTER_MS + 5 * SECONDS)
     (found,) = lagging(leader)
     assert found.node == follower.name
-    assert leader.core.replicas[SHARD].raft.asleep
+    assert leader.core.replicas[SHARD].raft.quiesced
     with monkeypatch.context() as patch:
         patch.setattr(Raft, "behind", property(lambda raft: pytest.fail("a sleeping shard was looked at")))
         world.run(5 * SECONDS)

@@ -42,7 +42,7 @@ def tell(world: World, receiver: str, item: MemberItem, sender: str | None = Non
 
 
 def invitation(world: World, replica: int) -> InviteItem:
-    shard = leader_of(world).core.router.map.shard(SHARD)
+    shard = leader_of(world).core.routing.map.shard(SHARD)
     return InviteItem(msgspec.structs.replace(shard, replicas=()), ReplicaId(replica), Term(9))
 
 
@@ -66,7 +66,7 @@ def test_a_removed_replica_leaves_only_a_record_of_its_id() -> None:
     world.run_until(lambda: settled(world, 3))
     world.run_until(lambda: stored(world, leaving) == 0, 3_000)
     node = world.nodes[NodeId(leaving)]
-    held = node_metadata.held(node.engine, node.name, node.core.router.map)[SHARD]
+    held = node_metadata.held(node.engine, node.name, node.core.routing.map)[SHARD]
     assert (held.replica, held.highest) == (0, replica)
     assert held.term >= 1
 

@@ -260,7 +260,7 @@ def test_a_leader_does_not_count_the_node_of_a_lost_replica_for_its_reads() -> N
     victim = follower(world)
     leader = world.leader_of(SHARD)
     third = next(node for node in world.nodes.values() if node not in (victim, leader))
-    key = next(key for key in "abcdef" if leader.core.router.shard_of("tally", key) == SHARD)
+    key = next(key for key in "abcdef" if leader.core.routing.shard_of("tally", key) == SHARD)
     victim.crash(lose_unsynced=False)
     rot_vote(victim)
     third.crash()

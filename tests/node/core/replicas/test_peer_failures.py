@@ -35,12 +35,12 @@ def test_the_silent_leader_of_an_active_group_is_replaced_after_one_election_tim
     """Followers campaign in rank order, so a first candidate with a short log costs no second timeout."""
     world, _ = tallies("a", seed=seed)
     leader = world.leader("a")
-    shard = leader.core.router.shard_of("tally", "a")
+    shard = leader.core.routing.shard_of("tally", "a")
     asking = world.client(next(node.name for node in world.nodes.values() if node is not leader))
     for amount in range(1, 60):
         asking.submit(Kind.SEND, "a", "add", {"amount": amount})
         world.run(5)
-    assert not any(node.core.replicas[shard].raft.asleep for node in world.nodes.values())
+    assert not any(node.core.replicas[shard].raft.quiesced for node in world.nodes.values())
     leader.up = False
     began_ms = world.now_ms
     others = [node for node in world.nodes.values() if node.up]
@@ -54,7 +54,7 @@ def test_the_first_operation_after_a_silent_failure_is_answered_within_about_an_
     """Trap 50: the operation is on its way to the dead leader, or the failure is not noticed yet. The session repeats it."""
     world, _ = sleeping_document(nodes=5, shards=10, seed=3)
     leader = world.leader("a")
-    shard = leader.core.router.shard_of("tally", "a")
+    shard = leader.core.routing.shard_of("tally", "a")
     gateway = next(
         node for node in world.nodes.values() if node is not leader and (shard in node.core.replicas) == gateway_holds_a_replica
     )
@@ -82,10 +82,10 @@ def test_a_refused_connection_triggers_failover_without_a_timeout() -> None:
 def test_a_crash_triggers_failover_without_a_timeout_for_a_just_quiesced_follower() -> None:
     world, _ = tallies("a")
     leader = world.leader("a")
-    shard = leader.core.router.shard_of("tally", "a")
+    shard = leader.core.routing.shard_of("tally", "a")
     followers = [node.core.replicas[shard] for node in world.nodes.values() if node is not leader]
     client = world.client(leader.name)
-    while not any(follower.raft.asleep for follower in followers) or not client.replies:
+    while not any(follower.raft.quiesced for follower in followers) or not client.replies:
         assert world.now_ms < 20 * ELECTION_MS
         assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
         world.run(ELECTION_MS / 10)
@@ -98,7 +98,7 @@ def test_a_crash_triggers_failover_without_a_timeout_for_a_just_quiesced_followe
 @pytest.mark.slow
 def test_active_groups_are_notified_of_a_failure_a_few_per_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node with thousands of them would stand still just when they need other leaders."""
-    monkeypatch.setattr(peer_failures, "TOLD_PER_TURN", 2)
+    monkeypatch.setattr(peer_failures, "NOTIFIED_PER_TURN", 2)
     world = World(shards=12)
     keys = [f"d{number}" for number in range(40)]
     client = world.start(*keys)
@@ -114,7 +114,7 @@ def test_active_groups_are_notified_of_a_failure_a_few_per_turn(monkeypatch: pyt
     monkeypatch.setattr(ShardReplica, "peer_unreachable", note)
     client.submit_all(*[client.operation(Kind.SEND, key, "add", {"amount": 1}) for key in keys])
     world.run(2)
-    awake = {shard for shard, replica in client.node.core.replicas.items() if not replica.raft.asleep}
+    awake = {shard for shard, replica in client.node.core.replicas.items() if not replica.raft.quiesced}
     assert len(awake) > 4
     victim.crash()
     assert 0 < len(told) <= 4, "by the lost connection, and by the end of the process"
@@ -124,10 +124,10 @@ def test_active_groups_are_notified_of_a_failure_a_few_per_turn(monkeypatch: pyt
 
 def test_waiting_groups_are_notified_once_despite_repeated_events(monkeypatch: pytest.MonkeyPatch) -> None:
     """While a peer's connection takes no more, every turn loses messages to it."""
-    monkeypatch.setattr(peer_failures, "TOLD_PER_TURN", 1)
+    monkeypatch.setattr(peer_failures, "NOTIFIED_PER_TURN", 1)
     world = World(shards=4)
     core = world.start().node.core
-    monkeypatch.setattr(Raft, "asleep", False)
+    monkeypatch.setattr(Raft, "quiesced", False)
     failures = core.replica_set.peer_failures
     told: list[int] = []
     monkeypatch.setattr(ShardReplica, "peer_unreachable", lambda replica, *_: told.append(replica.id))

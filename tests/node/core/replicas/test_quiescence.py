@@ -70,8 +70,8 @@ def test_one_operation_wakes_one_group(monkeypatch: pytest.MonkeyPatch) -> None:
     began_ms = world.now_ms
     assert client.call(Kind.CREATE, "a").failure is None
     assert world.now_ms - began_ms <= 20, "it is as fast as ever"
-    awake = {replica.id for replica in replicas(world) if not replica.raft.asleep}
-    assert awake == {world.nodes[NodeId("n1")].core.router.shard_of("tally", "a")}
+    awake = {replica.id for replica in replicas(world) if not replica.raft.quiesced}
+    assert awake == {world.nodes[NodeId("n1")].core.routing.shard_of("tally", "a")}
     world.run_until(lambda: all_asleep(world), 10_000)
 
 
@@ -82,7 +82,7 @@ def test_a_refused_change_wakes_a_group_only_for_a_moment() -> None:
     shard = led_by(world, leader)[0]
     with pytest.raises(InvalidRequest):
         leader.core.replica_set.changes.transfer(shard, leader.name, world.now_ms)
-    assert not leader.core.replicas[shard].raft.asleep
+    assert not leader.core.replicas[shard].raft.quiesced
     world.run_until(lambda: all_asleep(world), 10_000)
 
 
@@ -91,7 +91,7 @@ def test_quiescent_groups_wake_a_few_at_a_time_and_active_ones_first(monkeypatch
     monkeypatch.setattr(waking, "WAKES_PER_TURN", 2)
     world, _ = sleeping_document(shards=40, seed=2)
     leader = world.leader("a")
-    used = leader.core.router.shard_of("tally", "a")
+    used = leader.core.routing.shard_of("tally", "a")
     lost = led_by(world, leader)
     assert len(lost) > 8
     leader.crash()
@@ -104,7 +104,7 @@ def test_quiescent_groups_wake_a_few_at_a_time_and_active_ones_first(monkeypatch
     while not sizes or sizes[-1]:
         world.run(1)
         sizes.append(waiting.pending)
-        if woken is None and not other.core.replicas[used].raft.asleep:
+        if woken is None and not other.core.replicas[used].raft.quiesced:
             woken = len(sizes)
     assert all(before - after <= 2 for before, after in pairwise(sizes))
     assert woken is not None
@@ -120,7 +120,7 @@ def test_a_group_waiting_for_an_election_slot_goes_next_when_it_is_used(monkeypa
     world.run(20)
     core = next(node.core for node in world.nodes.values() if node.up)
     assert not core.busy
-    core.clients.unquiescer.hasten(core.router.shard_of("tally", "a"))
+    core.clients.unquiescer.hasten(core.routing.shard_of("tally", "a"))
     assert core.busy
 
 
@@ -131,7 +131,7 @@ def test_a_partitioned_node_goes_quiet_and_later_rejoins_its_groups() -> None:
     world.cut_off(victim.name)
     world.run(10_000)
     assert led_by(world, victim) == []
-    assert all(replica.raft.asleep and replica.raft.leader is None for replica in victim.core.replicas.values())
+    assert all(replica.raft.quiesced and replica.raft.leader is None for replica in victim.core.replicas.values())
     beats_only(world, 10_000)
     world.reconnect()
     world.run_until(lambda: all(replica.raft.leader is not None for replica in replicas(world)), 5_000)
@@ -154,7 +154,7 @@ def test_a_deposed_quiescent_leader_follows_the_new_leader() -> None:
     """It slept behind a connection that lost the messages in one direction only, so no message told it of the new term."""
     world, _ = sleeping_document()
     leader = world.leader("a")
-    shard = leader.core.router.shard_of("tally", "a")
+    shard = leader.core.routing.shard_of("tally", "a")
     world.cut = {(leader.name, other) for other in world.names if other != leader.name}
     others = [node for node in world.nodes.values() if node is not leader]
     world.run_until(lambda: any(node.core.replicas[shard].serves for node in others))
@@ -226,11 +226,11 @@ def test_a_follower_that_stopped_campaigning_follows_the_leader_if_it_reaches_on
     leader = world.leader("a")
     node = world.others(leader)[-1]
     leading, raft = (each.core.replicas[world.shard_of("a")].raft for each in (leader, node))
-    world.run_until(lambda: leading.asleep)
+    world.run_until(lambda: leading.quiesced)
     node.core.replicas[world.shard_of("a")].handle(Campaign(), world.now_ms, node.core._turn)
     world.cut_off(node.name)
     world.run(6 * ELECTION_MS)
-    assert (raft.asleep, raft.leader) == (True, None)
+    assert (raft.quiesced, raft.leader) == (True, None)
     world.cut -= {(node.name, leader.name), (leader.name, node.name)}
     world.mend()
     world.run(3 * ELECTION_MS)

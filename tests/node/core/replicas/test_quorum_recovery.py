@@ -87,7 +87,7 @@ def test_the_map_follows_a_recovery_whose_record_is_lost(ahead: int) -> None:
     """Log indexes of different timelines are not comparable. Before log version 6, the system shard compares them anyway."""
     world = written()
     fork = world.leader_of(SHARD).core.replicas[SHARD].raft.last_index + 1
-    stale = world.leader_of(SHARD).core.router.map.shard(SHARD).replicas
+    stale = world.leader_of(SHARD).core.routing.map.shard(SHARD).replicas
     world.tell_system("place", {"shard": SHARD, "configured": fork + ahead, "replicas": stale})
     world.run(100)
     lose(world, "n2", "n3")
@@ -95,10 +95,10 @@ def test_the_map_follows_a_recovery_whose_record_is_lost(ahead: int) -> None:
     go_on(world, next(each for each in planned(world, "n2", "n3").shards if each.shard == SHARD))
     core = world.leader_of(SHARD).core
     world.run(3_000)
-    assert core.router.map.shard(SHARD).replicas == stale
+    assert core.routing.map.shard(SHARD).replicas == stale
     world.tell_system("require", {"protocol": 6})
-    world.run_until(lambda: [place.node for place in core.router.map.shard(SHARD).replicas] == ["n1"])
-    assert core.router.map.shard(SHARD).configured == fork
+    world.run_until(lambda: [place.node for place in core.routing.map.shard(SHARD).replicas] == ["n1"])
+    assert core.routing.map.shard(SHARD).configured == fork
 
 
 def test_writes_only_on_lost_nodes_are_gone_and_the_new_history_is_distinguishable() -> None:
@@ -180,7 +180,7 @@ def test_a_majority_that_continued_elsewhere_cannot_affect_the_survivor() -> Non
     for each in plan.shards:
         go_on(world, each)
     world.tell_system_at("n1", "recover", plan.record("alice@acme", "they do not answer"))
-    shard_map, decided = first.core.router.map, first.core.metadata.current
+    shard_map, decided = first.core.routing.map, first.core.metadata.current
     replicas = {shard: replica.replica for shard, replica in first.core.replicas.items()}
     world.cut.clear()
     for name in away:
@@ -188,7 +188,7 @@ def test_a_majority_that_continued_elsewhere_cannot_affect_the_survivor() -> Non
         world.nodes[name].core.network.on_connected(NodeId("n1"), world.now_ms)
     world.run(3_000)
     assert all(world.nodes[name].core.fenced for name in away)
-    assert (first.core.router.map, first.core.metadata.current) == (shard_map, decided)
+    assert (first.core.routing.map, first.core.metadata.current) == (shard_map, decided)
     assert {shard: replica.replica for shard, replica in first.core.replicas.items() if replica.serves} == replicas
     assert world.client("n1").insist(Kind.READ, "a").payload == b'{"numbers":[0,1,2]}'
 
@@ -354,7 +354,7 @@ def test_of_several_survivors_the_newest_log_counts_and_the_others_are_rebuilt_f
     lose(world, "n3", "n4", "n5")
     world.reconnect()
     plan = recover(world, "n3", "n4", "n5")
-    assert {each.source for each in plan.shards if each.shard == world.nodes[behind].core.router.shard_of("tally", "a")} == {
+    assert {each.source for each in plan.shards if each.shard == world.nodes[behind].core.routing.shard_of("tally", "a")} == {
         "n2"
     }
     assert world.client("n1").insist(Kind.READ, "a").payload == b'{"numbers":[0,1,2,3]}'

@@ -35,7 +35,7 @@ def burn(world: World) -> frozenset[NodeId]:
     """Lose two or three nodes at once, so that some shard lacks its quorum and every shard has a survivor. All other faults
     end.
     """
-    places = [[place.node for place in shard.replicas] for shard in world.nodes[world.names[0]].core.router.map.shards[1:]]
+    places = [[place.node for place in shard.replicas] for shard in world.nodes[world.names[0]].core.routing.map.shards[1:]]
     while True:
         lost = frozenset(world.random.sample(world.names, world.random.randint(2, LOST_MAX)))
         left = [sum(node not in lost for node in nodes) for nodes in places]
@@ -131,6 +131,6 @@ def test_the_recovered_state_is_exactly_what_a_survivor_had(seed: int) -> None:
         settle(world, [watcher], lambda at=(found.epoch, found.index), watcher=watcher: watcher.at == at)
         assert watcher.numbers == view
     recovered = {row.shard for each in world.nodes[there].core.metadata.current.recoveries for row in each.shards}
-    router = world.nodes[there].core.router
-    epochs = {key: recovered_epoch(world, key) if router.shard_of("tally", key) in recovered else 1 for key in KEYS}
+    routing = world.nodes[there].core.routing
+    epochs = {key: recovered_epoch(world, key) if routing.shard_of("tally", key) in recovered else 1 for key in KEYS}
     assert {watcher.key: watcher.at[0] for watcher in watchers} == epochs

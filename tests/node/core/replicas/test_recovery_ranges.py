@@ -44,12 +44,12 @@ def served_ranges(world: World) -> list[tuple[int, int]]:
 def test_a_survivor_stops_routing_to_the_child_of_a_lost_split() -> None:
     world, _ = tallies(*KEYS, nodes=3, shards=1, registry=True)
     world.run(200)
-    router = world.nodes["n1"].core.router
-    router.learn_split(f"{PARENT}:{AT}:{CHILD}:{HASH_SPACE}")  # as from a rejection by the leader
-    assert router.shard_of("tally", KEYS[-1]) == CHILD
+    routing = world.nodes["n1"].core.routing
+    routing.learn_split(f"{PARENT}:{AT}:{CHILD}:{HASH_SPACE}")  # as from a rejection by the leader
+    assert routing.shard_of("tally", KEYS[-1]) == CHILD
     lose(world, "n2", "n3")
     recover(world, "n2", "n3")
-    assert router.shard_of("tally", KEYS[-1]) == PARENT
+    assert routing.shard_of("tally", KEYS[-1]) == PARENT
 
 
 def test_a_survivor_from_before_a_split_cedes_the_range_of_a_child_with_a_quorum() -> None:
@@ -162,7 +162,7 @@ def test_the_id_of_a_lost_child_is_not_given_to_another_range(monkeypatch: pytes
     def split(node: str, shard: int, at: int) -> ShardId:
         world.tell_system_at(node, "split", {"shard": shard, "at": at})
         store.run(3_000)
-        return next(each.shard for each in world.nodes[NodeId(node)].core.router.map.shards if each.start == at)
+        return next(each.shard for each in world.nodes[NodeId(node)].core.routing.map.shards if each.start == at)
 
     archives.fill(client, store, 1)
     store.run(500)

@@ -50,7 +50,7 @@ class Splitter(Actor):
         self.asked = [number for number in self.asked if number not in client.replies]
         if self.planned >= SPLITS:
             return
-        shard_map = client.node.core.router.map
+        shard_map = client.node.core.routing.map
         shard = self.world.random.choice(shard_map.shards[1:])
         hashes = sorted(each for key in KEYS if shard.start <= (each := key_hash("tally", key)) < shard.end)
         if len(hashes) < 2:
@@ -76,7 +76,7 @@ def strangers(world: World) -> list[tuple[str, int, str]]:
                 shard = ShardId(int.from_bytes(key[:4], "big"))
                 rest = key[8:] if family is Family.RECORDS else key[4:]
                 document = keys.document_of(rest) if family is Family.RECORDS else keys.history_document_of(rest)
-                owner = node.core.router.shard_of(document.space, document.key)
+                owner = node.core.routing.shard_of(document.space, document.key)
                 if shard not in (owner, SYSTEM_SHARD) or shard not in node.core.replicas:
                     found.append((node.name, shard, str(document)))
     return found
@@ -96,9 +96,9 @@ def test_acknowledged_writes_survive_split_storms(seed: int) -> None:
     movers[0].ends = True
     settle(world, actors, lambda: all(writer.done for writer in writers) and all(mover.done for mover in movers))
     world.run_until(lambda: not planned(world))
-    assert len(client.node.core.router.map.shards) > 2
+    assert len(client.node.core.routing.map.shards) > 2
     # A shard that split off in the middle of a move keeps the voters of that moment, which may be two.
-    movers = [Mover(world, each.shard, tidies=True) for each in client.node.core.router.map.shards[1:]]
+    movers = [Mover(world, each.shard, tidies=True) for each in client.node.core.routing.map.shards[1:]]
     for mover in movers:
         mover.ends = True
     settle(world, [*movers], lambda: all(mover.done for mover in movers))

@@ -59,8 +59,8 @@ def test_a_split_under_load_loses_nothing() -> None:
     world.tell_system("split", {"shard": PARENT, "at": AT})
     go_on(world, actors, 200)
     finish(world, writers, watchers)
-    router = world.nodes[next(iter(world.nodes))].core.router
-    assert {key: router.shard_of("tally", key) for key in (STAYS, LEAVES)} == {STAYS: PARENT, LEAVES: CHILD}
+    routing = world.nodes[next(iter(world.nodes))].core.routing
+    assert {key: routing.shard_of("tally", key) for key in (STAYS, LEAVES)} == {STAYS: PARENT, LEAVES: CHILD}
 
 
 def test_a_listing_across_a_split_returns_every_document_once() -> None:
@@ -86,7 +86,7 @@ def test_a_listing_continues_at_a_gateway_that_is_unaware_of_a_split() -> None:
     world.cut_off(behind.name)
     world.run(2_000)
     assert client.decide("split", shard=PARENT, at=AT).failure is None
-    world.run_until(lambda: client.node.core.router.map.get(CHILD) is not None)
+    world.run_until(lambda: client.node.core.routing.map.get(CHILD) is not None)
     first = client.result(Kind.LIST, "", "", b"")
     world.reconnect()
     second = world.client(behind.name).result(Kind.LIST, "", "", first["next_page_token"].encode())
@@ -312,7 +312,7 @@ def test_damage_that_a_split_finds_in_an_idle_shard_is_repaired(when: str) -> No
     world.run(10_000)
     leader = world.leader_of(PARENT)
     replica = leader.core.replicas[PARENT]
-    key = keys.record(keys.records_prefix(PARENT, replica.cache.generation), DocumentId("tally", STAYS))
+    key = keys.checkpoint(keys.checkpoints_prefix(PARENT, replica.cache.generation), DocumentId("tally", STAYS))
     if when == "it copies":
         leader.engine.corrupt(Family.RECORDS, key, b"rotten")
     world.tell_system("split", {"shard": PARENT, "at": AT})
@@ -558,4 +558,4 @@ def test_a_parent_quiesces_although_its_split_has_redirected_a_read() -> None:
     parent.handle(Read(context=10**9), world.now_ms, leader.core._turn)  # the request tracker does not know it
     leader.core._turn.round_needed = False
     split(world)
-    world.run_until(lambda: parent.raft.asleep, 10_000)
+    world.run_until(lambda: parent.raft.quiesced, 10_000)

@@ -58,7 +58,7 @@ def test_history_does_not_stay_behind_if_the_new_shard_does_not_need_it(moved: b
     late.crash(lose_unsynced=False)
     split(client, PARENT, AT)
     write(client, ORDERED[:1])
-    while moved and client.node.core.router.map.shard(CHILD).replica_on(late.name) is not None:
+    while moved and client.node.core.routing.map.shard(CHILD).replica_on(late.name) is not None:
         world.leader_of(CHILD).core.replica_set.changes.move_step(CHILD, late.name, None, world.now_ms)
         world.run(100)
     store = HistoryStore(late.engine, PARENT)

@@ -27,7 +27,7 @@ def behind_split() -> tuple[World, SimulatedNode]:
     node = world.others(leader)[0]
     node.core.replica_set.splits._copy = lambda shard, now_ms: None
     world.tell_system_at(leader.name, "split", {"shard": PARENT, "at": AT})
-    world.run_until(lambda: node.core.router.map.get(CHILD) is not None)
+    world.run_until(lambda: node.core.routing.map.get(CHILD) is not None)
     assert world.client(leader.name).insist(Kind.SEND, LEAVES, "add", {"amount": 1}).failure is None
     for batch in shard_copy.copy_shard(leader.engine, CHILD, keys.aside(CHILD)):
         node.engine.write(batch)

@@ -37,7 +37,7 @@ class Node:
         }
         shards = Shard(0, 0, 0, 1, voters[1]), Shard(1, 0, 200, 1, voters[1]), Shard(3, 200, HASH_SPACE, 1, voters[3])
         self.context = context = Mock(node="own", replicas={}, connected={f"n{number}" for number in range(5)})
-        context.router.map = ShardMap(MapState(1, 9, shards))
+        context.routing.map = ShardMap(MapState(1, 9, shards))
         context.metadata.current.placement.replication_factor = 3
         record = ReplicaRecord(
             Shard(2, 100, HASH_SPACE, 1, ()), 0, 5, Configuration(()), 2, lost=5, reserve=True, labels=(label,)

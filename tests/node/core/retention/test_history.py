@@ -42,7 +42,7 @@ def started(history_ms: float = KEEP_MS) -> tuple[World, Client]:
 
 
 def replica_of(node: SimulatedNode, key: str) -> ShardReplica:
-    return node.core.replicas[node.core.router.shard_of("tally", key)]
+    return node.core.replicas[node.core.routing.shard_of("tally", key)]
 
 
 def kept(node: SimulatedNode, key: str = "a") -> list[int]:

@@ -439,7 +439,7 @@ def test_a_snapshot_resumed_from_a_pre_split_leader_loses_no_document() -> None:
     second.core.replica_set.splits._copy = copy
     world.run_until(lambda: has_split(late, child) and has_split(second, child), within_ms=60_000)
     for key in KEYS:
-        shard = second.core.router.shard_of("tally", key)
+        shard = second.core.routing.shard_of("tally", key)
         assert len({node.core.replicas[shard].cache.get("tally", key).position for node in (late, second)}) == 1, key
 
 

@@ -89,7 +89,7 @@ def test_a_refused_erasure_leaves_no_note() -> None:
     """Else every restore would leave out a document that nobody has erased."""
     world, store, client = told(ArchiveConfig(every_ms=100))
     for node in world.nodes.values():
-        node.core.replicas[node.core.router.shard_of("tally", "a")].cache.get("tally", "a").frozen = "divergence"
+        node.core.replicas[node.core.routing.shard_of("tally", "a")].cache.get("tally", "a").frozen = "divergence"
     refused = client.insist(Kind.ERASE, "a", "", ORDER)
     assert refused.failure is not None
     assert refused.failure.reason == "DOCUMENT_FROZEN"

@@ -140,10 +140,10 @@ class OwnershipCheck:
         self._ask_again(now_ms)
 
     def _present_versions(self) -> tuple[int, int]:
-        return self._context.router.map.version, self._context.metadata.current.version
+        return self._context.routing.map.version, self._context.metadata.current.version
 
     def _keep_unknown(self, days: dict[ShardId, str]) -> None:
-        known = KnownHistory.of(self._context.router.map.state, self._context.metadata.current)
+        known = KnownHistory.of(self._context.routing.map.state, self._context.metadata.current)
         self._unknown = {shard: day for shard, day in days.items() if not known.has_shard(shard, day)}
         self._versions = self._present_versions()
 
