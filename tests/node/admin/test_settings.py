@@ -1,4 +1,4 @@
-"""Tests that space settings are blocked until no node of release 0.1, which does not support them, can rejoin."""
+"""Tests that space settings are blocked until the cluster's log version supports them."""
 
 from __future__ import annotations
 

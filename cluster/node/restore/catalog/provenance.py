@@ -59,11 +59,8 @@ class Provenance:
         }
 
     def check(self, evidence: Mapping[str, Evidence]) -> None:
-        """Raise ForeignArchive unless the archive is empty or holds the survivors' history. `evidence` is keyed by node.
-
-        Nodes before release 0.4 provide no evidence. If only such nodes survive, the operator's choice of archive is trusted.
-        """
-        if not evidence or not self._catalog.timelines:
+        """Raise ForeignArchive unless the archive is empty or holds the survivors' history. `evidence` is keyed by node."""
+        if not self._catalog.timelines:
             return
         for node, each in sorted(evidence.items()):
             if why := next(self._contradictions(each), ""):
