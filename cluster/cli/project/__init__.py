@@ -5,6 +5,7 @@ dev.py               `moot dev`
 deploy.py            `moot deploy`
 deploy_scope.py      checks which spaces a deployment must include, and which it must not
 dev_supervisor.py    restarts the server of `moot dev` when it gets stuck
+npm_package.py       `moot npm-package`
 testkit.py           `moot testkit`
 worker.py            `moot worker`
 worker_processes.py  supervises the worker processes

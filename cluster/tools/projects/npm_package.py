@@ -1,6 +1,6 @@
 """Writes the npm package `moot-client`, for pages that are built with a bundler and for documents in TypeScript:
 
-    python -m moot.gateway.npm_package FOLDER
+    moot npm-package DIRECTORY
 
 The package contains the source modules of `/-/moot.js`, a Vite plugin, and the library for writing and testing documents
 (cluster/documents/typescript). It has the version of this release and no dependencies.
