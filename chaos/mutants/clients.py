@@ -13,7 +13,7 @@ from chaos.runaways.cells import Cell
 from chaos.sim.guests import has_guests
 from chaos.sim.scenario import PATIENT_MS, Scenario
 from chaos.sim.webhooks import has_webhooks
-from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.execution.command_gate import CommandGate
 from cluster.documents.handlers.connections import DocumentConnections, connection_of
 from cluster.documents.http import webhooks
 from cluster.documents.runtime import CONNECT_CHANNEL
@@ -87,7 +87,7 @@ def departure_forgotten(patch: Patch) -> None:
 
 @mutant("a document relies on the gateway to reject the commands of guests", only(where=has_guests), checker="guests")
 def guest_commands_unchecked(patch: Patch) -> None:
-    patch.set(DocumentInstance, "_excludes_sender", lambda instance, invocation, trigger: False)
+    patch.set(CommandGate, "excludes_sender", lambda gate, invocation, trigger: False)
 
 
 @mutant("a redelivered webhook runs again", only(where=has_webhooks), checker="webhooks")

@@ -13,9 +13,8 @@ from cluster.documents.api import policies
 from cluster.documents.api.policies import ResolvedPolicy
 from cluster.documents.declaration import aggregates, class_reader
 from cluster.documents.deploy import privacy_check
-from cluster.documents.execution import program
+from cluster.documents.execution import failures, program
 from cluster.documents.execution.answers import AnswerRedactor
-from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers import events, refusals
 from cluster.documents.handlers.links import DocumentLinks
 from cluster.documents.state.journal import ADD, REPLACE
@@ -97,10 +96,10 @@ def stale_edit_tells_the_text(patch: Patch) -> None:
 
 @mutant("an outsider who answers an ask late gets a text from behind the gate", case="text/gate/plain/read/late edit/live")
 def late_answer_tells_the_text(patch: Patch) -> None:
-    def refused(instance: DocumentInstance, refusal: Exception, invocation: Any, trigger: Any) -> Any:
-        return original(instance, refusal, invocation, None)
+    def refused(program: Any, refusal: Exception, invocation: Any, trigger: Any) -> Any:
+        return original(program, refusal, invocation, None)
 
-    original = patch.set(DocumentInstance, "_refused", refused)
+    original = patch.set(failures, "refused", refused)
     patch.set(AnswerRedactor, "withholds_text", lambda redactor, channel: redactor.hides_text)
 
 

@@ -12,8 +12,9 @@ from types import MappingProxyType
 
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.deploy.loader import BundleLoader, Loadable
-from cluster.documents.execution.instance import DocumentInstance, Trigger
+from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.execution.triggers import Trigger
 from cluster.documents.runtime import Invocation, Outcome, Settings
 from cluster.ids import DocumentId, NodeId
 

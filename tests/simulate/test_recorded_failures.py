@@ -115,11 +115,14 @@ def test_no_other_module_starts_author_code():
     """A new module that starts the meter must pass its failures to `record_failure`, and needs a place above."""
     root = Path(cluster.__file__).parent
     starting = {
-        path.relative_to(root).as_posix() for path in root.rglob("*.py") if re.search(rb"METER\.begin\(", path.read_bytes())
+        path.relative_to(root).as_posix()
+        for path in root.rglob("*.py")
+        if re.search(rb"(METER|meter)\.begin\(", path.read_bytes())
     }
     assert starting == {
         "documents/declaration/stateless_gate.py",  # `Verdict.failure`
         "documents/views/evaluator.py",  # `Instance.read_failures`
+        "documents/execution/command_gate.py",  # `Outcome.error`
         "documents/execution/instance.py",  # `Outcome.error`
         "documents/execution/repairs.py",  # the operator receives the error
         "documents/deploy/loader.py",  # the deployment is rejected

@@ -10,9 +10,8 @@ than on the state.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,23 +21,18 @@ from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, anyone, excludes
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.declaration.routes import Webhook
-from cluster.documents.execution import repairs
+from cluster.documents.execution import failures, repairs, triggers
+from cluster.documents.execution.command_gate import DENIED, CommandGate, is_webhook
 from cluster.documents.execution.get_requests import respond
+from cluster.documents.execution.presence import DocumentPresence
+from cluster.documents.execution.triggers import Trigger
 from cluster.documents.handlers import events
-from cluster.documents.handlers.alarms import PendingHandlers, handler_arguments
-from cluster.documents.handlers.author_errors import (
-    author_line,
-    budget_error,
-    check_no_fault,
-    error_id_of,
-    refusal_body,
-    traceback_of,
-    verdict_of,
-)
+from cluster.documents.handlers.alarms import PendingHandlers
+from cluster.documents.handlers.author_errors import author_line, check_no_fault, error_id_of
 from cluster.documents.handlers.connections import DocumentConnections, do_nothing
 from cluster.documents.handlers.context import Command, RowIds
 from cluster.documents.handlers.flows.runtime import DocumentFlows
-from cluster.documents.handlers.increments import NOT_ASKED, decode_additions, encode_added
+from cluster.documents.handlers.increments import decode_additions, encode_added
 from cluster.documents.handlers.links import SPARE_BYTES, DocumentLinks
 from cluster.documents.handlers.messages import Message
 from cluster.documents.handlers.obligations import debts_of, lost_with
@@ -48,10 +42,8 @@ from cluster.documents.handlers.outbox import (
     TAKEN_BACK,
     DocumentOutbox,
     Sent,
-    dead_letter,
     decode_conclusion,
     decode_delivery,
-    shows_fault,
 )
 from cluster.documents.http import webhooks
 from cluster.documents.http.requests import decoded
@@ -61,7 +53,6 @@ from cluster.documents.runtime import (
     ADDED_CHANNEL,
     ADOPT_CHANNEL,
     ALARM_CHANNEL,
-    ANSWER_CHANNEL,
     CONNECT_CHANNEL,
     DELETE_CHANNEL,
     DELIVER_CHANNEL,
@@ -78,42 +69,27 @@ from cluster.documents.runtime import (
     Settings,
 )
 from cluster.documents.sandbox.costs import charge_traversal
-from cluster.documents.state import Changes, Journal, Refused, StaleEdit, StateRoot
+from cluster.documents.state import Changes, Journal, Refused, StateRoot
 from cluster.documents.state.blob_store import DocumentBlobs, unknown_blob
 from cluster.documents.state.locations import settle
 from cluster.documents.state.node import check_stored
 from cluster.documents.views.evaluator import Evaluator
 from cluster.documents.views.exports import exported, outgrows_index, shown
 from cluster.documents.views.projection import DocumentProjection
-from cluster.errors import (
-    ApplyHalted,
-    AskClosed,
-    ConnectionUnchanged,
-    NotArmed,
-    RejectedError,
-    StorageDamaged,
-)
+from cluster.errors import ApplyHalted, AskClosed, ConnectionUnchanged, NotArmed, RejectedError, StorageDamaged
 from cluster.foundation.empty import NO_ENTRIES
-from cluster.foundation.guests import GUEST_AUTHORITY, GUEST_DENIED, GUESTS_SINCE_FORMAT, guest_in, is_guest
+from cluster.foundation.guests import GUEST_AUTHORITY, GUEST_DENIED, guest_in
 from cluster.foundation.payloads import Redacted
 from cluster.ids import DocumentId, Principal
 
 if TYPE_CHECKING:
-    from cluster.documents.declaration.presence import PresenceField
     from cluster.documents.execution.program import DocumentProgram
     from cluster.documents.state.record_redaction import Redactor
 
 _OK: Final = Code.OK
-_DENIED: Final = b"{}"
-_DENIED_BY_ALLOW: Final = b'{"by":"allow"}'
-_STRANGER: Final = "moot-stranger"
-"""The name of a principal that no gate knows."""
 _EXEMPT_FROM_INDEX_LIMIT: Final = (UPGRADE_CHANNEL, LINK_CHANNEL, DELETE_CHANNEL)
 _NO_ROOM: Final = b'{"limit":"outbox"}'
 _TAKES_UPDATES: Final = Channel(LINK_CHANNEL, do_nothing, (), None)
-_ENDS_UNDO: Final = Channel(ANSWER_CHANNEL, do_nothing, (), None)
-_GATE_ONLY: Final = Channel(ANSWER_CHANNEL, do_nothing, (), None)
-_TELLS_NOBODY: Final = Channel(SENT_CHANNEL, do_nothing, (), None)
 
 
 def _one_of(handlers: list[Channel]) -> Channel:
@@ -126,41 +102,6 @@ def _one_of(handlers: list[Channel]) -> Channel:
             handler.function(document, ctx)
 
     return Channel(LINK_CHANNEL, tell, (), None)
-
-
-@dataclass(slots=True, frozen=True)
-class Trigger:
-    """An event other than a client message that calls a handler, such as an alarm, an answer or a connection change.
-
-    id: the ID of the alarm, ask or connection. It becomes `ctx.cause`.
-    consume: performs the write that completes the alarm or ask, or that adds or removes the connection.
-    gated: whether the gate is checked, as for a message. A denial consumes nothing.
-    undone_by_refusal: whether a refusal also rolls back the write of `consume`.
-    kept_on_failure: whether the write of `consume` persists when the handler fails with an error other than a refusal.
-    refused: for an ask or sent message that ended without an answer, the worker's reason or the target document's refusal. It
-    becomes `ctx.refused`.
-    answer_bytes_max: if nonzero, the size limit for the handler's result, which replaces the limit in the space's settings.
-    unheard: a function that adds a report for operators to the command's outcome. It is set when no handler receives the result
-    of a sent message, or when no handler can act on that result.
-    postpone: called instead of `consume` if the handler failed because undelivered messages fill the outbox.
-    spare_bytes: how far the command may take the document beyond its size limit.
-    """
-
-    id: str
-    consume: Callable[[], None]
-    gated: bool = False
-    undone_by_refusal: bool = False
-    kept_on_failure: bool = True
-    refused: str = ""
-    answer_bytes_max: int = 0
-    unheard: Callable[[Outcome], Outcome] | None = None
-    postpone: Callable[[], None] | None = None
-    spare_bytes: int = 0
-
-    @property
-    def tells_refusal(self) -> bool:
-        """Whether a refusal is returned to a caller: the principal that answered or connected, or the sending document."""
-        return self.gated or self.undone_by_refusal
 
 
 _ADMITTED: Final = Trigger("", lambda: None)
@@ -199,6 +140,7 @@ class DocumentInstance:
         "links",
         "outbox",
         "pending",
+        "presence",
         "tree",
     )
 
@@ -230,10 +172,13 @@ class DocumentInstance:
         self.connections = DocumentConnections(self._root, settings) if declaration.connect is not None else None
         self._blobs = DocumentBlobs(declaration.blobs, self._root, journal) if declaration.blobs.fields else None
         self._gate = None if declaration.gate is anyone else declaration.gate
-        self._command_gate = None if declaration.command_gate is anyone else declaration.command_gate
+        self._command_gate = CommandGate(program, document, self._document, journal)
         self._evaluator = Evaluator(declaration, settings, self._document, self._root, journal, str(document), program.files)
         links = declaration.links
         self.links = DocumentLinks(self._root, self._evaluator, links, program.link_uses) if links else None
+        """See runtime.Instance."""
+        presence = declaration.presence
+        self.presence = None if presence is None else DocumentPresence(presence, declaration.semantics, self._evaluator)
         """See runtime.Instance."""
         others = (
             declaration.events or declaration.presence or declaration.links or declaration.exports or declaration.routes.all
@@ -307,11 +252,6 @@ class DocumentInstance:
 
     http = blobs = repairs = exports
 
-    @property
-    def presence(self) -> DocumentInstance | None:
-        """See runtime.Instance."""
-        return None if self._program.declaration.presence is None else self
-
     # Command execution
 
     @property
@@ -351,16 +291,21 @@ class DocumentInstance:
             return self._take_update(invocation)
         if invocation.channel == DELIVER_CHANNEL:
             return self._take_item(invocation)
-        run = invocation
+        run, declaration = invocation, self._program.declaration
         channel: Channel | None
         if invocation.channel in (CONNECT_CHANNEL, DISCONNECT_CHANNEL):
-            channel, trigger = self._connection(invocation)
+            assert self.connections is not None, "`expect` must accept a command before `fire`"
+            channel, trigger = triggers.for_connection(declaration, self.connections, invocation)
         elif invocation.channel == SENT_CHANNEL:
-            channel, run, trigger = self._concluded(invocation)
+            assert self.outbox is not None, "`expect` must accept a command before `fire`"
+            channel, run, trigger = triggers.for_conclusion(declaration, self.outbox, invocation)
+            self._caused = (invocation.index, trigger.hops)
         else:
-            channel, run, trigger = self._armed_handler(invocation)
+            assert self.pending is not None, "`expect` must accept a command before `fire`"
+            channel, run, trigger = triggers.for_alarm_or_answer(declaration, self.pending, invocation)
         if channel is None:
-            outcome = self._failed(LookupError(f"the scheduled handler {run.channel} no longer exists"), invocation)
+            error = LookupError(f"the scheduled handler {run.channel} no longer exists")
+            outcome = failures.failed(self._program, error, invocation)
         else:
             outcome = self.run_channel(channel, run, trigger)
         if trigger.unheard is not None:
@@ -408,39 +353,6 @@ class DocumentInstance:
         )
         return repairs.write(parts, self._settings, invocation, semantics=semantics, keep=keep)
 
-    def _armed_handler(self, invocation: Invocation) -> tuple[Channel | None, Invocation, Trigger]:
-        """Resolve the handler, invocation and trigger for an alarm or an answer."""
-        armed, declaration = self.pending, self._program.declaration
-        assert armed is not None, "`expect` must accept a command before `fire`"
-        if invocation.channel == ALARM_CHANNEL:
-            id, alarm = armed.alarm(invocation.payload, invocation.now_ms)
-            run = msgspec.structs.replace(invocation, channel=alarm.handler, payload=handler_arguments(alarm))
-            postpone = None if alarm.every else partial(armed.postpone, id, invocation.now_ms)
-            trigger = Trigger(id, partial(armed.ring, id, invocation.now_ms), postpone=postpone)
-            return declaration.alarms.get(alarm.handler), run, trigger
-        id, ask = armed.open_ask(invocation.payload, invocation.sender, invocation.now_ms)
-        if not ask.handler:
-            run = msgspec.structs.replace(invocation, payload=b"{}")
-            return _ENDS_UNDO, run, Trigger(id, partial(armed.conclude, id))
-        if armed.flows is not None and armed.flows.answers is not None:
-            armed.flows.answers.arrive(id, ask, invocation.payload)
-        run = msgspec.structs.replace(invocation, channel=ask.handler)
-        given = canonical_json.decode(invocation.payload)
-        gated = ("value" in given or "refused" in given) and armed.is_gated(id)  # a timeout has neither
-        conclude, refused = partial(armed.conclude, id), given.get("refused", "")
-        trigger = Trigger(id, conclude, gated=gated, undone_by_refusal="value" in given, refused=refused)
-        return declaration.answers.get(ask.handler), run, trigger
-
-    def _connection(self, invocation: Invocation) -> tuple[Channel | None, Trigger]:
-        """Resolve the handler and trigger for a connect or disconnect."""
-        connected, declaration = self.connections, self._program.declaration
-        assert connected is not None, "`expect` must accept a command before `fire`"
-        connection = connected.expect(invocation.channel, invocation.payload, invocation.sender)
-        if invocation.channel == CONNECT_CHANNEL:
-            come = partial(connected.come, connection, invocation.sender)
-            return declaration.connect, Trigger(connection, come, gated=True, kept_on_failure=False)
-        return declaration.disconnect, Trigger(connection, partial(connected.go, connection))
-
     def _take_update(self, invocation: Invocation) -> Outcome:
         """Apply an update from a linked source and call its handlers. The update is kept even if a handler fails."""
         assert self.links is not None, "`expect` must accept a command before `fire`"
@@ -487,11 +399,11 @@ class DocumentInstance:
         self._caused = (invocation.index, delivery.hops)
         steps_max, steps, channel = 0, 0, self._channels.get(delivery.channel)
         if channel is not None and self._program.semantics >= 3 and len(bytes(delivery.payload)) >= canonical_json.SMALL_BYTES:
-            denied, steps = self._ask_gate(channel, invocation, invocation.sender)
+            denied, steps = self._command_gate.ask(channel, invocation, invocation.sender)
             if denied is not None:
                 denied.steps = steps
                 return denied
-            steps_max = self._settings_of(invocation).steps_max
+            steps_max = self._program.settings_for(invocation).steps_max
         try:
             payload = self._program.check_delivered(delivery, steps_max)
         except RejectedError as error:
@@ -505,22 +417,6 @@ class DocumentInstance:
             outcome.answer = canonical_json.encode({"name": canonical_json.decode(outcome.answer)["name"]})
         return outcome
 
-    def _concluded(self, invocation: Invocation) -> tuple[Channel | None, Invocation, Trigger]:
-        """Resolve the handler, invocation and trigger for the result of an outbox item."""
-        assert self.outbox is not None, "`expect` must accept a command before `fire`"
-        conclusion = decode_conclusion(invocation.payload)
-        id, sent = self.outbox.find(conclusion.item)
-        self._caused = (invocation.index, sent.hops)
-        answer = canonical_json.decode(bytes(conclusion.answer))
-        arguments = {"ask": id, "value": answer} if conclusion.code == Code.OK else {"ask": id}
-        refused = answer["name"] if conclusion.code == Code.REFUSED else ""
-        unheard = None
-        if not sent.then or shows_fault(conclusion):
-            unheard = partial(dead_letter, to=sent.to, channel=sent.channel, conclusion=conclusion, invocation=invocation)
-        trigger = Trigger(id, partial(self.outbox.remove, id), refused=refused, unheard=unheard)
-        run = msgspec.structs.replace(invocation, channel=sent.then or SENT_CHANNEL, payload=canonical_json.encode(arguments))
-        return self._program.declaration.answers.get(sent.then) if sent.then else _TELLS_NOBODY, run, trigger
-
     def exported(self, name: str, who: Principal, *, related: bool = True) -> bytes | None:
         """See runtime.Exports."""
         export = next((one for one in self._program.declaration.exports if one.name == name), None)
@@ -530,34 +426,6 @@ class DocumentInstance:
         """See runtime.Exports."""
         declaration = self._program.declaration
         return shown(self._evaluator, declaration.counted, declaration.indexed) if declaration.counted else b""
-
-    @property
-    def _presence(self) -> PresenceField:
-        field = self._program.declaration.presence
-        assert field is not None, "the document must have a Presence field"
-        return field
-
-    @property
-    def presence_name(self) -> str:
-        """See runtime.Presence."""
-        return self._presence.name
-
-    @property
-    def is_mutual(self) -> bool:
-        """See runtime.Presence."""
-        # Code of earlier editions may collect values that only a host sees. The Yjs base classes never did.
-        field = self._presence
-        is_awareness = (field.name, field.type.record.__name__) == ("awareness", "YAwareness")
-        return field.policy is not None and (self._program.declaration.semantics >= 6 or is_awareness)
-
-    def presented(self, payload: bytes) -> bytes:
-        """See runtime.Presence."""
-        return self._presence.canonical(payload)
-
-    def sees_presence(self, who: Principal) -> bool:
-        """See runtime.Presence."""
-        policy = self._presence.policy
-        return policy is None or self._evaluator.allows(policy, who)
 
     def run(self, invocation: Invocation) -> Outcome:
         """See runtime.Instance."""
@@ -610,7 +478,7 @@ class DocumentInstance:
         """Run a delivery that a gateway has verified, unless it has already succeeded."""
         id = decoded(invocation.payload).headers.get(webhooks.ID_HEADER)
         if not id:
-            return Outcome(Code.DENIED, _DENIED)
+            return Outcome(Code.DENIED, DENIED)
         if webhooks.has_run(self._root, route.webhook, id):
             return Outcome(_OK, webhooks.DUPLICATE)
         record = partial(webhooks.record, self._root, route.webhook, id, invocation.now_ms)
@@ -618,20 +486,9 @@ class DocumentInstance:
 
     def _add(self, invocation: Invocation) -> Outcome:
         """Apply a batch of tally increments, skipping those of principals that are denied."""
-        additions, settings = decode_additions(invocation.payload), self._settings_of(invocation)
-        channel, denied, steps = self._program.tally(additions.tally), {}, 0  # steps: used by the gate
-        failed: Outcome | None = None
-        asks = self._command_gate is not None or channel.allow is not anyone
-        asks = asks or any(self._excludes(Principal.parse(who), invocation) for who in filter(is_guest, additions.by))
-        for who in additions.by if asks else ():
-            if steps >= settings.steps_max:
-                denied[who] = canonical_json.encode(NOT_ASKED)
-                continue
-            why, used = self._ask_gate(channel, invocation, Principal.parse(who))
-            steps += used
-            if why is not None:
-                denied[who] = why.answer
-                failed = why if why.error else failed
+        additions = decode_additions(invocation.payload)
+        channel = self._program.tally(additions.tally)
+        denied, failed, steps = self._command_gate.denied_senders(channel, invocation, additions.by)
         total = sum(amount for who, amount in additions.by.items() if who not in denied)
         if total:
             run = msgspec.structs.replace(invocation, channel=channel.name, payload=b'{"by":%d}' % total)
@@ -647,34 +504,34 @@ class DocumentInstance:
 
     def run_channel(self, channel: Channel, invocation: Invocation, trigger: Trigger | None = None) -> Outcome:
         """Run a handler as a transaction. `trigger` is None for a client message, which must pass the gate."""
-        if invocation.sender.authority == GUEST_AUTHORITY and self._excludes_sender(invocation, trigger):
+        if invocation.sender.authority == GUEST_AUTHORITY and self._command_gate.excludes_sender(invocation, trigger):
             return Outcome(Code.DENIED, GUEST_DENIED)
-        settings, journal, meter = self._settings_of(invocation), self._journal, METER
+        settings, journal, meter = self._program.settings_for(invocation), self._journal, METER
         declaration = self._program.declaration
         meter.begin(settings.steps_max, settings.call_depth_max, declaration.semantics, bool(declaration.zones.rules))
         self._deletes = False
         try:
-            if self._command_gate is not None or channel.allow is not None:
+            if self._command_gate.policy is not None or channel.allow is not None:
                 journal.end_handles()  # the gate runs before the command
                 gated = channel.gated and (trigger is None or trigger.gated)
                 adopts = channel.name == ADOPT_CHANNEL and trigger is None  # only a gateway verifies the guest
                 guest = self.adopted_guest(invocation.payload) if adopts else None
-                if gated and (denied := self._denial(channel, invocation, invocation.sender, guest)):
+                if gated and (denied := self._command_gate.denial(channel, invocation, invocation.sender, guest)):
                     denied.steps = meter.end()
                     return denied
             journal.begin(index=invocation.index, new_id=RowIds(invocation.seed))
             try:
                 answer = self._call(channel, invocation, trigger, settings)
                 if invocation.channel == DELETE_CHANNEL and answer != b"true":
-                    return self._undo(Outcome(Code.DENIED, _DENIED))
+                    return self._undo(Outcome(Code.DENIED, DENIED))
                 if meter.limit or meter.refusal is not None or meter.fault is not None:
-                    return self._undo(self._outcome_of_caught_error(invocation, trigger))
+                    return self._undo(failures.caught(self._program, invocation, trigger))
                 changes, steps = None, 0
                 if journal.log:
                     if declaration.indexed and declaration.conflict_semantics >= 5:
                         steps = meter.end()  # an export has its own budget
                         if self._leaves_index(invocation):
-                            rejected = self._undo(self._exhausted(Exhausted("export"), invocation))
+                            rejected = self._undo(failures.exhausted(self._program, Exhausted("export"), invocation))
                             rejected.steps = steps
                             return rejected
                     changes = journal.commit()
@@ -682,7 +539,7 @@ class DocumentInstance:
                     journal.end_unchanged()
             except Exhausted as error:
                 check_no_fault()
-                return self._undo(self._exhausted(error, invocation))
+                return self._undo(failures.exhausted(self._program, error, invocation))
             except FAULTS:
                 raise
             except _NotAdmitted as error:
@@ -691,10 +548,10 @@ class DocumentInstance:
                 if isinstance(error, ApplyHalted) and not meter.runs:  # a fault in an export may be local to this node
                     raise
                 if meter.limit or meter.refusal is not None or meter.fault is not None:
-                    return self._undo(self._outcome_of_caught_error(invocation, trigger))
+                    return self._undo(failures.caught(self._program, invocation, trigger))
                 if isinstance(error, Refused):
-                    return self._undo(self._refused(error, invocation, trigger))
-                return self._undo(self._failed(error, invocation, channel.function))
+                    return self._undo(failures.refused(self._program, error, invocation, trigger))
+                return self._undo(failures.failed(self._program, error, invocation, channel.function))
             if changes is None:
                 outcome = Outcome(_OK, answer, steps=meter.end())
             else:
@@ -749,28 +606,10 @@ class DocumentInstance:
     def _gate_asks(
         self, pending: PendingHandlers, made: dict[Principal, list[str]], outcome: Outcome, invocation: Invocation
     ) -> None:
-        """Mark as gated those asks of a committed command whose recipients the gate admits, and add that to its outcome.
-
-        Other recipients, such as most workers, hold their asks without the gate. So does a recipient in edition 0.5 that is
-        admitted like any stranger, because such code may close its gate to everyone and still expect a worker's answer.
-        The gate has its own budget. Once all calls together have spent it, the remaining asks are not gated.
-        """
-        if self._command_gate is None or self._deletes:
+        """Mark as gated those asks of a committed command whose recipients the gate admits, and add that to its outcome."""
+        if self._command_gate.policy is None or self._deletes:
             return
-        printed, steps, gated = METER.printed, 0, []
-
-        def admits(who: Principal) -> bool:
-            nonlocal steps
-            denied, used = self._ask_gate(_GATE_ONLY, invocation, who)
-            steps += used
-            return denied is None
-
-        for who, ids in made.items():
-            if steps >= self._settings_of(invocation).steps_max:
-                break
-            if admits(who) and (self._program.semantics >= 6 or not admits(Principal(_STRANGER, who.authority))):
-                gated += ids
-        METER.printed = printed
+        gated, steps = self._command_gate.admitted_asks(made, invocation)
         outcome.steps += steps
         if gated:
             self._journal.begin(index=invocation.index)
@@ -784,10 +623,6 @@ class DocumentInstance:
         if (own := outcome.changes) is not None:
             changes = Changes(index, own.operations + changes.operations, own.writes + changes.writes, own.size + changes.size)
         outcome.writes, outcome.changes, outcome.change_bytes = changes.writes, changes, changes.size
-
-    def _settings_of(self, invocation: Invocation) -> Settings:
-        """Return the effective settings for a command."""
-        return self._settings if invocation.limits is None else invocation.limits.over(self._settings)
 
     def _call(self, channel: Channel, invocation: Invocation, trigger: Trigger | None, settings: Settings) -> bytes:
         """Run the handler and return its answer in canonical form."""
@@ -810,7 +645,9 @@ class DocumentInstance:
                 raise AttributeError(
                     f"{channel.name.lstrip('-') or 'construct'} did not initialize these fields: {', '.join(missing)}"
                 )
-            if channel.name == MISSING_CHANNEL and (denied := self._denial(channel, invocation, invocation.sender)):
+            if channel.name == MISSING_CHANNEL and (
+                denied := self._command_gate.denial(channel, invocation, invocation.sender)
+            ):
                 raise _NotAdmitted(denied)
         if self._blobs is not None:
             self._blobs.settle()
@@ -847,130 +684,14 @@ class DocumentInstance:
         outcome.steps = METER.end()
         return outcome
 
-    def _outcome_of_caught_error(self, invocation: Invocation, trigger: Trigger | None) -> Outcome:
-        """Return the outcome for a limit, a fault or (in format 1) a refusal. These take effect even if the handler catches
-        them.
-        """
-        check_no_fault()
-        if METER.limit:
-            return self._exhausted(Exhausted(METER.limit), invocation)
-        assert METER.refusal is not None
-        return self._refused(METER.refusal, invocation, trigger)
-
-    def _exhausted(self, error: Exhausted, invocation: Invocation) -> Outcome:
-        diagnostic = budget_error(error, self._program.files, self._settings_of(invocation))
-        return Outcome(
-            Code.BUDGET, canonical_json.encode({"limit": error.limit}), error=diagnostic, error_id=error_id_of(invocation)
-        )
-
-    def _refused(self, refusal: Exception, invocation: Invocation, trigger: Trigger | None) -> Outcome:
-        """Return the outcome for a declared refusal, whose arguments must be encodable as JSON.
-
-        If no caller receives the refusal, it is reported to operators.
-        """
-        if isinstance(refusal, StaleEdit) and METER.semantics >= 4:
-            ungated = trigger is not None and not trigger.gated
-            if ungated or self._program.answers.withholds_text(invocation.channel):
-                refusal = StaleEdit("", refusal.index)  # first, so that the size of the hidden text cannot affect the outcome
-        try:
-            answer = canonical_json.encode(refusal_body(refusal))
-        except Exhausted as error:
-            return self._exhausted(error, invocation)
-        except (MemoryError, RecursionError, SystemError):
-            raise
-        except Exception as error:  # the refusal is not encodable as JSON, or the author's __str__ failed
-            return self._failed(error, invocation)
-        if len(answer) > self._settings.answer_bytes_max:
-            return self._exhausted(Exhausted("answer"), invocation)
-        if trigger is None or trigger.tells_refusal:
-            return Outcome(Code.REFUSED, answer)
-        diagnostic = traceback_of(refusal, self._program.files)
-        return Outcome(Code.REFUSED, answer, error=diagnostic, error_id=error_id_of(invocation))
-
-    def _failed(self, error: Exception, invocation: Invocation, handler: Callable[..., Any] | None = None) -> Outcome:
-        error_id = error_id_of(invocation)
-        answer = canonical_json.encode({"error_id": error_id})
-        return Outcome(Code.FAILED, answer, error=traceback_of(error, self._program.files, handler), error_id=error_id)
-
     # Access control
-
-    def _excludes_sender(self, invocation: Invocation, trigger: Trigger | None) -> bool:
-        """Whether a guest has requested this command, even a creation, from a class that admits no guests."""
-        requested = invocation.channel != UPGRADE_CHANNEL if trigger is None else trigger.gated
-        return requested and self._excludes(invocation.sender, invocation)
-
-    def _excludes(self, who: Principal, invocation: Invocation) -> bool:
-        """Whether a command denies `who` for being a guest. Never while a replica of release 0.3 could disagree."""
-        declaration = self._program.declaration
-        return (invocation.knows_guests or declaration.semantics >= GUESTS_SINCE_FORMAT) and excludes(declaration.cls, who)
-
-    def _denial(
-        self, channel: Channel, invocation: Invocation, who: Principal, guest: Principal | None = None
-    ) -> Outcome | None:
-        """Check the gate and the channel's policy. Return the DENIED outcome, or None if both allow the principal.
-
-        A policy that fails denies access, and the failure is reported to operators.
-
-        guest: a second identity of the principal, which may pass the gate in its place.
-        """
-        if channel.name == MISSING_CHANNEL and self._is_webhook(who):
-            return None
-        journal = self._journal
-        journal.read_only = True
-        denied = _DENIED
-        error: BaseException | None = None
-        try:
-            gate = self._command_gate
-            admitted = gate is None or verdict_of(gate(self._document, who))
-            if not admitted and gate is not None and guest is not None:
-                admitted = verdict_of(gate(self._document, guest))
-            if admitted and channel.allow is not None:
-                denied = _DENIED_BY_ALLOW if METER.semantics >= 2 else _DENIED
-                admitted = verdict_of(channel.allow(self._document, who))
-            check_no_fault()
-            error = METER.refusal or (Exhausted(METER.limit) if METER.limit else None)
-            return None if admitted and error is None else self._denied(denied, invocation, error)
-        except (MemoryError, RecursionError, SystemError):
-            raise
-        except (Exception, Exhausted) as raised:
-            check_no_fault()
-            return self._denied(denied, invocation, raised)
-        finally:
-            journal.read_only = False
-
-    def _ask_gate(self, channel: Channel, invocation: Invocation, who: Principal) -> tuple[Outcome | None, int]:
-        """Like `_denial`, but outside a running command. Also returns the steps used. Raises ApplyHalted."""
-        if self._excludes(who, invocation):
-            return Outcome(Code.DENIED, GUEST_DENIED), 0
-        settings = self._settings_of(invocation)
-        declaration = self._program.declaration
-        METER.begin(settings.steps_max, settings.call_depth_max, declaration.semantics, bool(declaration.zones.rules))
-        self._journal.end_handles()
-        denied = None
-        try:
-            denied = self._denial(channel, invocation, who)
-        except FAULTS as error:
-            raise halt_for(error, f"the gate of {self._id}") from error
-        finally:
-            steps = METER.end()
-        return denied, steps
-
-    def _denied(self, answer: bytes, invocation: Invocation, error: BaseException | None) -> Outcome:
-        """Build a DENIED outcome. `error` is the exception that the gate or policy raised, if any."""
-        if error is None:
-            return Outcome(Code.DENIED, answer)
-        files, error_id = self._program.files, error_id_of(invocation)
-        settings = self._settings_of(invocation)
-        diagnostic = budget_error(error, files, settings) if isinstance(error, Exhausted) else traceback_of(error, files)
-        if METER.semantics >= 2:
-            answer = canonical_json.encode({**canonical_json.decode(answer), "error_id": error_id})
-        return Outcome(Code.DENIED, answer, error=diagnostic, error_id=error_id)
 
     def admits(self, who: Principal, channel: str = "") -> bool:
         """See runtime.Instance."""
-        if excludes(self._program.declaration.cls, who):
+        declaration = self._program.declaration
+        if excludes(declaration.cls, who):
             return False
-        if self._gate is not None and not self._is_webhook(who) and not self._evaluator.allows(self._gate, who):
+        if self._gate is not None and not is_webhook(declaration, who) and not self._evaluator.allows(self._gate, who):
             return False
         found = self._channels.get(channel)
         return found is None or found.allow is None or self._evaluator.allows(found.allow, who)
@@ -980,11 +701,6 @@ class DocumentInstance:
         program, guest = self._program, guest_in(payload)
         counts = program.admits_guests and program.declaration.conflict_semantics >= 5
         return Principal.parse(guest) if guest and counts else None
-
-    def _is_webhook(self, who: Principal) -> bool:
-        """Whether a principal represents one of this class's webhooks, whose signatures replace the gate."""
-        names = self._program.declaration.routes.webhooks
-        return bool(names) and webhooks.webhook_of(str(who)) in names
 
     # State and views
 

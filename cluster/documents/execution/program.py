@@ -105,6 +105,10 @@ class DocumentProgram:
     def settings(self) -> Settings:
         return self._settings
 
+    def settings_for(self, invocation: Invocation) -> Settings:
+        """Return the effective settings for a command."""
+        return self._settings if invocation.limits is None else invocation.limits.over(self._settings)
+
     @property
     def semantics(self) -> int:
         """The runtime version of the code (see meter.py)."""

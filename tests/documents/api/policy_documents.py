@@ -47,7 +47,7 @@ class Subject:
             case "field":
                 return "text" in self.view(name)
             case "presence":
-                return self.instance.sees_presence(who)
+                return self.instance.presence.sees_presence(who)
             case "export":
                 return self.instance.exported("card", who) is not None
             case "event":

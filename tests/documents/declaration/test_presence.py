@@ -41,26 +41,26 @@ def test_presence_is_in_the_schema_but_not_in_the_state_or_view() -> None:
     assert instance.view(ALICE) == b"{}"
     assert "cursors" not in program.schema()["fields"]
     assert program.schema()["presence"]["cursors"]["visible"] == "by policy"
-    assert instance.presence_name == "cursors"
+    assert instance.presence.presence_name == "cursors"
 
 
 def test_presence_visibility_is_evaluated_against_the_state() -> None:
     program = loaded(SOURCE)
     instance = program.new(DocumentId("stage", "one"))
     assert instance.run(Invocation("", b"{}", ALICE, 0, bytes(32), 1)).code is Code.OK
-    assert not instance.sees_presence(ALICE)
+    assert not instance.presence.sees_presence(ALICE)
     instance.run(Invocation("join", b"{}", ALICE, 0, bytes(32), 2))
-    assert instance.sees_presence(ALICE)
+    assert instance.presence.sees_presence(ALICE)
 
 
 def test_values_are_checked_against_the_type_and_made_canonical() -> None:
     instance = loaded(SOURCE).new(DocumentId("stage", "one"))
-    assert instance.presented(b'{ "at" : 3 }') == b'{"at":3,"note":""}'
+    assert instance.presence.presented(b'{ "at" : 3 }') == b'{"at":3,"note":""}'
     for wrong in (b"3", b"{}", b'{"at": "x"}', b'{"at": 1, "more": 2}', b"\xff", b'{"at": 1'):
         with pytest.raises(InvalidPayload):
-            instance.presented(wrong)
+            instance.presence.presented(wrong)
     with pytest.raises(TooLarge):
-        instance.presented(b'{"at": 1, "note": "%s"}' % (b"x" * PRESENCE_BYTES_MAX))
+        instance.presence.presented(b'{"at": 1, "note": "%s"}' % (b"x" * PRESENCE_BYTES_MAX))
 
 
 def test_only_documents_with_a_presence_field_have_presence() -> None:

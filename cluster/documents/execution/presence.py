@@ -1,0 +1,34 @@
+"""`DocumentPresence`: validates the presence values of one document, and decides who sees them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.documents.views.evaluator import Evaluator
+from cluster.ids import Principal
+
+if TYPE_CHECKING:
+    from cluster.documents.declaration.presence import PresenceField
+
+
+class DocumentPresence:
+    """The Presence field of one document. Implements `runtime.Presence`."""
+
+    __slots__ = ("_evaluator", "_field", "is_mutual", "presence_name")
+
+    def __init__(self, field: PresenceField, semantics: int, evaluator: Evaluator) -> None:
+        self._field = field
+        self._evaluator = evaluator
+        self.presence_name = field.name
+        # Code of earlier editions may collect values that only a host sees. The Yjs base classes never did.
+        is_awareness = (field.name, field.type.record.__name__) == ("awareness", "YAwareness")
+        self.is_mutual = field.policy is not None and (semantics >= 6 or is_awareness)
+
+    def presented(self, payload: bytes) -> bytes:
+        """See runtime.Presence."""
+        return self._field.canonical(payload)
+
+    def sees_presence(self, who: Principal) -> bool:
+        """See runtime.Presence."""
+        policy = self._field.policy
+        return policy is None or self._evaluator.allows(policy, who)
