@@ -1,4 +1,4 @@
-"""Draws the README's picture: a terminal in which a cluster loses a leader and still commits a write.
+"""Draws failover.svg: a terminal in which a cluster loses a leader and still commits a write.
 
 The picture is a pure function of recording.json, which `--record` captures from a real three-node cluster. The recording holds
 the data behind `moot status`, not its text. The CLI's own code renders that data, so a change to the command's layout or

@@ -45,12 +45,12 @@ async def serving(folder: Path, *arguments: str) -> AsyncIterator[str]:
         await process.communicate()
 
 
-async def capture(tab: Tab, name: str, width: int, last: str) -> None:
+async def capture(tab: Tab, name: str, width: int, last: str, *, scale: int = 1) -> None:
     """Save a page as a PNG file, from its top to the element that the selector `last` names."""
     await tab.call("Emulation.setDeviceMetricsOverride", width=width, height=2 * width, deviceScaleFactor=1, mobile=False)
     await tab.run("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
     bottom = await tab.run(f"document.querySelector({json.dumps(last)}).getBoundingClientRect().bottom")
-    clip = {"x": 0, "y": 0, "width": width, "height": round(bottom) + MARGIN, "scale": 1}
+    clip = {"x": 0, "y": 0, "width": width, "height": round(bottom) + MARGIN, "scale": scale}
     shot = await tab.call("Page.captureScreenshot", format="png", clip=clip)
     (HERE / name).write_bytes(base64.b64decode(shot["data"]))
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
@@ -17,22 +16,28 @@ import pytest
 
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.tools.local.routers import wait_for_router
-from tests.cli.project.npm import npm_in
+from tests.cli.project.npm import npm_in, vite_in
 from tests.cli.project.pages import click, wait_for_page
 from tests.cli.terminal import called, environment, moot, until
 from tests.documents.typescript.project import needs_node
-from tests.tools.devserver.browser import CHROMIUM, TIMEOUT_S, Tab, browsing
+from tests.editors.notes_page import (
+    CARET,
+    COPIES,
+    EDITOR,
+    FINDS_NOTHING,
+    IS_REPLYING,
+    LINES,
+    REPLY,
+    STATUS,
+    ask,
+    new_note,
+    reload,
+    search,
+    shared_link,
+)
+from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 
 pytestmark = [pytest.mark.slow, needs_node, pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")]
-
-EDITOR = "document.querySelector('.tiptap').editor"
-LINES = f"{EDITOR}.getText({{ blockSeparator: '|' }})"
-STATUS = "document.querySelector('[role=status]').textContent"
-REPLY = "document.querySelector('li.assistant').textContent"
-CARET = "document.querySelector('.collaboration-carets__label').textContent"
-COPIES = "indexedDB.databases().then((all) => all.map(({ name }) => name).filter((name) => name.startsWith('my_notes ')))"
-FINDS_NOTHING = "document.querySelector('nav').textContent.includes('No notes found')"
-IS_REPLYING = "document.querySelector('[role=log]').ariaBusy === 'true'"
 
 
 @pytest.fixture(scope="module")
@@ -146,35 +151,6 @@ class Typist:
         await self.type_word()
 
 
-async def shared_link(tab: Tab, label: str) -> str:
-    await tab.run("navigator.clipboard.writeText = async (text) => { window.copied = text; }; window.copied = ''")
-    await click(tab, label)
-    return await tab.until("window.copied")
-
-
-async def new_note(tab: Tab, html: str) -> None:
-    await click(tab, "New note")
-    await tab.until(f"{EDITOR}.commands.setContent('{html}')")
-    await tab.until(f"{STATUS} === 'Saved'")
-
-
-async def ask(tab: Tab, question: str) -> None:
-    await tab.until(f"document.querySelector('[name=text]').value = '{question}'")
-    await click(tab, "Ask")
-
-
-async def search(tab: Tab, text: str, *, finds: bool) -> None:
-    await tab.run("box = document.querySelector('[type=search]'); box.focus(); box.select()")
-    await tab.call("Input.insertText", text=text)
-    await tab.until("document.querySelector('nav > a') !== null" if finds else FINDS_NOTHING)
-
-
-async def reload(tab: Tab) -> None:
-    await tab.until(f"{STATUS} === 'Saved' && (window.isOld = true)")
-    await tab.call("Page.reload")
-    await tab.until(f"!window.isOld && {EDITOR}.isEditable")
-
-
 async def test_typing_and_a_reply_survive_a_killed_leader_and_a_reload(
     project: Path, local: LocalCluster, url: str, tmp_path: Path
 ) -> None:
@@ -271,14 +247,8 @@ async def test_offline_edits_outlive_their_tab_but_not_the_users_access(
 @pytest.fixture
 def dev_url(project: Path) -> Iterator[str]:
     """The address of the project in `npm run dev`."""
-    variables = environment(MOOT=str(project.with_name("moot")), OPENAI_MODEL="")
-    command = ["node", "node_modules/.bin/vite", "--host", "127.0.0.1", "--port", "0"]
-    with subprocess.Popen(command, cwd=project, env=variables, stdout=subprocess.PIPE, text=True) as vite:
-        try:
-            yield next(line.split()[-1] for line in vite.stdout if "Local:" in line)
-        finally:
-            vite.terminate()
-            vite.wait(TIMEOUT_S)
+    with vite_in(project, OPENAI_MODEL="") as url:
+        yield url
 
 
 @pytest.mark.extended

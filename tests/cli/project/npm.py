@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.cli.terminal import environment
-from tests.tools.devserver.browser import CHROMIUM
+from tests.tools.devserver.browser import CHROMIUM, TIMEOUT_S
 
 
 def npm_in(project: Path) -> Callable[..., str]:
@@ -24,3 +25,17 @@ def npm_in(project: Path) -> Callable[..., str]:
         return done.stdout
 
     return npm
+
+
+@contextmanager
+def vite_in(project: Path, **more: str) -> Iterator[str]:
+    """Run Vite's development server in a project that `npm_in` has installed, and yield its URL."""
+    variables = environment(MOOT=str(project.with_name("moot")), **more)
+    command = ["node", "node_modules/.bin/vite", "--host", "127.0.0.1", "--port", "0"]
+    with subprocess.Popen(command, cwd=project, env=variables, stdout=subprocess.PIPE, text=True) as vite:
+        assert vite.stdout is not None
+        try:
+            yield next(line.split()[-1] for line in vite.stdout if "Local:" in line)
+        finally:
+            vite.terminate()
+            vite.wait(TIMEOUT_S)

@@ -1,0 +1,44 @@
+"""Expressions that read the page of the notes template, and actions on it."""
+
+from __future__ import annotations
+
+from tests.cli.project.pages import click
+from tests.tools.devserver.browser import Tab
+
+EDITOR = "document.querySelector('.tiptap').editor"
+LINES = f"{EDITOR}.getText({{ blockSeparator: '|' }})"
+STATUS = "document.querySelector('[role=status]').textContent"
+REPLY = "document.querySelector('li.assistant').textContent"
+CARET = "document.querySelector('.collaboration-carets__label').textContent"
+COPIES = "indexedDB.databases().then((all) => all.map(({ name }) => name).filter((name) => name.startsWith('my_notes ')))"
+FINDS_NOTHING = "document.querySelector('nav').textContent.includes('No notes found')"
+IS_REPLYING = "document.querySelector('[role=log]').ariaBusy === 'true'"
+
+
+async def shared_link(tab: Tab, label: str) -> str:
+    await tab.run("navigator.clipboard.writeText = async (text) => { window.copied = text; }; window.copied = ''")
+    await click(tab, label)
+    return await tab.until("window.copied")
+
+
+async def new_note(tab: Tab, html: str) -> None:
+    await click(tab, "New note")
+    await tab.until(f"{EDITOR}.commands.setContent('{html}')")
+    await tab.until(f"{STATUS} === 'Saved'")
+
+
+async def ask(tab: Tab, question: str) -> None:
+    await tab.until(f"document.querySelector('[name=text]').value = '{question}'")
+    await click(tab, "Ask")
+
+
+async def search(tab: Tab, text: str, *, finds: bool) -> None:
+    await tab.run("box = document.querySelector('[type=search]'); box.focus(); box.select()")
+    await tab.call("Input.insertText", text=text)
+    await tab.until("document.querySelector('nav > a') !== null" if finds else FINDS_NOTHING)
+
+
+async def reload(tab: Tab) -> None:
+    await tab.until(f"{STATUS} === 'Saved' && (window.isOld = true)")
+    await tab.call("Page.reload")
+    await tab.until(f"!window.isOld && {EDITOR}.isEditable")
