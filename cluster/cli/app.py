@@ -229,7 +229,7 @@ def root(
 ) -> None:
     """Run, inspect and repair Moot clusters, and develop document types for them.
 
-    To get started, run `moot demo`. Then start a cluster with `moot up`, and try `moot status` and `moot kill 1` in another
+    To get started, run `moot demo`. Then start a cluster with `moot up`, and try `moot status` and `moot kill n1` in another
     terminal.
     """
     choose(Target(context, node_data, ca, token_command, tuple(address or ())))

@@ -125,7 +125,7 @@ def _place(page: Path, block: Block) -> str | None:
     is_client = re.search(r"^from (moot|cluster)\.(client|sync) import", block.text, re.MULTILINE)
     if named:
         return f"{'clients' if is_client or page.stem == 'backends' else 'python'}/{named[1]}"
-    if block.is_program:
+    if "\nasyncio.run(" in block.text:
         return f"clients/{page.stem}.py"
     if is_test:
         return f"python/test_{unnamed}"

@@ -16,8 +16,6 @@ PAGES = (
 )
 PROGRAMS = re.compile(r"(?:moot|make|cd|\.|curl|docker|kubectl|npm|pip|pytest|python3?|install|systemctl|useradd|\(umask) ")
 """The first words of lines that are commands, in a block without `$`."""
-PROGRAM = "program.py"
-"""The name under which readers save a sample that is a whole program."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,11 +54,6 @@ class Block:
         """All of it."""
         return "\n".join(self.lines) + "\n"
 
-    @property
-    def is_program(self) -> bool:
-        """Whether readers run this sample as it is."""
-        return self.language == "python" and "\nasyncio.run(" in self.text
-
 
 def blocks(page: Path) -> Iterator[Block]:
     """All fenced blocks of a page."""
@@ -74,9 +67,7 @@ def blocks(page: Path) -> Iterator[Block]:
 def commands(page: Path) -> Iterator[Typed]:
     """All commands of a page, in order. Blocks marked `sh` are left to tests/smoke, which pastes them into a shell."""
     for block in blocks(page):
-        if block.is_program:
-            yield Typed(page, block.line, f"python {PROGRAM}")
-        elif not block.language and "\n$ " in f"\n{block.text}":
+        if not block.language and "\n$ " in f"\n{block.text}":
             yield from _session(page, block)
         elif not block.language and block.text.startswith("for "):
             yield Typed(page, block.line, block.text)
@@ -97,7 +88,6 @@ def files(page: Path) -> dict[str, str]:
     for block in blocks(page):
         named = re.findall(r"^# ([\w/]+\.\w+)\n", block.text)
         named += re.findall(r"`([\w/]+\.(?:py|js|c))`[^`]*:$", block.before)
-        named += [PROGRAM] if block.is_program else []
         if block.language and named and not (ROOT / named[0]).exists():  # others are files of Moot
             found[named[0]] = block.text
     return found

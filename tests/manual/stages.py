@@ -19,7 +19,7 @@ from cluster.client import Refusal, connect
 from cluster.errors import BudgetExceeded, OutcomeUnknown, Overloaded
 from cluster.node.membership.cluster_file import load_cluster_file
 from tests.cli.terminal import until
-from tests.manual.pages import PROGRAM, ROOT, Typed, sample
+from tests.manual.pages import ROOT, Typed, sample
 from tests.manual.reader import Reader
 
 T = TypeVar("T")
@@ -29,8 +29,6 @@ MINUTES: Final = "takes minutes; tests/chaos and tests/end_to_end run it with fe
 ROOT_AND_SYSTEMD: Final = "needs root and systemd"
 CANNOT_RUN: Final = {
     "make ": "makes a virtual environment, with packages; tests/end_to_end/test_demo.py runs the demo",
-    ". .venv/bin/activate": "is for what `make setup` has made",
-    "moot play": "starts a cluster of its own; tests/chaos/play does so",
     **dict.fromkeys(
         ("moot shards retired keep", "moot shards retired give-up"),
         "needs a retired copy; tests/node/admin keeps and gives up one",
@@ -40,11 +38,11 @@ CANNOT_RUN: Final = {
     "npm install": "installs packages; tests/foreign does so",
     "npm ci": "installs packages",
     **dict.fromkeys(
-        ("npm run", "npm test", "moot space deploy kudos ."),
+        ("npm run", "npm test"),
         "needs what `npm install` installs; tests/cli/project/test_new.py runs it",
     ),
     **dict.fromkeys(
-        ("moot up --secure --routers 1 --detach", "moot deploy"),
+        ("moot up --secure --routers 1 --detach", "moot deploy --host"),
         "needs npm packages and a new cluster; tests/cli/project/test_deploy.py runs it",
     ),
     "docker ": "needs Docker; tests/end_to_end/test_hosts.py uses the same files",
@@ -70,6 +68,8 @@ OTHER_MACHINE: Final = "10.0.0."
 
 def why_not(typed: Typed) -> str:
     """Why a command does not run here; empty if it does."""
+    if (typed.page.name, typed.text) == ("typescript.md", "moot deploy"):
+        return "needs what `npm install` installs"
     return "needs another machine" if OTHER_MACHINE in typed.text else entry(CANNOT_RUN, typed) or ""
 
 
@@ -338,8 +338,7 @@ BEFORE: Final[dict[str, Stage]] = {
     "moot space fork ledger": restored,
     "moot doc erase chat/ann": typing('moot doc create chat/ann \'{"title": "tea"}\''),
     "moot doc erase chat/lobby": typing('moot doc create chat/lobby \'{"title": "tea"}\''),
-    # programs and code
-    f"python {PROGRAM}": lambda reader: (reader.folder / ".moot").symlink_to(reader.local.folder),
+    # code
     "moot space deploy ledger ledger.py --check": ledger,
     "moot space rollback ledger": new_ledger,
     "moot doc repair ledger/acme": ledger,

@@ -1,8 +1,4 @@
-"""A shell in a stand-in for a fresh clone, into which tests paste the `sh` blocks of the documentation.
-
-Blocks run as printed, except that the default address is replaced with that of the test's own cluster. The clone is a
-temporary directory that links to the sources, and its `.venv` delegates to the interpreter that runs the tests.
-"""
+"""Shells into which tests paste the `sh` blocks of the documentation."""
 
 from __future__ import annotations
 
@@ -46,42 +42,42 @@ def require_grpcurl() -> None:
 
 
 class Shell:
-    """A bash session in the clone. Exported variables carry over from one block to the next, as in a terminal."""
+    """A bash session. The directory and exported variables carry over from one block to the next, as in a terminal."""
 
-    def __init__(self, home: Path) -> None:
-        self.clone = home / "moot"
+    def __init__(self, home: Path, **variables: str) -> None:
         self._home = home
-        self._make_clone()
-        self.cluster = self.reserve_ports(".moot")
-        (home / "tmp").mkdir()
+        for name in ("work", "tmp", "bin"):
+            (home / name).mkdir()
+        (home / "bin" / "python3").symlink_to(Path(sys.executable).resolve())
+        for name in ("make", "grpcurl", "node", "npm"):  # they may share a directory with `moot`
+            if program := shutil.which(name):
+                (home / "bin" / name).symlink_to(program)
         # Without the developer's own `moot` on the path, a page that forgets to activate .venv fails.
         path = [each for each in os.get_exec_path() if not (Path(each) / "moot").exists()]
         self._variables = environment(
             PATH=os.pathsep.join([str(home / "bin"), *path]),
+            PWD=str(home / "work"),
             TMPDIR=str(home / "tmp"),
             XDG_CONFIG_HOME=str(home / "config"),
-            MAKEFLAGS="--dry-run",  # `make setup` would download packages
             no_grpc_proxy="127.0.0.1",
+            **variables,
         )
+        self._addresses: dict[str, str] = {}
 
-    def _make_clone(self) -> None:
-        venv = self.clone / ".venv" / "bin"
-        venv.mkdir(parents=True)
-        (venv / "activate").write_text(f"export PATH={shlex.quote(str(venv))}:$PATH\n")
-        for name, arguments in {"python": "", "moot": "-P -m cluster"}.items():
-            (venv / name).write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} {arguments} "$@"\n')
-            (venv / name).chmod(0o755)
-        for name in LINKED:
-            (self.clone / name).symlink_to(ROOT / name)
-        (self._home / "bin").mkdir()
-        for name in ("make", "grpcurl"):  # they may share a directory with `moot`
-            if program := shutil.which(name):
-                (self._home / "bin" / name).symlink_to(program)
+    @property
+    def directory(self) -> Path:
+        """The working directory."""
+        return Path(self._variables["PWD"])
 
     def reserve_ports(self, directory: str, *, secure: bool = False) -> LocalCluster:
-        """Configure the cluster that `moot up` will start in a directory, so that it never takes the default ports."""
-        (self.clone / directory).parent.mkdir(exist_ok=True)
-        return LocalCluster.create(self.clone / directory, 3, http=True, secure=secure)
+        """Configure the cluster that `moot up` will start in a directory, so that it never takes the default ports.
+
+        In later blocks, the address of the first such cluster replaces the default address.
+        """
+        (self.directory / directory).parent.mkdir(exist_ok=True)
+        cluster = LocalCluster.create(self.directory / directory, 3, http=True, secure=secure)
+        self._addresses.setdefault(DEFAULT_ADDRESS, cluster.nodes[0].address)
+        return cluster
 
     def paste(self, block: str) -> str:
         """Run a block, require that all its commands succeed, and return its output."""
@@ -110,13 +106,14 @@ class Shell:
 
     @contextlib.contextmanager
     def _started(self, script: str) -> Iterator[tuple[subprocess.Popen[bytes], Path]]:
-        assert set(re.findall(r"(?:localhost|127\.0\.0\.1):\d+", script)) <= {DEFAULT_ADDRESS}, "it would reach another cluster"
-        script = script.replace(DEFAULT_ADDRESS, self.cluster.nodes[0].address)
+        for address in set(re.findall(r"(?:localhost|127\.0\.0\.1):\d+", script)):
+            assert address in self._addresses, "it would reach another cluster"
+            script = script.replace(address, self._addresses[address])
         output = self._home / f"output-{len(list(self._home.glob('output-*')))}"
         with output.open("w") as file:
             bash = subprocess.Popen(
                 ["bash", "-e", "-o", "pipefail", "-c", script],
-                cwd=self.clone,
+                cwd=self.directory,
                 env=self._variables,
                 stdin=subprocess.DEVNULL,
                 stdout=file,
@@ -140,9 +137,25 @@ class Shell:
         return found
 
     def close(self) -> None:
-        """Kill whatever still runs in the clone, and delete it."""
+        """Kill whatever still runs in this shell, and delete its files."""
         for process in self.processes():
             with contextlib.suppress(psutil.NoSuchProcess):
                 process.kill()
         until(self.processes, lambda left: not left)
         shutil.rmtree(self._home)
+
+
+class CloneShell(Shell):
+    """A shell in a stand-in for a fresh clone: it links to the sources, and its `.venv` delegates to this interpreter."""
+
+    def __init__(self, home: Path) -> None:
+        super().__init__(home, MAKEFLAGS="--dry-run")  # `make setup` would download packages
+        venv = self.directory / ".venv" / "bin"
+        venv.mkdir(parents=True)
+        (venv / "activate").write_text(f"export PATH={shlex.quote(str(venv))}:$PATH\n")
+        for name, arguments in {"python": "", "moot": "-P -m cluster"}.items():
+            (venv / name).write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} {arguments} "$@"\n')
+            (venv / name).chmod(0o755)
+        for name in LINKED:
+            (self.directory / name).symlink_to(ROOT / name)
+        self.cluster = self.reserve_ports(".moot")

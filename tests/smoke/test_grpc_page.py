@@ -11,7 +11,7 @@ import pytest
 
 from tests.cli.terminal import until
 from tests.manual.pages import ROOT, blocks
-from tests.smoke.shell import TEST_TIMEOUT_S, Shell, require_grpcurl
+from tests.smoke.shell import TEST_TIMEOUT_S, CloneShell, require_grpcurl
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(TEST_TIMEOUT_S)]
 
@@ -32,7 +32,7 @@ def matches(shown: str, output: str) -> bool:
     return re.search(pattern, "".join(output.split())) is not None
 
 
-def check_watch(shell: Shell, block: str) -> None:
+def check_watch(shell: CloneShell, block: str) -> None:
     with shell.following(block) as output:
         until(output.read_text, lambda text: "view:" in text)
         shell.paste("moot doc send counter/calls add")
@@ -42,7 +42,7 @@ def check_watch(shell: Shell, block: str) -> None:
 @pytest.mark.extended
 def test_calls_run_as_printed(tmp_path: Path) -> None:
     require_grpcurl()
-    with closing(Shell(tmp_path)) as shell:
+    with closing(CloneShell(tmp_path)) as shell:
         shell.reserve_ports("build/secure", secure=True)
         for block, shown in examples():
             if "DocumentService/Watch" in block:

@@ -14,7 +14,7 @@ import pytest
 from cluster.sync import Client, connect
 from tests.cli.terminal import called, until
 from tests.manual.pages import ROOT, blocks
-from tests.smoke.shell import TEST_TIMEOUT_S, TIMEOUT_S, Shell, require_grpcurl, snippet
+from tests.smoke.shell import TEST_TIMEOUT_S, TIMEOUT_S, CloneShell, require_grpcurl, snippet
 
 pytestmark = pytest.mark.timeout(TEST_TIMEOUT_S)
 
@@ -30,9 +30,9 @@ WRITES_PER_PHASE = 20
 
 
 @pytest.fixture(scope="module")
-def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
+def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CloneShell]:
     """A shell in which the README's cluster is running. The README's last block must stop all of it."""
-    with closing(Shell(tmp_path_factory.mktemp("readme"))) as shell:
+    with closing(CloneShell(tmp_path_factory.mktemp("readme"))) as shell:
         launch(shell)
         yield shell
         shell.paste(STOP)
@@ -40,13 +40,13 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
 
 
 @pytest.fixture
-def client(shell: Shell) -> Iterator[Client]:
+def client(shell: CloneShell) -> Iterator[Client]:
     patience_ms = TIMEOUT_S * 1000
     with connect(context=shell.cluster.context_path, open_timeout_ms=patience_ms, call_timeout_ms=patience_ms) as client:
         yield client
 
 
-def launch(shell: Shell) -> str:
+def launch(shell: CloneShell) -> str:
     """Paste the first block, and return its output once the cluster is healthy."""
     done = shell.run(LAUNCH)
     assert " of 3 nodes" in done.out, done.out
@@ -60,9 +60,9 @@ def total(client: Client) -> int:
     return client.read("counter", "hits").value["total"]
 
 
-def leader_of(shell: Shell, document: str) -> str:
+def leader_of(shell: CloneShell, document: str) -> str:
     def ask(*arguments: str) -> Any:
-        return called(*arguments, "--json", cwd=shell.clone).json
+        return called(*arguments, "--json", cwd=shell.directory).json
 
     inspected = until(lambda: ask("doc", "inspect", document), lambda found: found.get("replicas"))
     shard = max(replica.get("shard", 0) for replica in inspected["replicas"])
@@ -74,7 +74,7 @@ def test_every_shell_block_has_a_test() -> None:
     assert printed == [LAUNCH, GRPCURL, GRPCIO, SIMULATE, LIVE, STOP]
 
 
-def test_stock_grpcio_stubs_send_a_message(shell: Shell, client: Client) -> None:
+def test_stock_grpcio_stubs_send_a_message(shell: CloneShell, client: Client) -> None:
     assert not re.search(r"(import|from) (moot|cluster)", GRPCIO)
     before = total(client)
     assert f'payload: "{before + 5}"' in shell.paste(GRPCIO)
@@ -82,14 +82,14 @@ def test_stock_grpcio_stubs_send_a_message(shell: Shell, client: Client) -> None
 
 
 @pytest.mark.slow
-def test_grpcurl_sends_a_message(shell: Shell, client: Client) -> None:
+def test_grpcurl_sends_a_message(shell: CloneShell, client: Client) -> None:
     require_grpcurl()
     before = total(client)
     assert f'payload: "{before + 5}"' in shell.paste(GRPCURL)
     assert total(client) == before + 5
 
 
-def test_killing_the_leader_loses_no_acknowledged_write(shell: Shell, client: Client) -> None:
+def test_killing_the_leader_loses_no_acknowledged_write(shell: CloneShell, client: Client) -> None:
     before = total(client)
     acknowledged: list[int] = []
     stop = Event()
@@ -121,21 +121,21 @@ def test_killing_the_leader_loses_no_acknowledged_write(shell: Shell, client: Cl
 
 
 @pytest.mark.slow
-def test_simulated_clusters_survive_their_faults(shell: Shell) -> None:
+def test_simulated_clusters_survive_their_faults(shell: CloneShell) -> None:
     output = shell.paste(SIMULATE)
     assert re.search(r"^faults +\d+ \w+", output, re.MULTILINE), output
     assert re.search(r"^0 of \d+ seeds? failed", output, re.MULTILINE), output
 
 
 @pytest.mark.slow
-def test_a_real_cluster_survives_its_faults(shell: Shell) -> None:
+def test_a_real_cluster_survives_its_faults(shell: CloneShell) -> None:
     output = shell.paste(LIVE)
     assert re.search(r"[1-9]\d* messages, [1-9]\d* faults?", output), output
     assert "all checks passed" in output
 
 
 @pytest.mark.slow
-def test_the_blocks_can_be_pasted_again(shell: Shell, client: Client) -> None:
+def test_the_blocks_can_be_pasted_again(shell: CloneShell, client: Client) -> None:
     shell.paste(GRPCIO)
     before = total(client)
     launch(shell)

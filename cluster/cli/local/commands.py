@@ -241,7 +241,7 @@ def _print_places(local: LocalCluster, deployed: list[str], page: str) -> None:
     say(f"look     {page or 'moot dashboard'}")
     if is_project(Path()):
         say("project  moot deploy", hint="builds and deploys this directory")
-    say("try      moot doc create text/notes; moot doc watch text/notes\n         moot kill 1; moot status", "dim")
+    say("try      moot doc create text/notes; moot doc watch text/notes\n         moot kill n1; moot status", "dim")
     url = next((_pages(local, node) for node in local.nodes if node.url and not local.secure), "")
     say(f"         {url}/visitors/lobby/?as=ann@acme\n" if url else "", "dim")
 
@@ -312,11 +312,11 @@ def kill(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
 
     Exit codes: 0 killed. 1 it was not running. 2 no such node.
 
-    Example: moot kill 1; moot status; moot restart 1
+    Example: moot kill n1; moot status; moot restart n1
     """
     local = LocalCluster.open(folder)
     node = local.find(name)
-    return _report(local, node, "killed", local.kill(node), f"moot restart {_argument(node)} brings it back")
+    return _report(local, node, "killed", local.kill(node), f"moot restart {node.node_id} brings it back")
 
 
 @command
@@ -327,16 +327,11 @@ def pause(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
 
     Exit codes: 0 paused. 1 it was not running. 2 no such node.
 
-    Example: moot pause 2; moot status; moot restart 2
+    Example: moot pause n2; moot status; moot restart n2
     """
     local = LocalCluster.open(folder)
     node = local.find(name)
-    return _report(local, node, "paused", local.pause(node), f"moot restart {_argument(node)} resumes it")
-
-
-def _argument(node: LocalNode) -> str:
-    """Return the shortest argument that selects a node."""
-    return node.node_id if node.is_router else str(node.number)
+    return _report(local, node, "paused", local.pause(node), f"moot restart {node.node_id} resumes it")
 
 
 def _report(local: LocalCluster, node: LocalNode, what: str, done: bool, hint: str) -> Exit:
@@ -357,7 +352,7 @@ def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Timeout = 
     Exit codes: 0 the node rejoined. 1 timed out. 2 no such node. 3 another program uses its port. 6 the node exited again; see
     its log.
 
-    Example: moot restart 1
+    Example: moot restart n1
     """
     local = LocalCluster.open(folder)
     node = local.find(name)

@@ -1,0 +1,111 @@
+"""Tests that the quickstart leads from a wheel to a deployed application that survives the loss of its leader."""
+
+from __future__ import annotations
+
+import json
+import re
+import sysconfig
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.cli.project.pages import click
+from tests.cli.terminal import until
+from tests.documents.typescript.project import needs_node
+from tests.manual.pages import ROOT, blocks
+from tests.prerequisites import skip_outside_ci
+from tests.smoke.shell import DEFAULT_ADDRESS, TEST_TIMEOUT_S, TIMEOUT_S, Shell
+from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(TEST_TIMEOUT_S), needs_node]
+
+PAGE = ROOT / "docs" / "quickstart.md"
+INSTALL, CREATE, RUN, DEPLOY, SEND, WHERE, KILL, RESTART, CLEAN_UP = (
+    block.text for block in blocks(PAGE) if block.language == "sh"
+)
+(CLASS,) = (block.text for block in blocks(PAGE) if block.language == "python")
+(URL,) = re.findall(rf"`(http://{DEFAULT_ADDRESS}/\S+)`", PAGE.read_text())
+
+
+@pytest.fixture
+def shell(tmp_path: Path) -> Iterator[Shell]:
+    """A shell without Moot. It has the other packages of this environment, so pip needs no index."""
+    if CHROMIUM is None:
+        skip_outside_ci("Chromium is not installed")
+    packages = tmp_path / "packages"
+    packages.mkdir()
+    for package in Path(sysconfig.get_path("purelib")).iterdir():
+        if "moot" not in package.name:
+            (packages / package.name).symlink_to(package)
+    variables = {
+        "PYTHONPATH": str(packages),
+        "PYTHONDONTWRITEBYTECODE": "",
+        "PIP_NO_INDEX": "1",
+        "PIP_NO_BUILD_ISOLATION": "0",  # pip inverts this variable
+        "PIP_COMPILE": "0",
+        "npm_config_prefer_offline": "true",
+        "npm_config_ignore_scripts": "true",
+        "npm_config_audit": "false",
+    }
+    with closing(Shell(tmp_path, **variables)) as shell:
+        yield shell
+
+
+async def log_in(tab: Tab) -> None:
+    await tab.until("!document.querySelector('button').hidden")
+    await tab.run("window.prompt = () => 'ann'; window.isOld = true")
+    await click(tab, "Log in")
+    await tab.until("!window.isOld && document.readyState === 'complete'")  # a login reloads the page
+
+
+async def add(tab: Tab, item: str) -> None:
+    await tab.run(f"document.querySelector('input').value = '{item}'; document.querySelector('form').requestSubmit()")
+
+
+async def until_listed(tab: Tab, *items: str) -> None:
+    await tab.until(f"[...document.querySelectorAll('li')].map((each) => each.textContent).join() === '{','.join(items)}'")
+
+
+def leader(shell: Shell) -> str:
+    header, row = until(lambda: shell.run(WHERE), lambda done: done.code == 0, TIMEOUT_S).out.splitlines()[-2:]
+    return row.split()[header.split().index("leader")]
+
+
+async def test_the_application_survives_its_leader_with_its_data(shell: Shell, tmp_path: Path) -> None:
+    checkout = shell.directory / "moot"
+    checkout.symlink_to(ROOT)
+    shell.paste(INSTALL)
+    checkout.unlink()
+    assert shell.paste("python -c 'import moot; print(moot.__file__)'").startswith(str(shell.directory / ".venv"))
+
+    shell.paste(CREATE)
+    assert CLASS in (shell.directory / "shopping/__init__.py").read_text()
+
+    async with browsing("about:blank", tmp_path, ready="true") as tab:
+        with shell.following(RUN) as output:
+            until(output.read_text, lambda text: re.search(r"Local: .*\n", text), TIMEOUT_S)
+            await tab.call("Page.navigate", url=output.read_text().partition("Local:")[2].split()[0])
+            await log_in(tab)
+            await add(tab, "discarded")
+            await until_listed(tab, "discarded")
+
+        cluster = shell.reserve_ports(".moot")
+        shell.paste(DEPLOY)
+        shell.paste(SEND)
+        killed = leader(shell)
+        # The hardest case for the page: it also loses the node that served it.
+        await tab.call("Page.navigate", url=URL.replace(DEFAULT_ADDRESS, cluster.find(killed).address))
+        await log_in(tab)
+        await until_listed(tab, "tea")
+
+        printed = shell.paste(KILL.replace("n2", killed))
+        assert json.loads(printed[printed.index("{") :]) == {"notes": ["tea", "milk"]}
+        await add(tab, "bread")
+        await until_listed(tab, "tea", "milk", "bread")
+        assert tab.complaints == []
+
+    assert f"{killed} is back" in shell.paste(RESTART.replace("n2", killed))
+    shell.paste(CLEAN_UP)
+    until(shell.processes, lambda left: not left)
