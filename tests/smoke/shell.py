@@ -148,8 +148,8 @@ class Shell:
 class CloneShell(Shell):
     """A shell in a stand-in for a fresh clone: it links to the sources, and its `.venv` delegates to this interpreter."""
 
-    def __init__(self, home: Path) -> None:
-        super().__init__(home, MAKEFLAGS="--dry-run")  # `make setup` would download packages
+    def __init__(self, home: Path, **variables: str) -> None:
+        super().__init__(home, MAKEFLAGS="--dry-run", **variables)  # `make setup` would download packages
         venv = self.directory / ".venv" / "bin"
         venv.mkdir(parents=True)
         (venv / "activate").write_text(f"export PATH={shlex.quote(str(venv))}:$PATH\n")

@@ -16,7 +16,7 @@ from tests.cli.terminal import until
 from tests.documents.typescript.project import needs_node
 from tests.manual.pages import ROOT, blocks
 from tests.prerequisites import skip_outside_ci
-from tests.smoke.shell import DEFAULT_ADDRESS, TEST_TIMEOUT_S, TIMEOUT_S, Shell
+from tests.smoke.shell import DEFAULT_ADDRESS, TEST_TIMEOUT_S, TIMEOUT_S, CloneShell, Shell
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(TEST_TIMEOUT_S), needs_node]
@@ -27,6 +27,7 @@ INSTALL, CREATE, RUN, DEPLOY, SEND, WHERE, KILL, RESTART, CLEAN_UP = (
 )
 (CLASS,) = (block.text for block in blocks(PAGE) if block.language == "python")
 (URL,) = re.findall(rf"`(http://{DEFAULT_ADDRESS}/\S+)`", PAGE.read_text())
+NPM = {"npm_config_prefer_offline": "true", "npm_config_ignore_scripts": "true", "npm_config_audit": "false"}
 
 
 @pytest.fixture
@@ -45,11 +46,8 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
         "PIP_NO_INDEX": "1",
         "PIP_NO_BUILD_ISOLATION": "0",  # pip inverts this variable
         "PIP_COMPILE": "0",
-        "npm_config_prefer_offline": "true",
-        "npm_config_ignore_scripts": "true",
-        "npm_config_audit": "false",
     }
-    with closing(Shell(tmp_path, **variables)) as shell:
+    with closing(Shell(tmp_path, **variables, **NPM)) as shell:
         yield shell
 
 
@@ -73,7 +71,23 @@ def leader(shell: Shell) -> str:
     return row.split()[header.split().index("leader")]
 
 
-async def test_the_application_survives_its_leader_with_its_data(shell: Shell, tmp_path: Path) -> None:
+def kill_and_write(shell: Shell, node: str) -> None:
+    printed = shell.paste(KILL.replace("n2", node))
+    assert json.loads(printed[printed.index("{") :]) == {"notes": ["tea", "milk"]}
+
+
+def test_the_deployed_list_survives_its_leader(tmp_path: Path) -> None:
+    """The steps that fit into CI. The next test adds the installation, the development server and a browser."""
+    with closing(CloneShell(tmp_path, **NPM)) as shell:
+        shell.paste(f". .venv/bin/activate\n{CREATE}")
+        assert CLASS in (shell.directory / "shopping/__init__.py").read_text()
+        shell.reserve_ports(".moot")
+        shell.paste(DEPLOY + SEND)
+        kill_and_write(shell, leader(shell))
+
+
+@pytest.mark.extended
+async def test_every_step_works_from_a_wheel_outside_the_checkout(shell: Shell, tmp_path: Path) -> None:
     checkout = shell.directory / "moot"
     checkout.symlink_to(ROOT)
     shell.paste(INSTALL)
@@ -81,8 +95,6 @@ async def test_the_application_survives_its_leader_with_its_data(shell: Shell, t
     assert shell.paste("python -c 'import moot; print(moot.__file__)'").startswith(str(shell.directory / ".venv"))
 
     shell.paste(CREATE)
-    assert CLASS in (shell.directory / "shopping/__init__.py").read_text()
-
     async with browsing("about:blank", tmp_path, ready="true") as tab:
         with shell.following(RUN) as output:
             until(output.read_text, lambda text: re.search(r"Local: .*\n", text), TIMEOUT_S)
@@ -100,8 +112,7 @@ async def test_the_application_survives_its_leader_with_its_data(shell: Shell, t
         await log_in(tab)
         await until_listed(tab, "tea")
 
-        printed = shell.paste(KILL.replace("n2", killed))
-        assert json.loads(printed[printed.index("{") :]) == {"notes": ["tea", "milk"]}
+        kill_and_write(shell, killed)
         await add(tab, "bread")
         await until_listed(tab, "tea", "milk", "bread")
         assert tab.complaints == []
