@@ -240,9 +240,7 @@ def _planned(archive: Archive) -> tuple[Catalog, Plan | None]:
         plan = draft_restore(archive)
         refuse_losses(plan)
     except ArchiveDamaged as error:
-        catalog = read_catalog(archive)
-        catalog.problems.setdefault(error.details["object"], error.message)
-        return catalog, None
+        return read_catalog(archive).with_new_problems({error.details["object"]: error.message}), None
     return plan.catalog, plan
 
 

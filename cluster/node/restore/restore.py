@@ -15,7 +15,7 @@ from __future__ import annotations
 import dataclasses
 import math
 from collections.abc import Callable, Container, Iterator, Sequence, Set
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import chain
@@ -27,9 +27,9 @@ from cluster.errors import ArchiveDamaged, InvalidRequest, Overloaded, StorageDa
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId, Term
 from cluster.node.core import node_metadata
 from cluster.node.restore.catalog.abandoned import carrying
-from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog, reset_cuts, sound
+from cluster.node.restore.catalog.catalog import Archive, Catalog, cut_at_target, read_catalog, sound
 from cluster.node.restore.catalog.dependencies import Load, MissingObjects, documents_of, find_lacks, listed_files
-from cluster.node.restore.catalog.fallback import exclude_damaged, fall_back
+from cluster.node.restore.catalog.fallback import bases_to_exclude, exclude_damaged
 from cluster.node.restore.catalog.source import (
     LogSegment,
     RestoreSource,
@@ -52,7 +52,7 @@ from cluster.node.restore.planning.consistency import (
 from cluster.node.restore.planning.erased import ErasedDocuments, erased_later, without
 from cluster.node.restore.planning.gaps import end_before_lone_bases, end_ranges_before_gaps, end_system_before_gap, refuse_gaps
 from cluster.node.restore.planning.latest_sources import newest_sources, update_gaps, with_newest
-from cluster.node.restore.planning.layout import Layout, arrange, superseded_shards
+from cluster.node.restore.planning.layout import Layout, arrange, skip_narrowed_bases, superseded_shards
 from cluster.node.restore.planning.metadata import (
     REPLICA,
     SystemDocument,
@@ -94,10 +94,36 @@ BATCH_BYTES = 16 * 1024 * 1024
 _REPAIR = "replace the object from a copy, or restore to an earlier time with --at"
 
 
+class PlanRejected(ArchiveDamaged):
+    """The archive allows no acceptable plan.
+
+    catalog: the planner's last catalog, which lists the problems that it has found.
+    """
+
+    reason = ArchiveDamaged.reason
+    catalog: Catalog
+
+    @classmethod
+    def of(cls, catalog: Catalog, why: str, name: str) -> PlanRejected:
+        error = cls(why, object=name)
+        error.catalog = catalog
+        return error
+
+
+@contextmanager
+def _rejecting(catalog: Catalog) -> Iterator[None]:
+    """Convert ArchiveDamaged into PlanRejected with this catalog."""
+    try:
+        yield
+    except ArchiveDamaged as error:
+        raise PlanRejected.of(catalog, error.message, error.details.get("object", "")) from error
+
+
 @dataclasses.dataclass(frozen=True)
 class Plan:
     """The plan of a restore: the source of each shard, and the data that is left out.
 
+    catalog, unplanned: the catalog with and without the decisions of this plan.
     metadata: the metadata of the cluster that wrote the archive, including that cluster's shard map. Its isolated commands
     refer to the restored shards.
     sources: the base and log entries from which each shard is restored, including shards that `shard_map` omits.
@@ -115,6 +141,7 @@ class Plan:
     """
 
     catalog: Catalog
+    unplanned: Catalog
     system: SystemDocument
     metadata: ClusterMetadata
     shard_map: MapState
@@ -199,19 +226,18 @@ def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = F
 
 def _planned_or_advice(archive: Archive, catalog: Catalog, *, latest: bool, before_gaps: bool) -> Plan:
     """Like `planned`, but extend the error with any corrupt base of the shard and with the option that would help."""
-    unplanned = dataclasses.replace(catalog, cuts=dict(catalog.cuts), before_gaps={})
     try:
         return planned(archive, catalog, latest=latest, before_gaps=before_gaps)
-    except ArchiveDamaged as error:
-        name = error.details.get("object", "")
-        damaged = [
-            what for each, what in catalog.problems.items() if (base := parse_base_name(each)) and name == f"shard {base.shard}"
-        ]
+    except PlanRejected as error:
+        name, problems = error.details["object"], error.catalog.problems
+        damaged = [what for each, what in problems.items() if (base := parse_base_name(each)) and name == f"shard {base.shard}"]
         what = ", and ".join([error.message, *damaged[-1:]])
-        if not before_gaps and _has_source_before_gaps(archive, unplanned, latest=latest):
-            raise ArchiveDamaged(f"{what}; add --before-gaps to restore the state before the gap", object=name) from error
+        if not before_gaps and _has_source_before_gaps(archive, catalog, latest=latest):
+            raise PlanRejected.of(
+                error.catalog, f"{what}; add --before-gaps to restore the state before the gap", name
+            ) from error
         if catalog.at_ms >= catalog.begins_ms:
-            raise ArchiveDamaged(what, object=name) from error
+            raise PlanRejected.of(error.catalog, what, name) from error
         begins = datetime.fromtimestamp(catalog.begins_ms / 1000, UTC) + timedelta(minutes=1)
         raise InvalidRequest(f"the archive only reaches back to {begins:%Y-%m-%d %H:%M} UTC: {error.message}") from error
 
@@ -225,37 +251,45 @@ def _has_source_before_gaps(archive: Archive, catalog: Catalog, *, latest: bool)
 
 
 def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_gaps: bool = False) -> Plan:
-    """Derive a plan from a catalog, and record the shards and their cuts in that catalog. Raises ArchiveDamaged."""
-    catalog.before_splits = []
-    exclude_damaged(
-        archive, catalog, [base for timeline in catalog.timelines.of(SYSTEM_SHARD).values() for base in timeline.usable_bases]
-    )
-    newest = _newest_metadata(archive, catalog)
-    for recovery in () if newest is None else newest.recoveries:
-        for row in recovery.shards if recovery.at_ms > catalog.at_ms else ():
-            catalog.note_later_recovery(row.shard, row.last_index)
-    _note_unrecorded_recoveries(archive, catalog, newest)
-    if before_gaps:
-        end_system_before_gap(catalog)
-    sources, missing = catalog.sources()
-    if SYSTEM_SHARD not in sources:
-        raise SourceMissing.of(SYSTEM_SHARD, missing.get(SYSTEM_SHARD, "the archive is empty"))
-    system = replay_metadata(archive, sources[SYSTEM_SHARD])
-    cuts, gaps = dict(catalog.cuts), dict(catalog.before_gaps)
-    try:
-        ending, fullest = _regular_ending(archive, catalog, system, latest=latest, before_gaps=before_gaps)
-    except ArchiveDamaged as error:
-        catalog.cuts, catalog.before_gaps, catalog.before_splits = cuts, gaps, []
-        catalog.reinstate()
-        lacks_source = isinstance(error, SourceMissing)  # otherwise an object has just become unreadable
-        if not (before_gaps and lacks_source) or (layout := salvage(archive, catalog, system)) is None:
-            raise
-        ending, fullest = end_salvaged(layout, error.message), layout
+    """Derive a plan from a catalog. Raises PlanRejected."""
+    bases = [base for timeline in catalog.timelines.of(SYSTEM_SHARD).values() for base in timeline.usable_bases]
+    unplanned = exclude_damaged(archive, catalog, bases)
+    with _rejecting(unplanned):
+        newest = _newest_metadata(archive, unplanned)
+        catalog = unplanned.before_recoveries(_later_recoveries(archive, unplanned, newest))
+        if before_gaps:
+            catalog = end_system_before_gap(catalog)
+        sources, missing = catalog.sources()
+        if SYSTEM_SHARD not in sources:
+            raise SourceMissing.of(SYSTEM_SHARD, missing.get(SYSTEM_SHARD, "the archive is empty"))
+        system = replay_metadata(archive, sources[SYSTEM_SHARD])
+        try:
+            catalog, ending, fullest = _regular_ending(archive, catalog, system, latest=latest, before_gaps=before_gaps)
+        except SourceMissing as error:  # any other error means that an object has just become unreadable
+            with_all_splits = unplanned.with_cuts(catalog.cuts).with_early_ends(catalog.before_gaps)
+            if not before_gaps or (salvaged := salvage(archive, with_all_splits, system)) is None:
+                raise
+            catalog, fullest = salvaged
+            ending = end_salvaged(fullest, error.message)
+    catalog = _find_code(archive, catalog, system, ending.layout.sources[SYSTEM_SHARD], _deployed(system) - archive.codes)
+    for name in map(code_name, _deployed(system) - archive.codes):
+        raise PlanRejected.of(catalog, f"{name} is missing", name)
+    catalog = dataclasses.replace(catalog, mapped=sorted([each.shard for each in ending.layout.shard_map.shards]))
+    with _rejecting(catalog):
+        return _audited_plan(archive, catalog, unplanned, system, newest, ending, fullest)
+
+
+def _audited_plan(
+    archive: Archive,
+    catalog: Catalog,
+    unplanned: Catalog,
+    system: SystemDocument,
+    newest: ClusterMetadata | None,
+    ending: RestorePoint,
+    fullest: Layout,
+) -> Plan:
+    """Return the plan that stops at `ending`, with everything that it omits. Raises ArchiveDamaged."""
     shard_map, sources = ending.layout.shard_map, ending.layout.sources
-    _find_code(archive, catalog, system, sources[SYSTEM_SHARD], _deployed(system) - archive.codes)
-    for code_hash in _deployed(system) - archive.codes:
-        raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
-    catalog.mapped = sorted([each.shard for each in shard_map.shards])
     isolated = restored_isolations(catalog, {shard: sources[shard] for shard in catalog.mapped}, system.metadata, newest)
     metadata = replace(system.metadata, isolated=isolated)
     assert metadata.shard_map is not None, "replay_metadata has found one"
@@ -266,49 +300,71 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     hidden = hidden_from_restore(catalog, sources)
     ends = early_ends(archive, catalog, ending, system.metadata)
     # The audit counts no commands that follow a gap at which the planner has cut a shard. It does count them at other ends.
-    catalog.before_gaps = {shard: ends[shard] for shard in catalog.before_gaps}
+    catalog = catalog.with_early_ends({shard: ends[shard] for shard in catalog.before_gaps})
     left_out = audited(archive, catalog, ending._replace(latest=fullest), system.metadata)
-    catalog.before_gaps = ends
+    catalog = catalog.with_early_ends(ends)
     if left_out or catalog.before_gaps:
         newest_ms = max([newest_restored_ms(archive, sources[shard]) for shard in catalog.mapped])
     earlier = sorted(set(short_of_records(catalog, ending.latest, system.metadata).values()) - {""})
     return Plan(
-        catalog, system, metadata, shard_map, sources, erased, files, newest_ms, left_out, ending.unverified, hidden, earlier
+        catalog,
+        unplanned,
+        system,
+        metadata,
+        shard_map,
+        sources,
+        erased,
+        files,
+        newest_ms,
+        left_out,
+        ending.unverified,
+        hidden,
+        earlier,
     )
 
 
 def _regular_ending(
     archive: Archive, catalog: Catalog, system: SystemDocument, *, latest: bool, before_gaps: bool
-) -> tuple[RestorePoint, Layout]:
-    """Return where the shards that are believed to exist end, and their layout with `latest`. Raises ArchiveDamaged."""
-    sources = newest_sources(catalog, system, before_gaps=before_gaps)
-    stale = StaleCopies(archive, catalog, ArchivedRanges(catalog, system.ranges))
+) -> tuple[Catalog, RestorePoint, Layout]:
+    """End the shards that are believed to exist. Also return their layout with `latest`. Raises ArchiveDamaged."""
+    initial, sources = catalog, newest_sources(catalog, system, before_gaps=before_gaps)
     if before_gaps or not catalog.problems:  # otherwise repairing an object may close the gap
-        end_before_lone_bases(catalog, system)
+        catalog = end_before_lone_bases(catalog, system)
     if before_gaps:
-        end_ranges_before_gaps(catalog, system, latest=latest)
+        catalog = end_ranges_before_gaps(catalog, system, latest=latest)
     else:
         refuse_gaps(catalog, system)
+    catalog = skip_narrowed_bases(archive, catalog, system)
     superseded = superseded_shards(archive, catalog, system)
     sources = [each for each in sources if each.history.shard not in superseded]
-    arranged = partial(arrange, catalog, system, superseded)
-    fullest = with_newest(catalog, system, arranged(latest=True), sources, stale)
-    if not latest:
-        return end_at_cut(archive, catalog, arranged, system.metadata), fullest
-    update_gaps(catalog, fullest, sources)
-    return end_at_latest(archive, catalog, fullest, system.metadata), fullest
+    stale = StaleCopies(archive, initial, ArchivedRanges(initial, system.ranges).with_sources_of(catalog))
+    fullest = with_newest(catalog, system, arrange(catalog, system, superseded, latest=True), sources, stale)
+    if latest:
+        catalog = update_gaps(catalog, fullest, sources)
+        return catalog, end_at_latest(archive, catalog, fullest, system.metadata), fullest
+
+    def arranged(lowered: Catalog, undone: Container[ShardId]) -> Layout:
+        return arrange(lowered, system, superseded, undone)
+
+    catalog, ending = end_at_cut(archive, catalog, arranged, system.metadata)
+    return catalog, ending, fullest
 
 
-def _note_unrecorded_recoveries(archive: Archive, catalog: Catalog, newest: ClusterMetadata | None) -> None:
-    """Date the recoveries whose records are not archived by their timeline numbers, unless an earlier command refutes that."""
-    recorded = recorded_forks(() if newest is None else newest.recoveries)
+def _later_recoveries(archive: Archive, catalog: Catalog, newest: ClusterMetadata | None) -> Iterator[tuple[ShardId, LogIndex]]:
+    """Yield each shard that was recovered after the target time, with the end of the log from which it was recovered.
+
+    If a recovery's record is not archived, its timeline number dates it, unless an earlier command refutes that.
+    """
+    recoveries = () if newest is None else newest.recoveries
+    yield from [(row.shard, row.last_index) for each in recoveries if each.at_ms > catalog.at_ms for row in each.shards]
+    recorded = recorded_forks(recoveries)
     for (shard, number), timeline in sorted(catalog.timelines.items()):
         fork = timeline.lineage.fork
         if number * 1000 > catalog.at_ms and (shard, fork) not in recorded:
             own = entries_after(sorted(timeline.segments), fork)
             times = (entry_time_ms(payload) for segment in own for _, payload in commands_of(archive, segment))
             if next(times, math.inf) > catalog.at_ms:
-                catalog.note_later_recovery(shard, LogIndex(fork - 1))
+                yield shard, LogIndex(fork - 1)
 
 
 def checked(
@@ -324,7 +380,7 @@ def checked(
 
     files: see `find_lacks`. The other options are those of `plan_restore`.
 
-    Raises ArchiveDamaged if no plan has all documents, entries and needed code. Non-fatal problems are recorded in the catalog.
+    Raises ArchiveDamaged if no plan has all documents, entries and needed code. The plan's catalog lists non-fatal problems.
     """
     while True:
         catalog = plan.catalog
@@ -333,19 +389,20 @@ def checked(
         code = lacks.code.keys() | (_deployed(plan.system) - lacks.bundles)
         if not catalog.whole and (lacks.bases or lacks.stubs or code - plan.system.bundles.keys()):
             catalog = read_catalog(archive, whole=True, at_ms=catalog.at_ms)  # older bases need older days
-        elif fall_back(archive, catalog, loads, lacks):
-            reset_cuts(archive, catalog)
+        elif bases := bases_to_exclude(archive, catalog, loads, lacks):
+            catalog = plan.unplanned.excluding(bases).with_problems(catalog.problems).with_new_problems(lacks.problems)
+            catalog = cut_at_target(archive, catalog)
         else:
             break
         plan = _planned_or_advice(archive, catalog, latest=latest, before_gaps=before_gaps)
-    catalog.problems |= {name: what for name, what in lacks.problems.items() if name not in catalog.problems}
-    for name in map(code_name, lacks.bundles):  # an earlier listing may have missed it
-        catalog.problems.pop(name, None)
-    catalog.files_unarchived = lacks.files_unarchived
-    _find_code(archive, catalog, plan.system, plan.sources[SYSTEM_SHARD], code)
-    _check_code(plan, lacks)
-    if not skip_unreadable:
-        refuse_losses(plan, lacks.stubs)
+    readable = set(map(code_name, lacks.bundles))  # an earlier listing may have missed them
+    problems = {name: what for name, what in catalog.with_new_problems(lacks.problems).problems.items() if name not in readable}
+    catalog = dataclasses.replace(catalog, problems=problems, files_unarchived=lacks.files_unarchived)
+    plan = dataclasses.replace(plan, catalog=_find_code(archive, catalog, plan.system, plan.sources[SYSTEM_SHARD], code))
+    with _rejecting(plan.catalog):
+        _check_code(plan, lacks)
+        if not skip_unreadable:
+            refuse_losses(plan, lacks.stubs)
     has_files = plan.files or FILES in lacks.problems or lacks.files_unarchived > 0
     return dataclasses.replace(
         plan, files=has_files, lost=frozenset(stub.document for stub in lacks.stubs), unreadable=frozenset(lacks.problems)
@@ -370,20 +427,22 @@ def refuse_losses(plan: Plan, stubs: Sequence[Stub] = ()) -> None:
         )
 
 
-def _find_code(archive: Archive, catalog: Catalog, system: SystemDocument, source: RestoreSource, wanted: Set[bytes]) -> None:
+def _find_code(
+    archive: Archive, catalog: Catalog, system: SystemDocument, source: RestoreSource, wanted: Set[bytes]
+) -> Catalog:
     """Search the deployments before the system shard's base for unreadable bundles, and add them to `system.bundles`.
 
-    wanted: the hashes of the unreadable bundles. Those that the plan did not already have are recorded as problems.
+    wanted: the hashes of the unreadable bundles. Those that the plan did not already have are problems in the returned catalog.
     """
-    for name in map(code_name, wanted - system.bundles.keys()):
-        catalog.problems.setdefault(name, f"{name} is missing")
+    missing = {name: f"{name} is missing" for name in map(code_name, wanted - system.bundles.keys())}
     for older in older_sources(catalog.timelines, catalog.divisions, source):
         if wanted <= system.bundles.keys():
-            return
+            break
         with suppress(ArchiveDamaged):
             system.bundles |= {
                 code: bundle for code, bundle in replay_metadata(archive, older).bundles.items() if code in wanted
             }
+    return catalog.with_new_problems(missing)
 
 
 def _check_code(plan: Plan, lacks: MissingObjects) -> None:

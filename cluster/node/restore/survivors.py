@@ -13,7 +13,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
 from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog, sound
 from cluster.node.restore.catalog.dependencies import Load, MissingObjects
-from cluster.node.restore.catalog.fallback import fall_back
+from cluster.node.restore.catalog.fallback import bases_to_exclude
 from cluster.node.restore.catalog.overlaps import Overlaps, has_taken_over, successors_of
 from cluster.node.restore.catalog.provenance import Provenance
 from cluster.node.restore.catalog.source import Base, LogSegment, RestoreSource
@@ -48,14 +48,13 @@ class ArchiveSource:
     replicas: all copies on the survivors. They reveal a stale range even if the archive has nothing of their shards.
     histories: the candidates to recover from. They are the newest entries of every timeline, and every usable base together
     with the entries after it.
-    problems, highest_timeline: see `Catalog`.
+    highest_timeline: see `Catalog`.
     """
 
     def __init__(self, archive: Archive, starts: Mapping[ShardId, int], replicas: Iterable[SurvivingReplica] = ()) -> None:
         self.archive = archive
         # A survivor that was offline, or a shard that was idle, needs objects from older days.
         self._catalog = catalog = read_catalog(archive, whole=True)
-        self.problems = catalog.problems
         self.highest_timeline = catalog.highest_timeline
         self.provenance = Provenance(archive, catalog)
         self._known = frozenset(starts)
@@ -80,12 +79,18 @@ class ArchiveSource:
         self._ranges = ArchivedRanges(catalog, _widened(archive, catalog, known))
         self._find_histories()
 
+    @property
+    def problems(self) -> Mapping[str, str]:
+        """See `Catalog`."""
+        return self._catalog.problems
+
     def fall_back(self, loads: Sequence[Load], lacks: MissingObjects) -> bool:
         """Withdraw the histories whose bases these loads cannot use. Returns whether the recovery needs a new plan."""
-        excluded = fall_back(self.archive, self._catalog, loads, lacks)
-        if excluded:
+        if bases := bases_to_exclude(self.archive, self._catalog, loads, lacks):
+            self._catalog = self._catalog.excluding(bases).with_new_problems(lacks.problems)
+            self._ranges = self._ranges.with_sources_of(self._catalog)
             self._find_histories()
-        return excluded
+        return bool(bases)
 
     def _find_histories(self) -> None:
         archive, catalog, ranges = self.archive, self._catalog, self._ranges

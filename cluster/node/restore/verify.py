@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from dataclasses import replace
 
 from cluster.errors import ArchiveDamaged
-from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog
+from cluster.node.restore.catalog.catalog import Archive, Catalog, errors_in, misnamed, read_catalog
 from cluster.node.restore.catalog.dependencies import complete_files, note_missing_files
 from cluster.node.restore.catalog.fallback import exclude_damaged
-from cluster.node.restore.restore import Plan, checked, planned
+from cluster.node.restore.restore import Plan, PlanRejected, checked, planned
 from cluster.shard.archive.erasure_markers import decode_erased, parse_erased_name
 from cluster.shard.archive.hints import parse_hint
 from cluster.shard.archive.history import decode_history, parse_history_name
@@ -37,34 +37,47 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     """Like `verify`, but also return the plan for the latest state, or None if a restore without options would be rejected."""
     catalog = read_catalog(archive, whole=True)
     bases = [base for timeline in catalog.timelines.values() for base in timeline.bases]
-    exclude_damaged(archive, catalog, bases)
-    used = {pack for base in bases for pack in base.end.packs}
+    catalog = exclude_damaged(archive, catalog, bases)
     packs = archive.names(PACKS)
-    _note_wrong(catalog, archive.packs(packs))
-    for name in used.difference(packs):
-        catalog.problems[name] = f"{name} is missing, and it held the only copy of its cold documents"
-    _note_wrong(catalog, archive.bundles(archive.names(CODE)))
+    catalog = catalog.with_errors(errors_in(archive.packs(packs)))
+    lost = {pack for base in bases for pack in base.end.packs}.difference(packs)
+    catalog = catalog.with_problems(
+        {name: f"{name} is missing, and it held the only copy of its cold documents" for name in lost}
+    )
+    errors = errors_in(archive.bundles(archive.names(CODE)))
     old = [name for name in archive.names(HISTORY) if parse_history_name(name) is not None]
-    _note_wrong(catalog, archive.each(old, lambda name, body: decode_history(name, body, archive.cluster)))
-    _note_wrong(catalog, archive.each(archive.names(ERASED), lambda name, body: decode_erased(name, body, archive.cluster)))
-    files = _verify_files(archive, catalog)
-    catalog.check_vanished(archive)
-    plan = None
+    errors |= errors_in(archive.each(old, lambda name, body: decode_history(name, body, archive.cluster)))
+    errors |= errors_in(archive.each(archive.names(ERASED), lambda name, body: decode_erased(name, body, archive.cluster)))
+    catalog, files = _verify_files(archive, catalog.with_errors(errors))
+    catalog, plan = _try_plan(archive, catalog.with_unexpired(archive), files)
+    catalog = catalog.with_problems(misnamed(name for name in archive.names("") if not _is_known(name)))
+    return catalog, None if plan is None else replace(plan, catalog=catalog)
+
+
+def _try_plan(archive: Archive, catalog: Catalog, files: set[str]) -> tuple[Catalog, Plan | None]:
+    """Return a catalog with the problems that planning finds, and the plan if there is one."""
     try:
         plan = checked(archive, planned(archive, catalog), files)
     except ArchiveDamaged as error:
-        catalog.problems.setdefault(error.details["object"], error.message)
-    for name in archive.names(""):
-        known = name == KEY or name.startswith((LOGS, BASES, CODE, FILES, NODES, PROBES, RESTORES))
-        if not (known or is_pack_name(name) or parse_history_name(name) or parse_hint(name) or parse_erased_name(name)):
-            catalog.problems[name] = f"{name} is not a valid name for an archive object"
-    return catalog, plan
+        last = error.catalog if isinstance(error, PlanRejected) else catalog
+        return last.with_new_problems({error.details["object"]: error.message}), None
+    return plan.catalog, plan
 
 
-def _verify_files(archive: Archive, catalog: Catalog) -> set[str]:
-    """Read all large files, check that those referenced by the newest bases are complete, and return the complete ones."""
-    sizes = complete_files(archive, archive.names(FILES), catalog.note_wrong)
-    catalog.files, catalog.file_bytes = len(sizes), sum(sizes.values())
+def _is_known(name: str) -> bool:
+    """Whether a name is valid, or is in a directory whose names are checked elsewhere."""
+    if name == KEY or name.startswith((LOGS, BASES, CODE, FILES, NODES, PROBES, RESTORES)):
+        return True
+    return bool(is_pack_name(name) or parse_history_name(name) or parse_hint(name) or parse_erased_name(name))
+
+
+def _verify_files(archive: Archive, catalog: Catalog) -> tuple[Catalog, set[str]]:
+    """Read all large files, and check that those referenced by the newest bases are complete.
+
+    Returns a catalog with the results, and the hashes of the complete files.
+    """
+    errors: dict[str, ArchiveDamaged] = {}
+    sizes = complete_files(archive, archive.names(FILES), errors.__setitem__)
     newest = {
         base.name.shard: base for _, timeline in sorted(catalog.timelines.items()) for base in sorted(timeline.usable_bases)
     }
@@ -73,14 +86,9 @@ def _verify_files(archive: Archive, catalog: Catalog) -> set[str]:
         try:
             named |= archive.named_files(base)
         except ArchiveDamaged as error:  # retention may have deleted the base since it was listed
-            catalog.note_wrong(base.name.end, error)
-            catalog.exclude(base)
-    note_missing_files(list(named - sizes.keys()), catalog.problems)
-    return set(sizes)
-
-
-def _note_wrong(catalog: Catalog, contents: Iterable[tuple[str, object]]) -> None:
-    """Record the unusable objects in the catalog."""
-    for name, content in contents:
-        if isinstance(content, ArchiveDamaged):
-            catalog.note_wrong(name, content)
+            errors[base.name.end] = error
+    missing: dict[str, str] = {}
+    note_missing_files(list(named - sizes.keys()), missing)
+    catalog = catalog.excluding(base for base in newest.values() if base.name.end in errors)
+    catalog = catalog.with_errors(errors).with_problems(missing)
+    return replace(catalog, files=len(sizes), file_bytes=sum(sizes.values())), set(sizes)

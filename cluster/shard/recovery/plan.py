@@ -145,9 +145,8 @@ class ShardRecovery:
         if self.origin not in (Origin.PARENT, Origin.RESERVE):
             return timeline, index
         splits = self.all_splits
-        return timeline_at(self.start, timeline, splits), min(
-            [index, *[each.index for each in splits if each.at <= self.start]]
-        )
+        last = min([index, *[each.index for each in splits if each.at <= self.start]])
+        return timeline_at(self.start, timeline, splits), last
 
     @property
     def all_splits(self) -> tuple[LoggedSplit, ...]:

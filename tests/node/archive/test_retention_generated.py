@@ -115,9 +115,7 @@ class History:
         found = {}
         for at_ms in sorted(self.moments)[-KEPT - 1 :]:
             catalog = read_catalog(Archive(self.folder, CLUSTER), whole=True, at_ms=at_ms)
-            for recovered_ms, shard, last in self.recoveries:
-                if recovered_ms > at_ms:
-                    catalog.note_later_recovery(shard, last)
+            catalog = catalog.before_recoveries((shard, last) for when_ms, shard, last in self.recoveries if when_ms > at_ms)
             sources = catalog.sources()[0]
             found |= {
                 (at_ms, each): (sources[each].lineage.timeline, sources[each].last)

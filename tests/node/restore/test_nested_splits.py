@@ -124,7 +124,7 @@ def test_a_split_stays_if_only_its_copy_in_a_later_timeline_is_cut() -> None:
     cluster.store.run(2_000)
     catalog = read_catalog(Archive(cluster.store, ""))
     assert len(catalog.divisions[CHILD]) == 2
-    catalog.cuts = catalog.cuts_to_end(PARENT, catalog.timelines[PARENT, 0].lineage, last)
+    catalog = catalog.with_cuts(catalog.cuts_to_end(PARENT, catalog.timelines[PARENT, 0].lineage, last))
     assert CHILD in catalog.sources()[0]
 
 

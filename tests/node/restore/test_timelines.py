@@ -68,7 +68,7 @@ def test_a_time_in_an_abandoned_timeline_is_restored_from_that_timeline() -> Non
     log(bucket, 25, 40, UNFORKED.forked(25, FIRST), day=1)
     log(bucket, 10, 10, UNFORKED.forked(10, SECOND), payload=b"", day=2)
     catalog = read_catalog(Archive(bucket, CLUSTER), at_ms=NOON_MS + DAY_MS)
-    catalog.note_later_recovery(1, 9)
+    catalog = catalog.before_recoveries([(1, 9)])
     assert path(catalog.sources()[0][1]) == [(1, 0, 1, 24), (1, FIRST, 25, 40)]
 
 
@@ -134,7 +134,7 @@ def test_a_partly_archived_second_recovery_keeps_the_state_before_it(shipped: in
     else:
         log(bucket, 40, 41, second)
     catalog = bucket.catalog()
-    catalog.cuts[1, SECOND] = 0
+    catalog = catalog.without_timelines([(1, SECOND)])
     assert catalog.sources()[0][1] == before
 
 
@@ -157,8 +157,8 @@ def test_a_stranded_timeline_that_resumes_after_a_gap_keeps_the_state_before_it(
     log(bucket, first, last, lineage, shard=0)
     assert "is missing entries" in bucket.missing(0)
     catalog = bucket.catalog()
-    end_system_before_gap(catalog)
-    assert catalog.sources()[0][0] == before
+    assert end_system_before_gap(catalog).sources()[0][0] == before
+    assert catalog == bucket.catalog(), "a pass does not change its input"
 
 
 @pytest.mark.parametrize(("term", "is_filled"), [(1, True), (2, False)])
@@ -249,7 +249,7 @@ def test_a_later_recovery_from_before_a_split_does_not_hide_the_entries_that_a_c
     elif recoveries == "another after":
         log(bucket, 4, 20, lineage.forked(20, SECOND + 1), shard=2, payload=b"", day=2)
     catalog = read_catalog(Archive(bucket, CLUSTER), at_ms=NOON_MS + 1_000)
-    catalog.note_later_recovery(2, 1)
+    catalog = catalog.before_recoveries([(2, 1)])
     assert path(catalog.sources()[0][2]) == expected
 
 

@@ -15,9 +15,9 @@ from __future__ import annotations
 import math
 import re
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from itertools import groupby, pairwise, zip_longest
 from typing import Any, NamedTuple, TypeVar
@@ -30,7 +30,9 @@ from cluster.node.restore.catalog.log_dates import misdated_nodes
 from cluster.node.restore.catalog.replayed import Heal, erasures_in, heals_in
 from cluster.node.restore.catalog.source import (
     ArchivedSplit,
+    ArchivedSplits,
     Base,
+    Cuts,
     LogLineage,
     LogLineages,
     LogSegment,
@@ -184,9 +186,21 @@ def sound(contents: Iterable[tuple[str, Content | ArchiveDamaged]]) -> Iterator[
         yield name, content
 
 
-@dataclass
+def errors_in(contents: Iterable[tuple[str, object]]) -> dict[str, ArchiveDamaged]:
+    """Return the errors among the results of `Archive.each`, by object name."""
+    return {name: content for name, content in contents if isinstance(content, ArchiveDamaged)}
+
+
+def misnamed(names: Iterable[str]) -> dict[str, str]:
+    """Return the problem of each of these objects, whose names are invalid."""
+    return {name: f"{name} is not a valid name for an archive object" for name in names}
+
+
+@dataclass(frozen=True)
 class Catalog:
     """An index of an archive's contents, together with the last entry to restore for each shard.
+
+    A catalog is immutable. Each pass of the planner returns a new one, so the planner backtracks by using an earlier one.
 
     timelines: the archived bases and entries, by shard and timeline.
     divisions: the shard splits in all timelines, by child shard.
@@ -200,40 +214,38 @@ class Catalog:
     """
 
     timelines: LogLineages = field(default_factory=LogLineages)
-    divisions: dict[ShardId, list[ArchivedSplit]] = field(default_factory=dict)
-    problems: dict[str, str] = field(default_factory=dict)
+    divisions: ArchivedSplits = field(default_factory=dict)
+    problems: Mapping[str, str] = field(default_factory=dict)
     since: str = ""
     whole: bool = True
     files: int = 0
     file_bytes: int = 0
     at_ms: float = math.inf
-    cuts: dict[tuple[ShardId, int], LogIndex] = field(default_factory=dict)
-    mapped: list[ShardId] = field(default_factory=list)
+    cuts: Cuts = field(default_factory=dict)
+    mapped: Sequence[ShardId] = ()
     files_unarchived: int = 0
     """The number of files that replayed commands upload and that are not in the archive. Set when a plan is checked."""
-    base_timelines: set[tuple[ShardId, int]] = field(default_factory=set)
+    base_timelines: Set[tuple[ShardId, int]] = frozenset()
     """The shard and timeline of each listed base, even an unfinished or unreadable one."""
-    disputed: set[str] = field(default_factory=set)
+    disputed: Set[str] = frozenset()
     """The log objects that disagree with another on a shard's entries. Their entries of other shards are still used."""
-    after_gaps: set[str] = field(default_factory=set)
+    after_gaps: Set[str] = frozenset()
     """The readable log objects that are in `problems` because their predecessors are missing."""
-    misdated: set[NodeId] = field(default_factory=set)
+    misdated: Set[NodeId] = frozenset()
     """The nodes whose log objects may be newer than their dates. Set only if reading the catalog found problems."""
-    vanished: set[str] = field(default_factory=set)
+    vanished: Set[str] = frozenset()
     """The objects that were listed, but not found when they were read."""
-    heals: dict[tuple[ShardId, int], set[Heal]] = field(default_factory=dict)
+    heals: Mapping[tuple[ShardId, int], Set[Heal]] = field(default_factory=dict)
     """The archived heals, by shard and timeline."""
-    abandoned: dict[ShardId, list[AbandonedRun]] = field(default_factory=dict)
+    abandoned: Mapping[ShardId, Sequence[AbandonedRun]] = field(default_factory=dict)
     """By shard, the log ranges that unsafe isolations abandoned up to `at_ms`."""
-    before_gaps: dict[ShardId, int] = field(default_factory=dict)
+    before_gaps: Mapping[ShardId, int] = field(default_factory=dict)
     """The shards that end early because of a gap (`cluster.node.restore.planning.gaps`), each with the time of its last
     command.
     """
-    disregarded: dict[ShardId, list[ArchivedSplit]] = field(default_factory=dict)
-    """The original splits of each child for which some were removed from `divisions`. `reinstate` puts them back."""
-    aside: list[Base] = field(default_factory=list)
-    """The intact bases that only the current plan excludes."""
-    before_splits: list[tuple[ShardId, RestoreSource]] = field(default_factory=list)
+    disregarded: ArchivedSplits = field(default_factory=dict)
+    """The original splits of each child for which some were removed from `divisions`."""
+    before_splits: Sequence[tuple[ShardId, RestoreSource]] = ()
     """Earlier sources of shards, from which the current plan restores only ranges that were split off in a gap."""
 
     @property
@@ -325,28 +337,53 @@ class Catalog:
         for number, timeline in self.timelines.of(shard).items():
             if number >= first:
                 abandoned = number not in (0, *lineage.numbers)
-                is_base = any(
-                    each.name.point == each.end.through == end for each in timeline.usable_bases
-                )  # this base needs no log
+                # A base that ends exactly there needs no log.
+                is_base = any(each.name.point == each.end.through == end for each in timeline.usable_bases)
                 archived = end if is_base else max([each.last for each in timeline.segments], default=end)
                 cut = LogIndex(0) if abandoned else min(end, archived)
                 cuts[shard, number] = min(cut, self.cuts.get((shard, number), cut))
         return cuts
 
-    def disregard_cut_splits(self, child: ShardId) -> None:
-        """Treat a child's splits that follow the cuts as if they were not archived. No restore source contains them."""
-        known = self.divisions[child]
-        kept = [
-            each
-            for each in known
-            if each.at <= self.cuts.get((each.shard, each.timeline), each.at)
-            and lineage_at(self.timelines, self.divisions, each.shard, self.cuts) is not None
-        ]
-        self.disregarded = {child: known} | self.disregarded
-        self.divisions = {shard: splits for shard, splits in (self.divisions | {child: kept}).items() if splits}
+    def with_cuts(self, *lower: Cuts) -> Catalog:
+        """Return a catalog in which each timeline ends at the lowest of its current cut and these cuts."""
+        cuts = dict(self.cuts)
+        for each in lower:
+            cuts |= {key: min(cut, cuts.get(key, cut)) for key, cut in each.items()}
+        return replace(self, cuts=cuts)
 
-    def note_later_recovery(self, shard: ShardId, last: LogIndex) -> None:
-        """Record that a shard was recovered after the target time, from a log that ended at `last`.
+    def without_timelines(self, timelines: Iterable[tuple[ShardId, int]]) -> Catalog:
+        """Return a catalog that restores nothing of these timelines."""
+        return self.with_cuts(dict.fromkeys(timelines, LogIndex(0)))
+
+    def with_early_ends(self, ends_ms: Mapping[ShardId, int]) -> Catalog:
+        """Return a catalog with these entries in `before_gaps`."""
+        return replace(self, before_gaps={**self.before_gaps, **ends_ms})
+
+    def without_cut_splits(self, children: Iterable[ShardId]) -> Catalog:
+        """Return a catalog that disregards these children's splits after the cuts. No restore source contains them."""
+        divisions, disregarded = dict(self.divisions), dict(self.disregarded)
+        for child in sorted(children):  # a parent sorts before its children
+            disregarded.setdefault(child, divisions[child])
+            divisions[child] = [
+                each
+                for each in divisions[child]
+                if each.at <= self.cuts.get((each.shard, each.timeline), each.at)
+                and lineage_at(self.timelines, divisions, each.shard, self.cuts) is not None
+            ]
+            if not divisions[child]:
+                del divisions[child]
+        return replace(self, divisions=divisions, disregarded=disregarded)
+
+    def before_recoveries(self, recoveries: Iterable[tuple[ShardId, LogIndex]]) -> Catalog:
+        """Return a catalog that ends before recoveries after the target time, each given as a shard and the end of its log."""
+        cuts = dict(self.cuts)
+        for shard, last in recoveries:
+            for key in self._begun_by_recovery(shard, last):
+                cuts[key] = min(cuts.get(key, last), LogIndex(self.timelines[key].lineage.fork - 1))
+        return replace(self, cuts=cuts)
+
+    def _begun_by_recovery(self, shard: ShardId, last: LogIndex) -> list[tuple[ShardId, int]]:
+        """Return the timelines to cut if a shard was recovered after the target time, from a log that ended at `last`.
 
         The shard then ends in the previous timeline, if that is longer than the log, may differ from it, or has commands after
         the target time. A child's previous timeline includes its parent's log up to the split.
@@ -358,13 +395,11 @@ class Catalog:
             if timeline.lineage.fork > last and not self._has_begun(timeline.lineage)
         }
         before = [timeline for key, timeline in timelines.items() if key not in later]
-        ended = [key for key, timeline in later.items() if self._lost_split(shard, timeline.lineage, last)]
         if before and later:
             differs = may_overwrite(later[min(later)], before[-1])
             if differs or any(each.last > last or each.time_ms > self.at_ms for each in before[-1].segments):
-                ended = list(later)
-        for key in ended:
-            self.cuts[key] = min(self.cuts.get(key, last), LogIndex(later[key].lineage.fork - 1))
+                return list(later)
+        return [key for key, timeline in later.items() if self._lost_split(shard, timeline.lineage, last)]
 
     def _lost_split(self, shard: ShardId, lineage: Lineage, last: LogIndex) -> bool:
         """Whether a timeline descends from a recovery at `last` that preceded the shard's split in the log."""
@@ -382,36 +417,44 @@ class Catalog:
         """
         return len(lineage.timelines) == len(lineage.forks) and (lineage.timeline + 1) * 1000 <= self.at_ms
 
-    def exclude(self, base: Base) -> None:
-        """Prevent later plans from starting at this base (`cluster.node.restore.catalog.fallback`)."""
-        self.timelines[base.name.shard, base.name.timeline].excluded.add(base.name)
+    def excluding(self, bases: Iterable[Base]) -> Catalog:
+        """Return a catalog in which no restore source starts at one of these bases."""
+        return replace(self, timelines=self.timelines.excluding(bases))
 
-    def set_aside(self, bases: list[Base]) -> None:
-        """Exclude these bases until `reinstate`."""
-        self.aside = self.aside + bases
-        for base in bases:
-            self.exclude(base)
+    def with_problems(self, problems: Mapping[str, str]) -> Catalog:
+        """Return a catalog with these problems, which replace those of the same objects."""
+        return replace(self, problems={**self.problems, **problems})
 
-    def reinstate(self) -> None:
-        """Put back the splits and bases that the current plan has disregarded or set aside."""
-        self.divisions, self.disregarded = self.divisions | self.disregarded, {}
-        for name, _ in self.aside:
-            self.timelines[name.shard, name.timeline].excluded.discard(name)
-        self.aside = []
+    def with_new_problems(self, problems: Mapping[str, str]) -> Catalog:
+        """Like `with_problems`, but an object that already has a problem keeps it."""
+        return self.with_problems({name: what for name, what in problems.items() if name not in self.problems})
 
-    def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
-        """Record an unusable object. One that vanished after it was listed may have expired, which `check_vanished` tests."""
-        self.after_gaps.discard(name)
-        if isinstance(error, ObjectGone):
-            self.vanished.add(name)
-        else:
-            self.problems[name] = error.message
+    def with_errors(self, errors: Mapping[str, ArchiveDamaged]) -> Catalog:
+        """Return a catalog that records failed reads. An object that has vanished may have expired: see `with_unexpired`."""
+        gone = {name for name, error in errors.items() if isinstance(error, ObjectGone)}
+        catalog = replace(self, after_gaps=self.after_gaps - errors.keys(), vanished=self.vanished | gone)
+        return catalog.with_problems({name: error.message for name, error in errors.items() if name not in gone})
 
-    def check_vanished(self, archive: Archive) -> None:
-        """Record the vanished objects that the store still lists as problems. Raises Unavailable."""
-        for folder in sorted({name.partition("/")[0] for name in self.vanished}):
-            for name in sorted(self.vanished.intersection(archive.names(f"{folder}/"))):
-                self.problems[name] = f"{name} is listed, but the store cannot find it"
+    def with_unexpired(self, archive: Archive) -> Catalog:
+        """Return a catalog in which the vanished objects that the store still lists are problems. Raises Unavailable."""
+        folders = sorted({name.partition("/")[0] for name in self.vanished})
+        listed = sorted([name for folder in folders for name in archive.names(f"{folder}/") if name in self.vanished])
+        return self.with_problems({name: f"{name} is listed, but the store cannot find it" for name in listed})
+
+
+@dataclass(frozen=True)
+class _Contents:
+    """The parts of a catalog that grow while `read_catalog` runs. See `Catalog` for the fields."""
+
+    at_ms: float
+    timelines: LogLineages = field(default_factory=LogLineages)
+    divisions: dict[ShardId, list[ArchivedSplit]] = field(default_factory=dict)
+    heals: dict[tuple[ShardId, int], set[Heal]] = field(default_factory=dict)
+    abandoned: dict[ShardId, list[AbandonedRun]] = field(default_factory=dict)
+
+    def view(self) -> Catalog:
+        """Return a catalog that shares these contents."""
+        return Catalog(self.timelines, self.divisions, at_ms=self.at_ms, heals=self.heals, abandoned=self.abandoned)
 
 
 def _reached_ms(bases: list[Base]) -> int:
@@ -425,48 +468,43 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
 
     Raises Unavailable, and ArchiveDamaged if an object changes while it is being read.
     """
-    catalog = Catalog(at_ms=at_ms)
-    _read_bases(archive, catalog)
-    names = [name for name in archive.names(LOGS) if _is_log(name, catalog)]
-    _note_missing(names, catalog)
+    contents = _Contents(at_ms)
+    catalog = _read_bases(archive, contents)
+    listed = list(archive.names(LOGS))
+    invalid = misnamed(name for name in listed if parse_log_name(name) is None)
+    names = [name for name in listed if name not in invalid]
+    after_gaps = _after_gaps(names, catalog)
+    catalog = replace(catalog.with_problems(invalid | after_gaps), after_gaps=frozenset(after_gaps))
+    errors: dict[str, ArchiveDamaged] = {}
     enough = False
     for day, named in reversed([(day, list(named)) for day, named in groupby(names, _day_of)]):
         if enough and not whole and not _may_be_misdated(archive, catalog, names, day):
-            catalog.whole = False
+            catalog = replace(catalog, whole=False)
             break
         enough = _is_enough(catalog)  # read one extra day, because nodes' clocks disagree around midnight
         for name, pieces in archive.logs(named):
             if isinstance(pieces, ArchiveDamaged):
-                catalog.note_wrong(name, pieces)
+                errors[name] = pieces
             else:
-                _note_log(catalog, name, pieces)
-        catalog.since = day
-    catalog.check_vanished(archive)
-    _compare_doubles(archive, catalog)
+                _note_log(contents, name, pieces)
+        catalog = replace(catalog, since=day)
+    catalog = catalog.with_errors(errors).with_unexpired(archive)
+    disputed = _discard_disputed(archive, contents)
+    catalog = replace(catalog.with_problems(disputed), disputed=frozenset(disputed))
     if catalog.problems:
-        catalog.misdated = misdated_nodes(catalog.timelines, catalog.problems)
-    _settle_reshipped(archive, catalog)
-    _extend_to_target(archive, catalog)
-    reset_cuts(archive, catalog)
-    return catalog
+        catalog = replace(catalog, misdated=misdated_nodes(catalog.timelines, catalog.problems))
+    _settle_reshipped(archive, contents)
+    _extend_to_target(archive, contents)
+    return cut_at_target(archive, catalog)
 
 
-def reset_cuts(archive: Archive, catalog: Catalog) -> None:
-    """Discard the decisions of any earlier plan, and end each timeline at the target time. Raises ArchiveDamaged."""
-    catalog.cuts, catalog.mapped, catalog.before_gaps = {}, [], {}
-    catalog.reinstate()
-    _cut(catalog, lambda later: _last_until(archive.entries(later), catalog.at_ms))
+def cut_at_target(archive: Archive, catalog: Catalog) -> Catalog:
+    """Return a catalog in which each timeline ends at the target time. Raises ArchiveDamaged."""
+    return _cut(catalog, lambda later: _last_until(archive.entries(later), catalog.at_ms))
 
 
-def _is_log(name: str, catalog: Catalog) -> bool:
-    if parse_log_name(name) is None:
-        catalog.problems[name] = f"{name} is not a valid name for an archive object"
-        return False
-    return True
-
-
-def _note_missing(names: list[str], catalog: Catalog) -> None:
-    """Record the gaps in each node's sequence numbers. They reveal a missing log object even if no later entries exist.
+def _after_gaps(names: list[str], catalog: Catalog) -> dict[str, str]:
+    """Describe the gaps in each node's sequence numbers. They reveal a missing log object even if no later entries exist.
 
     This covers only objects since the day before the newest base, which retention never deletes. An older missing object shows
     as a gap in the entries, because leaders have reported each shard's last index since then.
@@ -476,11 +514,12 @@ def _note_missing(names: list[str], catalog: Catalog) -> None:
     known = [(found, name) for name in names if (found := parse_log_name(name))]
     listed = {(found.node, found.boot, found.number) for found, _ in known}  # a slow clock puts recent objects in older days
     numbered = sorted([(found.node, found.boot, found.number, name) for found, name in known if found.day >= recent])
+    problems = {}
     for (node_before, boot_before, before, _), (node, boot, number, name) in pairwise(numbered):
         first, what = (before + 1, f"sequence number {before}") if boot == boot_before else (1, "a restart of its node")
         if node == node_before and any((node, boot, each) not in listed for each in range(first, number)):
-            catalog.problems[name] = f"{name} follows {what}: the log objects in between are missing"
-    catalog.after_gaps = catalog.problems.keys() & names
+            problems[name] = f"{name} follows {what}: the log objects in between are missing"
+    return problems
 
 
 def _day_of(name: str) -> str:
@@ -542,23 +581,25 @@ def _is_enough(catalog: Catalog) -> bool:
         return False  # see `LogLineages.committed_in`
     newest = {shard: timeline for (shard, _), timeline in sorted(catalog.timelines.items())}
     met = {shard for shard, timeline in newest.items() if timeline.segments}
-    _cut(catalog, lambda later: LogIndex(later.first - 1))  # the exact index does not matter here
+    catalog = _cut(catalog, lambda later: LogIndex(later.first - 1))  # the exact index does not matter here
     return bool(met) and met.issuperset(catalog.shards) and not catalog.sources()[1]
 
 
-def _cut(catalog: Catalog, last_in: Callable[[LogSegment], LogIndex]) -> None:
-    """Record where each timeline ends at the target time.
+def _cut(catalog: Catalog, last_in: Callable[[LogSegment], LogIndex]) -> Catalog:
+    """Return a catalog in which each timeline ends at the target time.
 
     last_in: finds the last index to keep, given the first segment that extends beyond the target time.
     """
     if catalog.at_ms == math.inf:
-        return
+        return catalog
+    cuts = {}
     for key, timeline in catalog.timelines.items():
         later = timeline.later_than(catalog.at_ms)
         if later is not None:
-            catalog.cuts[key] = last_in(later)
+            cuts[key] = last_in(later)
         elif timeline.segments and not _has_base_beyond_log(timeline, catalog.at_ms):
-            catalog.cuts[key] = timeline.logged
+            cuts[key] = timeline.logged
+    return replace(catalog, cuts=cuts)
 
 
 def _has_base_beyond_log(timeline: LogLineage, at_ms: float) -> bool:
@@ -570,24 +611,26 @@ def _has_base_beyond_log(timeline: LogLineage, at_ms: float) -> bool:
 # -- bases -------------------------------------------------------------------------------------------------------------------
 
 
-def _read_bases(archive: Archive, catalog: Catalog) -> None:
-    """Add the complete bases to the catalog. A base without an `end` object was never finished."""
+def _read_bases(archive: Archive, contents: _Contents) -> Catalog:
+    """Add the complete bases to `contents`, and return their catalog. A base without an `end` object was never finished."""
     stored: dict[BaseName, set[str]] = {}
+    invalid, errors = [], {}
     for name in archive.names(BASES):
         base = parse_base_name(name)
         if base is None:
-            catalog.problems[name] = f"{name} is not a valid name for an archive object"
+            invalid.append(name)
         else:
             stored.setdefault(base, set()).add(name)
-    catalog.base_timelines = {(base.shard, base.timeline) for base in stored}
     ends = {base.end: base for base, names in stored.items() if base.end in names}
     for name, end in archive.each(ends, lambda name, body: _complete(body, archive.cluster, ends[name], stored[ends[name]])):
         if isinstance(end, ArchiveDamaged):
-            catalog.note_wrong(name, end)
+            errors[name] = end
         else:
-            timeline = catalog.timelines.add(ends[name].shard, end.lineage)
+            timeline = contents.timelines.add(ends[name].shard, end.lineage)
             timeline.bases.append(Base(ends[name], end))
             timeline.newest_ms = max(timeline.newest_ms, end.now_ms)
+    catalog = replace(contents.view(), base_timelines={(base.shard, base.timeline) for base in stored})
+    return catalog.with_problems(misnamed(invalid)).with_errors(errors)
 
 
 def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> BaseEnd:
@@ -607,9 +650,9 @@ def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> Bas
 # -- entries -----------------------------------------------------------------------------------------------------------------
 
 
-def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
+def _note_log(contents: _Contents, name: str, pieces: list[Piece]) -> None:
     for part, runs in pieces:
-        timeline = catalog.timelines.add(part.shard, part.lineage)
+        timeline = contents.timelines.add(part.shard, part.lineage)
         timeline.inherited = timeline.inherited if part.inherited is None else part.inherited
         time_ms = _time_ms(runs)
         causes = newest([cause for run in runs for payload in run.payloads for cause in causes_in(payload)])
@@ -621,17 +664,17 @@ def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
         for run in runs:
             first, last = timeline.terms.get(run.term, (run.first_index, run.last_index))
             timeline.terms[run.term] = min(first, run.first_index), max(last, run.last_index)
-            _note_divisions(catalog, part, run)
-            _note_abandoned(catalog, part, run)
+            _note_divisions(contents, part, run)
+            _note_abandoned(contents, part, run)
             for heal in heals_in(run):
-                catalog.heals.setdefault((part.shard, part.timeline), set()).add(heal)
+                contents.heals.setdefault((part.shard, part.timeline), set()).add(heal)
 
 
-def _note_abandoned(catalog: Catalog, part: LogPart, run: Run) -> None:
+def _note_abandoned(contents: _Contents, part: LogPart, run: Run) -> None:
     for abandoned in abandoned_runs(part, run):
-        if abandoned.time_ms <= catalog.at_ms:
-            catalog.abandoned.setdefault(part.shard, []).append(abandoned)
-            for timeline in catalog.timelines.values():
+        if abandoned.time_ms <= contents.at_ms:
+            contents.abandoned.setdefault(part.shard, []).append(abandoned)
+            for timeline in contents.timelines.values():
                 timeline.bases = [base for base in timeline.bases if not abandoned.taints(*base)]
 
 
@@ -653,7 +696,7 @@ def _last_until(runs: list[Run], at_ms: float) -> LogIndex:
     raise AssertionError("the last one is later")
 
 
-def _note_divisions(catalog: Catalog, part: LogPart, run: Run) -> None:
+def _note_divisions(contents: _Contents, part: LogPart, run: Run) -> None:
     if min(run.payloads)[:1] > bytes([SPLIT_MARK]):
         return  # fast path: one comparison per entry, in C
     for place, payload in enumerate(run.payloads):
@@ -664,28 +707,32 @@ def _note_divisions(catalog: Catalog, part: LogPart, run: Run) -> None:
             at, interval = LogIndex(run.first_index + place), (entry.split.at, entry.end)
             born = entry.configuration.lineage if entry.configuration.voters else None
             found = ArchivedSplit(part.shard, part.lineage, at, interval, entry.split, born)
-            known = catalog.divisions.setdefault(entry.split.child, [])
+            known = contents.divisions.setdefault(entry.split.child, [])
             if found not in known:
                 known.append(found)
 
 
-def _compare_doubles(archive: Archive, catalog: Catalog) -> None:
-    """Compare the entries that a new leader shipped again. If they differ, two clusters wrote here: discard both objects."""
-    for timeline in catalog.timelines.values():
+def _discard_disputed(archive: Archive, contents: _Contents) -> dict[str, str]:
+    """Compare the entries that a new leader shipped again. If they differ, two clusters wrote here: discard both objects.
+
+    Returns the problem of each such object.
+    """
+    problems: dict[str, str] = {}
+    for timeline in contents.timelines.values():
         for one, other in timeline.doubles():
             first, last = other.first, min(one.last, other.last)
             with suppress(ObjectGone):
                 pairs = zip_longest(_each(archive, one, first, last), _each(archive, other, first, last), fillvalue=(0, b""))
                 if not all(left[0] == right[0] and is_same_entry(left[1], right[1]) for left, right in pairs):
                     what = f"{one.name} and {other.name} disagree on entries {first} to {last} of shard {one.shard}"
-                    catalog.problems[one.name] = catalog.problems[other.name] = what
-                    catalog.disputed |= {one.name, other.name}
+                    problems[one.name] = problems[other.name] = what
                     timeline.segments = [each for each in timeline.segments if each not in (one, other)]
+    return problems
 
 
-def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
+def _settle_reshipped(archive: Archive, contents: _Contents) -> None:
     """Extend earlier timelines with the entries that do not reach their own timeline's fork, and empty stranded timelines."""
-    timelines = catalog.timelines
+    timelines = contents.timelines
     for shard, number in sorted(timelines, key=lambda key: (key[1], key[0])):
         timeline = timelines[shard, number]
         stranded = is_stranded(timelines, shard, timeline)
@@ -693,40 +740,40 @@ def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
         if copy is None:
             continue
         first = first_to_adopt(
-            timelines, catalog.divisions, shard, copy, partial(_is_of_ancestor, archive, timelines, shard, copy)
+            timelines, contents.divisions, shard, copy, partial(_is_of_ancestor, archive, timelines, shard, copy)
         )
         earlier, adopted = copy.lineage.until(copy.logged), [] if first is None else entries_after(copy.segments, first - 1)
         if stranded:
-            _forget_entries(catalog, shard, timeline)
-        _adopt(archive, catalog, earlier, adopted)
+            _forget_entries(contents, shard, timeline)
+        _adopt(archive, contents, earlier, adopted)
 
 
-def _extend_to_target(archive: Archive, catalog: Catalog) -> None:
+def _extend_to_target(archive: Archive, contents: _Contents) -> None:
     """Extend the timeline of the target time with the entries that were first archived after a later recovery.
 
     The first entry after the target time is included, because it shows that no earlier one is missing.
     """
-    for (shard, _), timeline in sorted(catalog.timelines.items()):
-        later = timeline.later_than(catalog.at_ms)
+    for (shard, _), timeline in sorted(contents.timelines.items()):
+        later = timeline.later_than(contents.at_ms)
         last = fork = timeline.lineage.fork
         if later is not None and later.first < fork:
-            last = LogIndex(_last_until(archive.entries(later), catalog.at_ms) + 1)
+            last = LogIndex(_last_until(archive.entries(later), contents.at_ms) + 1)
         if last >= fork:
-            if not catalog.is_later_dead_end(shard, timeline.lineage):
+            if not contents.view().is_later_dead_end(shard, timeline.lineage):
                 continue  # the restore can follow this timeline itself
             last = LogIndex(fork - 1)
-        earlier = catalog.timelines.get((shard, timeline.lineage.until(last).timeline))
-        if earlier is not None and earlier.later_than(catalog.at_ms) is None and continues(timeline, earlier, last):
+        earlier = contents.timelines.get((shard, timeline.lineage.until(last).timeline))
+        if earlier is not None and earlier.later_than(contents.at_ms) is None and continues(timeline, earlier, last):
             entries = [each._replace(last=min(each.last, last)) for each in timeline.segments if each.first <= last]
-            _adopt(archive, catalog, earlier.lineage, entries_after(entries, earlier.logged))
+            _adopt(archive, contents, earlier.lineage, entries_after(entries, earlier.logged))
 
 
-def _adopt(archive: Archive, catalog: Catalog, earlier: Lineage, segments: list[LogSegment]) -> None:
+def _adopt(archive: Archive, contents: _Contents, earlier: Lineage, segments: list[LogSegment]) -> None:
     """Add segments of a later timeline to an earlier one."""
     for each in sorted(segments):
         with suppress(ObjectGone):
-            _note_log(catalog, each.name, [(part_of(each.shard, earlier, each.first, each.last), archive.entries(each))])
-            catalog.timelines[each.shard, earlier.timeline].adopted.setdefault(each.timeline, each.first)
+            _note_log(contents, each.name, [(part_of(each.shard, earlier, each.first, each.last), archive.entries(each))])
+            contents.timelines[each.shard, earlier.timeline].adopted.setdefault(each.timeline, each.first)
 
 
 def _is_of_ancestor(archive: Archive, timelines: LogLineages, shard: ShardId, timeline: LogLineage) -> bool:
@@ -742,16 +789,18 @@ def _is_of_ancestor(archive: Archive, timelines: LogLineages, shard: ShardId, ti
     return any(own[0] == term and is_same_entry(own[1], payload) for own in entries(timeline) for term, payload in others)
 
 
-def _forget_entries(catalog: Catalog, shard: ShardId, timeline: LogLineage) -> None:
+def _forget_entries(contents: _Contents, shard: ShardId, timeline: LogLineage) -> None:
     """Undo `_note_log` for a timeline. Its isolations remain, because each is recorded under the timeline of its entry."""
     key = shard, timeline.lineage.timeline
     timeline.stranded, timeline.segments, timeline.terms = timeline.stranded + timeline.segments, [], {}
     timeline.newest_ms = max([each.end.now_ms for each in timeline.bases], default=0)
     if not timeline.bases:
-        catalog.timelines.remove(*key)
-    catalog.heals.pop(key, None)
-    kept = {child: [each for each in known if (each.shard, each.timeline) != key] for child, known in catalog.divisions.items()}
-    catalog.divisions = {child: known for child, known in kept.items() if known}
+        contents.timelines.remove(*key)
+    contents.heals.pop(key, None)
+    for child, known in list(contents.divisions.items()):
+        contents.divisions[child] = [each for each in known if (each.shard, each.timeline) != key]
+        if not contents.divisions[child]:
+            del contents.divisions[child]
 
 
 def _each(archive: Archive, segment: LogSegment, first: LogIndex, last: LogIndex) -> Iterator[tuple[int, bytes]]:

@@ -13,32 +13,28 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from cluster.errors import ArchiveDamaged
-from cluster.node.restore.catalog.catalog import Archive, Catalog
+from cluster.node.restore.catalog.catalog import Archive, Catalog, errors_in
 from cluster.node.restore.catalog.dependencies import Load, MissingObjects, find_lacks
 from cluster.node.restore.catalog.source import Base, RestoreSource, older_sources
 
 
-def exclude_damaged(archive: Archive, catalog: Catalog, bases: Iterable[Base]) -> None:
-    """Read these bases and exclude the corrupt ones. Raises Unavailable."""
+def exclude_damaged(archive: Archive, catalog: Catalog, bases: Iterable[Base]) -> Catalog:
+    """Read these bases, and return a catalog that excludes the corrupt ones. Raises Unavailable."""
+    damaged = []
+    errors: dict[str, ArchiveDamaged] = {}
     for base in bases:
-        for name, records in archive.records(base):
-            if isinstance(records, ArchiveDamaged):
-                catalog.note_wrong(name, records)
-                catalog.exclude(base)
-    catalog.check_vanished(archive)
+        if found := errors_in(archive.records(base)):
+            damaged.append(base)
+            errors |= found
+    return catalog.excluding(damaged).with_errors(errors).with_unexpired(archive)
 
 
-def fall_back(archive: Archive, catalog: Catalog, loads: Sequence[Load], lacks: MissingObjects) -> bool:
-    """Exclude each base that is corrupt, or that loses more documents to unreadable packs than an older source does.
+def bases_to_exclude(archive: Archive, catalog: Catalog, loads: Sequence[Load], lacks: MissingObjects) -> list[Base]:
+    """Return each base that is corrupt, or that loses more documents to unreadable packs than an older source does.
 
-    Returns whether any base was excluded, in which case the caller must plan again. Raises ArchiveDamaged and Unavailable.
+    If there are any, the caller must plan again without them. Raises ArchiveDamaged and Unavailable.
     """
-    excluded = lacks.bases or [base for load in loads for base in _worse_bases(archive, catalog, load, lacks)]
-    for base in excluded:
-        catalog.exclude(base)
-    if excluded:
-        catalog.problems |= lacks.problems | catalog.problems
-    return bool(excluded)
+    return list(lacks.bases) or [base for load in loads for base in _worse_bases(archive, catalog, load, lacks)]
 
 
 def _worse_bases(archive: Archive, catalog: Catalog, load: Load, lacks: MissingObjects) -> list[Base]:

@@ -67,9 +67,8 @@ def successors_of(
 def supersedes(source: RestoreSource, other: RestoreSource | None) -> bool:
     """Whether a source's base proves that it owned its range in a later timeline than `other`, or than timeline 0 if None."""
     based = source.lineage.until(source.point - 1)
-    return bool(based.timelines) and (
-        other is None or other.lineage.timeline < based.timeline
-    )  # counted timelines are not comparable
+    # Counted timelines are not comparable.
+    return bool(based.timelines) and (other is None or other.lineage.timeline < based.timeline)
 
 
 def may_have_survived(timeline: int, source: RestoreSource) -> bool:

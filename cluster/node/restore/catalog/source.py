@@ -17,7 +17,8 @@ import math
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from copy import copy
+from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -139,7 +140,7 @@ class LogLineage:
     segments: list[LogSegment] = field(default_factory=list)
     newest_ms: int = 0
     terms: dict[Term, tuple[LogIndex, LogIndex]] = field(default_factory=dict)
-    excluded: set[BaseName] = field(default_factory=set)
+    excluded: frozenset[BaseName] = frozenset()
     inherited: LogIndex | None = None
     adopted: dict[int, LogIndex] = field(default_factory=dict)
     stranded: list[LogSegment] = field(default_factory=list)
@@ -227,7 +228,7 @@ class LogLineage:
 
 
 class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
-    """All timelines in an archive, keyed by shard and timeline number.
+    """All timelines in an archive, keyed by shard and timeline number. They change only while the archive is being read.
 
     highest: the highest timeline number, including timelines that were removed.
     """
@@ -258,6 +259,16 @@ class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
     def remove(self, shard: ShardId, number: int) -> None:
         """Remove a timeline."""
         self._removed[shard, number] = self._by_shard[shard].pop(number)
+
+    def excluding(self, bases: Iterable[Base]) -> LogLineages:
+        """Return a copy in which these bases are excluded."""
+        result = copy(self)
+        result._by_shard = dict(self._by_shard)
+        for name, _ in bases:
+            timeline = result[name.shard, name.timeline]
+            changed = replace(timeline, excluded=timeline.excluded | {name})
+            result._by_shard[name.shard] = {**result.of(name.shard), name.timeline: changed}
+        return result
 
     def reshipped_erasures(self) -> Iterator[tuple[int, Erasure]]:
         """Yield the erasures that were shipped again after a recovery, each with the timeline in which it was first logged."""

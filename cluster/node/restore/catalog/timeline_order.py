@@ -28,7 +28,6 @@ def abandoned_until_ms(timelines: LogLineages, shard: ShardId, lineage: Lineage,
     if not lineage.timelines or other > lineage.timeline or other in (0, *lineage.numbers):
         return math.inf
     timeline = timelines.get((shard, lineage.timeline)) or LogLineage(lineage)
-    times = [each.time_ms for each in timeline.segments if each.first >= lineage.fork] + [
-        each.end.began_ms for each in timeline.bases
-    ]
+    times = [each.time_ms for each in timeline.segments if each.first >= lineage.fork]
+    times += [each.end.began_ms for each in timeline.bases]
     return max(times, default=0) or (lineage.timeline + 1) * 1000

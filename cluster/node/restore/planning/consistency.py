@@ -35,8 +35,8 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry, entry_time_ms
 from cluster.shard.storage.keys import INDEX_MAX
 
-Arrange = Callable[[Container[ShardId]], Layout]
-"""`cluster.node.restore.planning.layout.arrange`, bound to one catalog."""
+Arrange = Callable[[Catalog, Container[ShardId]], Layout]
+"""`cluster.node.restore.planning.layout.arrange`, as a function of the catalog and the undone shards."""
 
 
 class OmittedEntries(NamedTuple):
@@ -82,23 +82,20 @@ def end_salvaged(layout: Layout, why: str) -> RestorePoint:
     return RestorePoint(layout, layout, [], [reason, *_torn(layout)])
 
 
-def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> RestorePoint:
-    """Lower the cuts of the catalog until they are consistent. Raises ArchiveDamaged."""
-    latest, cuts = arrange(()), dict(catalog.cuts)
+def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> tuple[Catalog, RestorePoint]:
+    """Return a catalog whose cuts are lowered until they are consistent, and that point. Raises ArchiveDamaged."""
+    latest = arrange(catalog, ())
     trails, unusable = _trails(catalog, latest), list(_unusable(archive, catalog, latest, metadata))
     try:
-        layout, reasons = _narrowed(archive, catalog, arrange, latest, recorded_forks(metadata.recoveries))
+        catalog, layout, reasons = _narrowed(archive, catalog, arrange, latest, recorded_forks(metadata.recoveries))
     except ArchiveDamaged as error:
-        catalog.cuts = cuts
-        layout = arrange(())
         reason = f"the newest consistent cut cannot be restored: {error.message}"
-        return RestorePoint(layout, latest, unusable, [reason, *_torn(layout)])
+        return catalog, RestorePoint(latest, latest, unusable, [reason, *_torn(latest)])
     ends = {each.shard: layout.sources[each.shard].last for each in layout.shards}
     rows = [_left_out(archive, shard, latest.sources[shard], trail, ends.get(shard)) for shard, trail in sorted(trails.items())]
     left_out = [row for row in rows if row.entries]
-    return RestorePoint(
-        layout, latest, left_out + unusable, [*reasons, *_torn(layout), *_unknown_causes(catalog, layout, left_out)]
-    )
+    reasons += [*_torn(layout), *_unknown_causes(catalog, layout, left_out)]
+    return catalog, RestorePoint(layout, latest, left_out + unusable, reasons)
 
 
 def newest_restored_ms(archive: Archive, source: RestoreSource) -> int:
@@ -118,8 +115,10 @@ def restored_ms_at(archive: Archive, source: RestoreSource, index: int) -> int:
 # -- the cut -----------------------------------------------------------------------------------------------------------------
 
 
-def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layout, forks: Forks) -> tuple[Layout, list[str]]:
-    """Return the layout at the consistent cut, and the reasons why it may still be inconsistent.
+def _narrowed(
+    archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layout, forks: Forks
+) -> tuple[Catalog, Layout, list[str]]:
+    """Return the catalog and the layout at the consistent cut, and the reasons why they may still be inconsistent.
 
     A cut can undo a split or a recovery, so each new layout is checked again.
     """
@@ -128,22 +127,22 @@ def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layo
         orphans, needed = orphans_of(catalog, layout, forks)
         if orphans - undone:  # an undone shard remains if its source is not that of its neighbor
             undone |= orphans
-            catalog.cuts |= {
-                key: LogIndex(0) for key in catalog.timelines if key[0] in orphans
-            }  # this undoes their own splits too
+            catalog = catalog.without_timelines(key for key in catalog.timelines if key[0] in orphans)  # and their own splits
         else:
             trails = _trails(catalog, layout)
             logs = [_log_of(each, layout.sources[each.shard], trails[each.shard]) for each in layout.shards]
             cut = _cut_after_erasures(archive, logs)
             lowered = {shard: end for shard, end in cut.ends.items() if end < layout.sources[shard].last}
             if not lowered:
-                return layout, list(_forced(cut, needed))
-            before = dict(catalog.cuts)
-            for shard, end in lowered.items():
-                catalog.cuts |= catalog.cuts_to_end(layout.histories[shard].shard, layout.sources[shard].lineage, end)
+                return catalog, layout, list(_forced(cut, needed))
+            cuts = [
+                catalog.cuts_to_end(layout.histories[shard].shard, layout.sources[shard].lineage, end)
+                for shard, end in lowered.items()
+            ]
+            before, catalog = catalog.cuts, catalog.with_cuts(*cuts)
             if catalog.cuts == before:
                 raise SourceMissing.of(min(lowered), f"shard {min(lowered)} cannot be restored to an earlier entry")
-        layout = arrange(undone)
+        layout = arrange(catalog, undone)
 
 
 def _forced(cut: Cut, orphans: Iterable[ShardId]) -> Iterator[str]:

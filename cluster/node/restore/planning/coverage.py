@@ -55,6 +55,6 @@ def _known_starts(catalog: Catalog, archived_map: MapState) -> set[tuple[ShardId
     """Return each shard whose range is known, with its first hash. An ID can have different ranges in different timelines."""
     return {
         *[(each.shard, each.start) for each in archived_map.shards],
-        *[(child, each.split.at) for child, known in (catalog.divisions | catalog.disregarded).items() for each in known],
+        *[(child, each.split.at) for child, known in {**catalog.divisions, **catalog.disregarded}.items() for each in known],
         *[(name.shard, end.start) for timeline in catalog.timelines.values() for name, end in timeline.bases],
     }

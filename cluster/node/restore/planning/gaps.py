@@ -11,15 +11,15 @@ from __future__ import annotations
 from collections import ChainMap
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from itertools import chain, pairwise
 
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
+from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.node.restore.catalog.catalog import Catalog
 from cluster.node.restore.catalog.overlaps import Overlaps
 from cluster.node.restore.catalog.source import (
     Base,
-    Cuts,
     RestoreSource,
     SourceMissing,
     earlier_sources,
@@ -32,52 +32,51 @@ from cluster.node.restore.planning.sources import ArchivedRanges
 from cluster.shard.recovery.planner import plan_without_survivors
 
 
-def end_system_before_gap(catalog: Catalog) -> None:
+def end_system_before_gap(catalog: Catalog) -> Catalog:
     """If the system shard has a gap, lower its cuts to its newest complete restore source."""
     if SYSTEM_SHARD not in catalog.sources()[0]:
         sources = _earlier(catalog, SYSTEM_SHARD)
         if (source := max(sources, key=lambda each: each.place, default=None)) is not None:
-            _end_with(catalog, SYSTEM_SHARD, source)
+            return _end_with(catalog, SYSTEM_SHARD, source)
+    return catalog
 
 
-def end_before_lone_bases(catalog: Catalog, system: SystemDocument) -> None:
+def end_before_lone_bases(catalog: Catalog, system: SystemDocument) -> Catalog:
     """End shards in their previous timeline if the new one consists only of bases, and doing so gives every hash a source.
 
     Such a base may follow a split that is otherwise absent from the archive. Ignoring the base returns the archive to its state
     before the base arrived, including the children whose splits the new timeline abandoned.
     """
-    cuts = dict(catalog.cuts)
     ended: list[tuple[ShardId, int]] = []
     lone = {key for key, timeline in catalog.timelines.items() if timeline.lineage.fork and not timeline.segments}
     with suppress(ArchiveDamaged):
         while lone or ended:
-            ranges, _ = choose_sources(catalog, system, catalog.sources()[0])
+            lowered = catalog.without_timelines(ended)
+            ranges, _ = choose_sources(lowered, system, lowered.sources()[0])
             if all(each.archived is not None for each in ranges):
-                # The search passes over the shards between a range and the ancestor that covers it.
-                needed = {key[0] for key in reversed(ended) if not _try_undo_cut(catalog, system, key, cuts)}
-                newest = catalog.sources()[0]
-                catalog.before_gaps |= {
-                    shard: source.time_ms for shard, source in newest.items() if shard in needed and source.last
-                }
-                return
+                return _end_only_needed(catalog, system, ended)
             left = next((one.archived for one, other in pairwise(ranges) if other.archived is None), None)
             if left is None or (left.shard, left.timeline) not in lone:
                 break
             lone.remove((left.shard, left.timeline))
             ended.append((left.shard, left.timeline))
-            catalog.cuts[left.shard, left.timeline] = LogIndex(0)
-    catalog.cuts = cuts
+    return catalog
 
 
-def _try_undo_cut(catalog: Catalog, system: SystemDocument, timeline: tuple[ShardId, int], original: Cuts) -> bool:
-    """Give a timeline its original cut back, unless a hash would then have no source. Returns whether it did."""
-    lowered = catalog.cuts
-    catalog.cuts = dict(original) | {key: cut for key, cut in lowered.items() if key != timeline}
-    with suppress(ArchiveDamaged):
-        if all(each.archived is not None for each in choose_sources(catalog, system, catalog.sources()[0])[0]):
-            return True
-    catalog.cuts = lowered
-    return False
+def _end_only_needed(catalog: Catalog, system: SystemDocument, ended: list[tuple[ShardId, int]]) -> Catalog:
+    """Cut off only those of the timelines in `ended` that would leave a hash without a source.
+
+    The search for them also passes over the shards between a range and the ancestor that covers it.
+    """
+    needed = set(ended)
+    for timeline in reversed(ended):
+        trial = catalog.without_timelines(needed - {timeline})
+        with suppress(ArchiveDamaged):
+            if all(each.archived is not None for each in choose_sources(trial, system, trial.sources()[0])[0]):
+                needed.remove(timeline)
+    catalog, shards = catalog.without_timelines(needed), {shard for shard, _ in needed}
+    newest = catalog.sources()[0]
+    return catalog.with_early_ends({shard: each.time_ms for shard, each in newest.items() if shard in shards and each.last})
 
 
 def refuse_gaps(catalog: Catalog, system: SystemDocument) -> None:
@@ -92,7 +91,7 @@ def refuse_gaps(catalog: Catalog, system: SystemDocument) -> None:
         raise SourceMissing.of(shard, missing[shard])
 
 
-def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: bool) -> None:
+def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: bool) -> Catalog:
     """Lower the cuts until every hash has the newest complete source that a recovery would choose. Raises ArchiveDamaged.
 
     A shard without a gap also ends earlier if it is the only source for a child's documents. That undoes its later splits, so
@@ -105,7 +104,7 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: 
     cuts = None
     children: dict[ShardId, tuple[ShardId, RestoreSource]] = {}
     while cuts != catalog.cuts:
-        cuts, newest = dict(catalog.cuts), catalog.sources()[0]
+        cuts, newest = catalog.cuts, catalog.sources()[0]
         # If a split lies in a gap, only a base reveals the child. That base may precede a gap too.
         gapped = [shard for shard in map(ShardId, catalog.shards) if shard not in newest and shard not in catalog.divisions]
         based = based_before_gaps(catalog, gapped)
@@ -127,17 +126,18 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: 
             if nearest is None or sources[nearest] is newest.get(nearest.shard):
                 continue
             if bases := _narrow_bases(catalog, ranges, nearest.shard, own.get(nearest.shard), order.end):
-                catalog.set_aside(bases)
-                catalog.before_gaps.setdefault(order.shard, _time_before_forks(sources[nearest]))
+                catalog = catalog.excluding(bases)
+                if order.shard not in catalog.before_gaps:
+                    catalog = catalog.with_early_ends({order.shard: _time_before_forks(sources[nearest])})
             elif not latest or nearest.shard == order.shard:
-                _end_with(catalog, nearest.shard, sources[nearest])
+                catalog = _end_with(catalog, nearest.shard, sources[nearest])
             else:
                 children[order.shard] = nearest.shard, sources[nearest]
                 end = ends[nearest.shard, nearest.timeline]
                 if nearest.shard not in newest or end.place != newest[nearest.shard].place:
-                    _end_with(catalog, nearest.shard, end)
-    catalog.before_splits = list(children.values())
-    catalog.before_gaps |= {child: source.time_ms for child, (_, source) in children.items()}
+                    catalog = _end_with(catalog, nearest.shard, end)
+    catalog = replace(catalog, before_splits=tuple(children.values()))
+    return catalog.with_early_ends({child: source.time_ms for child, (_, source) in children.items()})
 
 
 def based_before_gaps(catalog: Catalog, shards: Iterable[ShardId]) -> dict[ShardId, RestoreSource]:
@@ -174,15 +174,12 @@ def _time_before_forks(source: RestoreSource) -> int:
 def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[RestoreSource]:
     """Yield the restore sources that a shard has at lower cuts."""
     for source in earlier_sources(catalog.timelines, catalog.divisions, shard):
-        cuts = ChainMap(catalog.cuts_to_end(shard, source.lineage, source.last), catalog.cuts)
+        cuts = ChainMap(catalog.cuts_to_end(shard, source.lineage, source.last), catalog.cuts)  # type: ignore[arg-type]
         with suppress(ArchiveDamaged):
             yield source_of(catalog.timelines, catalog.divisions, shard, cuts, catalog.at_ms)
 
 
-def _end_with(catalog: Catalog, shard: ShardId, source: RestoreSource) -> None:
-    children = sorted(catalog.splits)
-    catalog.cuts |= catalog.cuts_to_end(shard, source.lineage, source.last)
-    for child in children:  # a parent sorts before its children
-        if any(timeline.usable_bases for timeline in catalog.timelines.of(child).values()):
-            catalog.disregard_cut_splits(child)
-    catalog.before_gaps[shard] = min(source.time_ms, catalog.before_gaps.get(shard, source.time_ms))
+def _end_with(catalog: Catalog, shard: ShardId, source: RestoreSource) -> Catalog:
+    based = [child for child in catalog.splits if any(each.usable_bases for each in catalog.timelines.of(child).values())]
+    catalog = catalog.with_cuts(catalog.cuts_to_end(shard, source.lineage, source.last)).without_cut_splits(based)
+    return catalog.with_early_ends({shard: min(source.time_ms, catalog.before_gaps.get(shard, source.time_ms))})

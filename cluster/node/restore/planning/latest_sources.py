@@ -14,6 +14,7 @@ Invariant: no hash gets an older source than it had.
 
 from __future__ import annotations
 
+import dataclasses
 from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import count, pairwise
@@ -49,7 +50,7 @@ class LatestSource(NamedTuple):
 
 
 def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: bool) -> list[LatestSource]:
-    """Return the newest source of each shard in hash order. Call this before any fallback has lowered the cuts."""
+    """Return the newest source of each shard in hash order. `catalog` must be from before any fallback."""
     sources, missing = catalog.sources()
     sources |= based_before_gaps(catalog, missing) if before_gaps else {}
     starts = starts_of(catalog, system.metadata, sources, rivals=True)
@@ -113,11 +114,13 @@ def with_newest(
     return Layout(map_of(decided, shards), sources, histories)
 
 
-def update_gaps(catalog: Catalog, layout: Layout, newest: Sequence[LatestSource]) -> None:
+def update_gaps(catalog: Catalog, layout: Layout, newest: Sequence[LatestSource]) -> Catalog:
     """Correct `before_gaps` for the shards to which `with_newest` has given their sources back."""
     by_shard = {each.history.shard: each for each in newest}
+    ends = dict(catalog.before_gaps)
     for shard, history in layout.histories.items():
         if (given := by_shard.get(history.shard)) is not None and layout.sources[shard] is given.source:
-            catalog.before_gaps.pop(shard, None)
+            ends.pop(shard, None)
             if given.has_gap:
-                catalog.before_gaps[shard] = given.source.time_ms
+                ends[shard] = given.source.time_ms
+    return dataclasses.replace(catalog, before_gaps=ends)

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
+from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.node.restore.catalog.catalog import Archive, Catalog
 from cluster.node.restore.catalog.overlaps import Overlaps, has_taken_over, supersedes
 from cluster.node.restore.catalog.source import RestoreSource, SourceMissing, lineage_at, older_sources, source_of
@@ -119,14 +119,12 @@ def superseded_shards(archive: Archive, catalog: Catalog, system: SystemDocument
     """Return the shards that were abandoned by a recovery whose record is not archived. Raises ArchiveDamaged.
 
     They are still in the archived map, but another shard has run the later commands of their documents. The record of a
-    later recovery does not rule this out, because that recovery may have continued from the outdated map. Bases that hide
-    those commands are excluded from the catalog.
+    later recovery does not rule this out, because that recovery may have continued from the outdated map. The catalog must
+    be a result of `skip_narrowed_bases`.
     """
     if not catalog.highest_timeline:
         return set()
     layout = arrange(catalog, system)
-    if _skip_narrowed_bases(archive, catalog, system, layout):
-        layout = arrange(catalog, system)
     overlaps = Overlaps(layout.histories.values())
     found = {
         other.shard
@@ -142,12 +140,14 @@ def superseded_shards(archive: Archive, catalog: Catalog, system: SystemDocument
     return found
 
 
-def _skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocument, layout: Layout) -> bool:
+def skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocument) -> Catalog:
     """Skip the bases that hide a takeover, because a second recovery has given the range back to the abandoned shard.
 
-    Until that shard's new timeline is archived, only an older source has the range's later commands. Returns whether any base
-    was skipped.
+    Until that shard's new timeline is archived, only an older source has the range's later commands. Raises ArchiveDamaged.
     """
+    if not catalog.highest_timeline:
+        return catalog
+    layout = arrange(catalog, system)
     ranges, overlaps = ArchivedRanges(catalog, system.ranges), Overlaps(layout.histories.values())
 
     def shows_takeover(history: ArchivedHistory, older: RestoreSource) -> bool:
@@ -155,7 +155,6 @@ def _skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocum
         within = [] if wider is None else overlaps.within(wider)
         return any(each.start >= history.end and has_taken_over(archive, older, each) for each in within)
 
-    skipped = False
     for shard, history in layout.histories.items():
         source, timeline = layout.sources[shard], catalog.timelines.get((history.shard, history.timeline))
         if timeline is None or not source.lineage.parent.forks:
@@ -163,16 +162,15 @@ def _skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocum
         if timeline.segments:
             sources = [source, *older_sources(catalog.timelines, catalog.divisions, source)]
             first = next((place for place, each in enumerate(sources) if shows_takeover(history, each)), 0)
-            for base in filter(None, [each.base for each in sources[:first]]):
-                catalog.set_aside([base])
-                skipped = True
+            if bases := [each.base for each in sources[:first] if each.base is not None]:
+                catalog = catalog.excluding(bases)
             continue
-        cuts = catalog.cuts | {(history.shard, history.timeline): LogIndex(0)}
+        lowered = catalog.without_timelines([(history.shard, history.timeline)])
         with suppress(ArchiveDamaged):
-            previous = source_of(catalog.timelines, catalog.divisions, history.shard, cuts, catalog.at_ms)
+            previous = source_of(lowered.timelines, lowered.divisions, history.shard, lowered.cuts, lowered.at_ms)
             if previous.lineage == source.lineage.parent and shows_takeover(history, previous):
-                catalog.cuts, catalog.before_gaps[history.shard], skipped = cuts, previous.time_ms, True
-    return skipped
+                catalog = lowered.with_early_ends({history.shard: previous.time_ms})
+    return catalog
 
 
 def starts_of(

@@ -31,7 +31,7 @@ class ProvenRanges:
                 if name.point > end.lineage.fork:
                     owned[end.lineage].append((end.start, end.end))
                     self._ends[key].append(end.end)
-        for child, divisions in (catalog.divisions | catalog.disregarded).items():
+        for child, divisions in {**catalog.divisions, **catalog.disregarded}.items():
             for each in divisions:
                 self._limits[each.shard, each.timeline].append((each.at, (0, each.split.at)))
                 if each.born is not None:

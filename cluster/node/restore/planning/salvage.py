@@ -47,8 +47,8 @@ class _Candidate(NamedTuple):
         return self.timeline, self.history.start, self.last, -self.history.timeline, self.source.point
 
 
-def salvage(archive: Archive, catalog: Catalog, system: SystemDocument) -> Layout | None:
-    """Return a layout, or None if some hash has no source. Ranges that may end early are added to `catalog.before_gaps`.
+def salvage(archive: Archive, catalog: Catalog, system: SystemDocument) -> tuple[Catalog, Layout] | None:
+    """Return a catalog whose `before_gaps` has the ranges that may end early, and a layout. None if a hash has no source.
 
     The cuts of the catalog must reflect only the target time. Raises ArchiveDamaged.
     """
@@ -61,14 +61,15 @@ def salvage(archive: Archive, catalog: Catalog, system: SystemDocument) -> Layou
     unused = map(ShardId, count(max([*catalog.shards, *system.ranges]) + 1))
     highest_timeline = max([each.history.timeline for each in chosen.values()])
     shards, sources, histories, places = [], {SYSTEM_SHARD: newest[SYSTEM_SHARD]}, {}, {}
+    ends_ms = {}
     for start, end in pairwise([*chosen, HASH_SPACE]):
         each = chosen[start]
         shard = each.history.shard if each.history.start == start and each.history.shard not in sources else next(unused)
         shards.append(Shard(shard, start, end, 1, decided.shards[0].replicas))
         sources[shard], histories[shard], places[shard] = each.source, each.history, (each.timeline, each.last)
         if shard not in newest or newest[shard].place != places[shard] or each.timeline < highest_timeline:
-            catalog.before_gaps[shard] = restored_ms_at(archive, each.source, each.last)
-    return Layout(map_of(decided, shards), sources, histories, places)
+            ends_ms[shard] = restored_ms_at(archive, each.source, each.last)
+    return catalog.with_early_ends(ends_ms), Layout(map_of(decided, shards), sources, histories, places)
 
 
 def _candidates(archive: Archive, proven: ProvenRanges, sources: dict[ArchivedHistory, RestoreSource]) -> Iterator[_Candidate]:

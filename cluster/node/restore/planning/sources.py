@@ -7,6 +7,7 @@ entries, not from the shard map.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from copy import copy
 from dataclasses import replace
 
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
@@ -46,6 +47,12 @@ class ArchivedRanges:
             ends.append((division.shard, division.interval[1]))
         self._widest = dict(sorted(ends))
         """Each shard's highest known upper bound. A log that starts at index 1 has all documents below that bound."""
+
+    def with_sources_of(self, catalog: Catalog) -> ArchivedRanges:
+        """Return the same ranges, but with the restore sources of a catalog that excludes more bases or splits."""
+        result = copy(self)
+        result._catalog = catalog
+        return result
 
     def history(self, shard: ShardId, source: RestoreSource, start: int | None = None) -> ArchivedHistory | None:
         """Describe a restore source for the planner, without its last term. Returns None if it covers none of the shard's

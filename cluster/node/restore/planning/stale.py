@@ -26,11 +26,11 @@ Source = tuple[ArchivedHistory, RestoreSource]
 
 
 class StaleCopies:
-    """The replacements for stale copies. Create this before any fallback has lowered the cuts."""
+    """The replacements for stale copies. `catalog` must be from before any fallback has lowered the cuts."""
 
     def __init__(self, archive: Archive, catalog: Catalog, ranges: ArchivedRanges) -> None:
         self._archive = archive
-        self._cuts = dict(catalog.cuts)
+        self._cuts = catalog.cuts
         self._ranges = ranges
         self._proven = ProvenRanges(catalog)
 
