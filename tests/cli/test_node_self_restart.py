@@ -53,7 +53,7 @@ from cluster.errors import {error}
 async def ends():
     ended = asyncio.get_running_loop().create_future()
     ended.set_exception({error}("full"))
-    _end("n1", ended, told=True)
+    _end("n1", ended, stop_requested=True)
 
 asyncio.run(ends())
 """
