@@ -79,7 +79,7 @@ class Balances(WorkloadChecker):
             term, _ = self.world.consensus.committed[ShardId(shard)][index]
             self._logged_ms[name] = self.world.consensus.written_ms.get((shard, index, term), self.world.now_ms)
             self._check_refusal(name)
-        if node.core.replicas[ShardId(shard)].request_tracker._proposals.at(LogIndex(index)) is not None:
+        if node.core.replicas[ShardId(shard)].proposer.proposals.at(LogIndex(index)) is not None:
             process = (node.name, node.lives)
             self._costs[process] = self._costs.get(process, 0) + cost_of(command.channel)
 

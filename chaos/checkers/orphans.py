@@ -29,9 +29,9 @@ class Orphans(Checker):
             stream = self._stream(key)
             if self._hears(replica, key) and (stream is None or watch not in stream.watches):
                 yield f"watch {watch} of stream {key} on {name}, which has ended"
-        totals = replica.request_tracker._batcher.cache.totals
+        totals = replica.cache.totals
         asking = totals.standing if totals is not None else []
-        for key in (*replica.fanout.streams, *replica.request_tracker._reader.waiting_watches.streams, *asking):
+        for key in (*replica.fanout.streams, *replica.read_server.reader.waiting_watches.streams, *asking):
             if self._hears(replica, key) and self._stream(key) is None:
                 yield f"stream {key} in shard {replica.id}, which is closed"
 

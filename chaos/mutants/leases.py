@@ -12,7 +12,7 @@ from cluster.ids import NodeId
 from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.raft import lease
 from cluster.raft.state import State
-from cluster.shard.request_tracker import RequestTracker
+from cluster.shard.reads.read_server import ReadServer
 
 MUTANTS, mutant = collector()
 
@@ -58,7 +58,7 @@ def lease_kept_while_handing_over(patch: Patch) -> None:
     only("ledger", faults=[faults.LeaderPause, faults.LeaderCut]),
 )
 def lease_not_looked_at_again(patch: Patch) -> None:
-    def answer(request_tracker: RequestTracker, reads: Any, now_ms: float, turn: Any, expired: Any, clock: Any) -> None:
-        original(request_tracker, reads, now_ms, turn, expired, lambda: now_ms)
+    def answer(read_server: ReadServer, reads: Any, now_ms: float, turn: Any, expired: Any, clock: Any) -> None:
+        original(read_server, reads, now_ms, turn, expired, lambda: now_ms)
 
-    original = patch.set(RequestTracker, "_answer_by_lease", answer)
+    original = patch.set(ReadServer, "_answer_by_lease", answer)

@@ -23,7 +23,7 @@ from chaos.sim.gateway import Stream, UnaryStream
 from cluster.errors import DocumentExists, Overloaded
 from cluster.foundation.session.client_events import Frame
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
-from cluster.shard import request_tracker
+from cluster.shard.proposals import proposer
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -60,7 +60,7 @@ AFTERWARDS: Final = 300
 STALL_MS: Final = 150
 TRICKLE_MS: Final = 5
 """How long the leader applies nothing, and the interval between messages during that time."""
-UNAPPLIED_MAX: Final = request_tracker.UNAPPLIED_MAX
+UNAPPLIED_MAX: Final = proposer.UNAPPLIED_MAX
 """The bound in a real node, which neither a seed nor a mutant changes."""
 
 
@@ -115,7 +115,7 @@ class Overload:
         for number in range(int(LASTS_MS / EVERY_MS)):
             self._small.add(self._later(began_ms + number * EVERY_MS, "small@sim", 0))
         # A seed's bound of one unapplied entry disables pipelining, so a leader and its only follower would take turns.
-        with patch.object(request_tracker, "UNAPPLIED_MAX", max(2, request_tracker.UNAPPLIED_MAX)):
+        with patch.object(proposer, "UNAPPLIED_MAX", max(2, proposer.UNAPPLIED_MAX)):
             world.run_until(began_ms + LASTS_MS)
         worked = len(self._ran - self._small) * WORK_MS / LASTS_MS
         self._answered()
@@ -155,7 +155,7 @@ class Overload:
 
     def _check_backlog(self, leader: ShardReplica, ends_ms: float) -> None:
         def proposed() -> int:
-            entries = leader.request_tracker._proposals._waiting
+            entries = leader.proposer.proposals._waiting
             return sum(command.space == SPACE for entry in entries for command in entry.commands)
 
         self._world.run_until(ends_ms, lambda: leader.raft.commit_index - leader.applied >= UNAPPLIED_MAX, 1.0)

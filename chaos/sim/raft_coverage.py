@@ -29,8 +29,8 @@ from cluster.raft.events import (
 )
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, SnapshotOffer, TimeoutNow
 from cluster.raft.state import State
+from cluster.shard.reads.read_server import ReadServer
 from cluster.shard.reads.reader import WaitingReads
-from cluster.shard.request_tracker import RequestTracker
 
 PATHS: dict[str, str] = {
     "appends_behind_snapshots": "an append began before what its follower's log still holds",
@@ -74,7 +74,7 @@ _LIVENESS = frozenset((LivenessChanged, LeaderLost))
 @contextmanager
 def observed(marks: Counter[str]) -> Iterator[None]:
     """Count the paths of every Raft core's steps in `marks`, inside the block."""
-    step, answer, ask_again = Raft.step, RequestTracker._answer_by_lease, WaitingReads.ask_again
+    step, answer, ask_again = Raft.step, ReadServer._answer_by_lease, WaitingReads.ask_again
 
     def observed_step(core: Raft, event: Event, now_ms: float) -> Effects:
         before = _Before(core._state, event, now_ms)
@@ -82,9 +82,9 @@ def observed(marks: Counter[str]) -> Iterator[None]:
         before.compare(core._state, effects, marks)
         return effects
 
-    def observed_answer(request_tracker: RequestTracker, *arguments: object) -> None:
+    def observed_answer(read_server: ReadServer, *arguments: object) -> None:
         late = marks["lease_answers_late"]
-        answer(request_tracker, *arguments)  # type: ignore[arg-type]
+        answer(read_server, *arguments)  # type: ignore[arg-type]
         if marks["lease_answers_late"] == late:
             marks["lease_reads_served"] += 1
 
@@ -92,7 +92,7 @@ def observed(marks: Counter[str]) -> Iterator[None]:
         marks["lease_answers_late"] += 1
         ask_again(reads, *arguments)  # type: ignore[arg-type]
 
-    places = ((Raft, "step"), (RequestTracker, "_answer_by_lease"), (WaitingReads, "ask_again"))
+    places = ((Raft, "step"), (ReadServer, "_answer_by_lease"), (WaitingReads, "ask_again"))
     observers = (observed_step, observed_answer, observed_ask_again)
     for (place, name), observer in zip(places, observers, strict=True):
         setattr(place, name, observer)

@@ -98,7 +98,7 @@ def _apply_some(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expire
 
 def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, now_ms: float, turn: ReadyBuilder) -> bool:
     """Apply one entry. Return False if it cannot be applied now; `replica.health` has the reason."""
-    proposed = replica.request_tracker.proposed_at(index, term)
+    proposed = replica.proposer.proposed_at(index, term)
     try:
         if payload[0] == SPLIT_MARK:
             if replica.cache.parked:
@@ -125,10 +125,10 @@ def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: by
     for interrupted in replica.applier.interrupted:
         parking.park(replica, interrupted, turn)
     if proposed is not None:
-        replica.request_tracker.applied(proposed, turn)
+        replica.proposer.applied(proposed, turn)
     for live in changed:
         replica.fanout.changed(live)
-        replica.request_tracker.changed(live, turn)
+        replica.leader_tasks.applied(live, turn)
         if replica.on_metadata is not None and live.id.key == SYSTEM_KEY:
             replica.on_metadata(live, turn)
             turn.complete = len(turn.batch.operations)  # the callback may have added writes for other shards
@@ -175,9 +175,8 @@ def _stop_apply(
 
 def _rewind(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
     """Replay the log from the checkpoints, as after a restart, because the cache was discarded in the middle of an entry."""
-    replica.request_tracker.clock.raise_to(replica.applier.now_ms, now_ms)
-    replica.request_tracker.stop_leading()
-    replica.request_tracker.answer_all(turn)
+    replica.proposer.clock.raise_to(replica.applier.now_ms, now_ms)
+    replica.request_tracker.stop_leading(turn)
     replica.applied = replica.log.snapshot.index
     replica.cache.lineage = replica.raft.configuration_at(replica.applied).lineage
     replica.split_staging = replica.cache.on_change = None

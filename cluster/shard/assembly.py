@@ -35,8 +35,7 @@ from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader, ReaderDependencies
 from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
-from cluster.shard.replica import ShardReplica
-from cluster.shard.request_tracker import TrackerDependencies
+from cluster.shard.replica import NodeServices, ShardReplica
 from cluster.shard.scheduling.read_scheduler import ReadScheduler
 from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Engine
@@ -66,7 +65,7 @@ class Dependencies:
     applier: ApplierDependencies
     batcher: BatcherDependencies
     reader: ReaderDependencies
-    tracker: TrackerDependencies
+    services: NodeServices
     random: random.Random
     raft: RaftConfig
     on_failure: Callable[[HandlerFailure], None]
@@ -176,7 +175,7 @@ def open_replica(
     voters = _Voters(raft, members, around.programs.compilations, around.files)
     applier = Applier(shard.shard, cache, history, around.applier, around.on_failure, AppliedDigest(applied))
     cache.observer = applier
-    cache.reads = ReadScheduler(around.tracker.scheduler, shard.shard)
+    cache.reads = ReadScheduler(around.services.scheduler, shard.shard)
     fanout = Fanout(applier, shard.shard, around.watch_group_limits, around.reader.work, cache.reads)
     # In a restored cluster, histories start at a base backup.
     begins_late = around.metadata.settings.cuts_history or raft.configuration.recovered
@@ -200,7 +199,7 @@ def open_replica(
         metadata=around.metadata,
         programs=around.programs,
         files=around.files,
-        tracker=around.tracker,
+        services=around.services,
         compaction=around.compaction,
         now_ms=now_ms,
         on_metadata=on_metadata,

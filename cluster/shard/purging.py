@@ -156,11 +156,11 @@ class Proposer:
             floors = merged(floors, {space: purges.floor_of(record, cache.lineage, deleted=space in replica.metadata.deleted)})
         cache.proposed_floors = merged(cache.proposed_floors, floors)
         self._advance_time()
-        return replica.request_tracker.propose_now(list(map(purges.command, records)), self._clock(), self._turn) is not None
+        return replica.proposer.propose_now(list(map(purges.command, records)), self._clock(), self._turn) is not None
 
     def _advance_time(self) -> None:
         """Give the next entry the current time. With that of the previous entry, a restore to a time in between would purge."""
-        self._replica.request_tracker.clock.keep(self._clock(), self._stamp())
+        self._replica.proposer.clock.keep(self._clock(), self._stamp())
 
 
 class Sweeper:

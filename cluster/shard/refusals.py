@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from cluster.errors import ClusterError, NotLeader, StorageDamaged, StorageError, Unavailable
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Failure, Operation, Reply
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 
+if TYPE_CHECKING:
+    from cluster.shard.replica import ShardReplica
+
 UNREADABLE = Unavailable("this replica cannot read its stored state; retry to reach another replica", retry_after_ms=100)
 """The client's error for an unreadable checkpoint. It has no details, because another replica can serve the retry."""
+
+
+def not_leader(replica: ShardReplica) -> ClusterError:
+    """Return the error of a replica that does not serve as the leader."""
+    if cause := replica.health.halted or replica.health.failed:
+        return Unavailable(f"shard {replica.id} is halted on this node: {cause}", retry_after_ms=500)
+    message = f"node {replica.node} is not the leader of shard {replica.id}"
+    return NotLeader(message, leader=replica.leader_node or "", shard=replica.id)
 
 
 def silent_gateway() -> Unavailable:

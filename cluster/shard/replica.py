@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection
+from dataclasses import dataclass
 
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, PositionRewound, StorageDamaged
 from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
@@ -34,6 +35,7 @@ from cluster.raft.events import (
     Transfer,
 )
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, RequestVote, SnapshotMeta, TimeoutNow
+from cluster.shard.accounting.traces import Traces
 from cluster.shard.apply.applier import Applier
 from cluster.shard.apply_loop import apply_committed
 from cluster.shard.archive_progress import LogHold
@@ -55,22 +57,36 @@ from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.parked import ParkedState
+from cluster.shard.model.usage import Usage
 from cluster.shard.persistence import slicing
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import ShardMetadata, StoredShard
 from cluster.shard.persistence.split_data import SplitStaging
 from cluster.shard.proposals.batcher import Batcher
+from cluster.shard.proposals.leader_tasks import LeaderTasks
+from cluster.shard.proposals.proposer import Proposer
 from cluster.shard.reads.fanout import Fanout
+from cluster.shard.reads.read_server import ReadServer
 from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.totals import Totals
 from cluster.shard.removal import is_on_disk, short_log_of, tell_removed
-from cluster.shard.request_tracker import RequestTracker, TrackerDependencies
+from cluster.shard.request_tracker import RequestTracker
+from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.slewed_clock import SlewedClock
 from cluster.shard.split import Child, is_unconfirmed
 from cluster.shard.storage.log import ShardLog
 
 _NEVER = float("inf")
 LEADERS_KEPT = 4
+
+
+@dataclass(frozen=True, slots=True)
+class NodeServices:
+    """The node-wide services that the parts of a replica use. All replicas of a node share one instance to save memory."""
+
+    usage: Usage
+    scheduler: Scheduler
+    traces: Traces
 
 
 class ShardReplica:
@@ -105,6 +121,7 @@ class ShardReplica:
         "interval_changed",
         "isolation_ready",
         "isolations",
+        "leader_tasks",
         "log",
         "log_size",
         "malformed_messages",
@@ -113,13 +130,16 @@ class ShardReplica:
         "node",
         "on_metadata",
         "programs",
+        "proposer",
         "raft",
+        "read_server",
         "recent_leaders",
         "replay_to",
         "replica",
         "request_tracker",
         "resting",
         "retention",
+        "services",
         "shard",
         "snapshots_wanted",
         "split_staging",
@@ -146,7 +166,7 @@ class ShardReplica:
         metadata: MetadataCache,
         programs: ProgramCache,
         files: Files,
-        tracker: TrackerDependencies,
+        services: NodeServices,
         compaction: CompactionConfig,
         now_ms: float,
         on_metadata: Callable[[LiveDocument, ReadyBuilder], None] | None = None,
@@ -190,8 +210,11 @@ class ShardReplica:
         self.fanout = fanout
         self.applier = applier
         self.on_metadata = on_metadata
-        clock = SlewedClock(stored.metadata().now_ms, now_ms)
-        self.request_tracker = RequestTracker(self, batcher, applier, reader, fanout, clock, tracker)
+        self.services = services
+        self.request_tracker = RequestTracker(self)
+        self.proposer = Proposer(self, batcher, SlewedClock(stored.metadata().now_ms, now_ms))
+        self.read_server = ReadServer(self, reader)
+        self.leader_tasks = reader.leader_tasks = LeaderTasks(self)
 
         self._compaction = compaction
         self.log_size = LogSize(self.applied, compaction.segment_bytes)
@@ -286,11 +309,11 @@ class ShardReplica:
     @property
     def time_ms(self) -> int:
         """The shard's time, which is the lower bound for the timestamp of any later proposal."""
-        return self.request_tracker.time_ms
+        return max(self.proposer.clock.last_ms, self.applier.now_ms)
 
     def time_at(self, now_ms: float, wall_ms: float) -> int:
         """Return the timestamp that a command would get now. `wall_ms` is the leader's estimate of the wall clock."""
-        return self.request_tracker.clock.read(now_ms, wall_ms)
+        return self.proposer.clock.read(now_ms, wall_ms)
 
     @property
     def deadline_ms(self) -> float:
@@ -318,7 +341,7 @@ class ShardReplica:
     @property
     def due_ms(self) -> float:
         """The Unix time in milliseconds at which the next alarm or ask is due. Only the leader proposes them."""
-        return self.request_tracker.due_ms if self.leads and self.health.may_propose else _NEVER
+        return self.proposer.due_ms if self.leads and self.health.may_propose else _NEVER
 
     @property
     def at_rest(self) -> bool:
@@ -355,12 +378,12 @@ class ShardReplica:
     @property
     def is_used(self) -> bool:
         """Whether clients may be waiting for this replica to apply entries."""
-        return self.leads or self.request_tracker.reads_wait or bool(self.fanout.documents)
+        return self.leads or self.read_server.waiting.waits or bool(self.fanout.documents)
 
     @property
     def answers_wait(self) -> bool:
         """Whether `apply` has work even without new entries: waiting reads, unserved viewers, parked documents or slices."""
-        return self.request_tracker.answerable(self.applied) or bool(self.catching_up or self.cache.slicing)
+        return self.read_server.answerable(self.applied) or bool(self.catching_up or self.cache.slicing)
 
     @property
     def needs_housekeeping(self) -> bool:
@@ -417,21 +440,21 @@ class ShardReplica:
         self.fanout.reads.wake()
         self.request_tracker.take(now_ms, wall_ms, turn)
         self._note_damage(turn)
-        self.request_tracker.order_replies(turn)
-        self.request_tracker.ask(now_ms, turn)
+        self.read_server.order_replies(turn)
+        self.read_server.ask(now_ms, turn)
 
     def _advance_scans(self, totals: Totals, now_ms: float, turn: ReadyBuilder) -> None:
         """Continue computing the aggregates that clients have queried or are watching."""
         try:
             if totals.advance_scans(now_ms):
-                self.request_tracker.ask_again()
+                self.read_server.waiting.release_all()
         except CodeMissing:
-            self.request_tracker.ask_again()  # the waiting queries receive the error when they rerun
+            self.read_server.waiting.release_all()  # the waiting queries receive the error when they rerun
         except StorageDamaged as error:
             self.found_unreadable(error.message, turn)
         except ApplyHalted as error:
             self._halt(error, turn)
-        self.request_tracker.queue_due_questions()
+        self.read_server.queue_due_questions()
 
     def _process(self, sender: ReplicaId, message: Message, now_ms: float, turn: ReadyBuilder) -> None:
         kind = type(message)
@@ -498,7 +521,7 @@ class ShardReplica:
         if self._removed and effects.committed is not None:
             tell_removed(self, self._removed, turn)
         if effects.reads_ready or effects.reads_leased or effects.reads_refused:
-            self.request_tracker.confirm_reads(effects, turn)
+            self.read_server.confirm_reads(effects, turn)
         turn.round_needed |= effects.round_needed
         if effects.snapshot_to:
             self.snapshots_wanted = self.snapshots_wanted + effects.snapshot_to
@@ -558,8 +581,7 @@ class ShardReplica:
                 self.amnesia.elected(self.raft)
         if self.leads and self.request_tracker.led_term in (None, self.raft.term):
             return
-        self.request_tracker.stop_leading()
-        self.request_tracker.answer_all(turn)
+        self.request_tracker.stop_leading(turn)
 
     def note_leader(self) -> None:
         """Record the leader of the current term.
@@ -613,16 +635,16 @@ class ShardReplica:
             if self.fanout.unfinished:
                 return
         apply_committed(self, now_ms, turn, expired)
-        self.request_tracker.clock.raise_to(self.applier.now_ms, now_ms)
+        self.proposer.clock.raise_to(self.applier.now_ms, now_ms)
         self.fanout.flush(turn, expired)
         if self.fanout.unfinished:
-            self.request_tracker.order_replies(turn)
+            self.read_server.order_replies(turn)
             return
         if self.health.may_lead:
-            self.request_tracker.answer_reads(self.applied, now_ms, turn, expired, clock)
-        self.request_tracker.run_deferred(turn)
+            self.read_server.answer_reads(self.applied, now_ms, turn, expired, clock)
+        self.read_server.run_deferred(turn)
         self._note_damage(turn)
-        self.request_tracker.order_replies(turn)
+        self.read_server.order_replies(turn)
         begins = (
             self.leads and self.request_tracker.led_term is None and self.applied == self.raft.applied_index
         )  # not during a replay
@@ -663,7 +685,7 @@ class ShardReplica:
         Watches of this document end, because they may have shown an incorrect state.
         """
         self.health = self.health.after(HealthEvent.DIVERGENCE_FOUND, what)
-        self.request_tracker.refuse_reads(turn)
+        self.read_server.refuse_reads(turn)
         self.fanout.end_document(
             document, PositionRewound(f"{document} has diverged on this replica and is being repaired from the others"), turn
         )
@@ -771,7 +793,7 @@ class ShardReplica:
             self.raft.applied_to(meta.index)
         self._compact_looked_at = meta.index
         self.applier.now_ms = 0
-        self.request_tracker.clock.raise_to(metadata.now_ms, now_ms)
+        self.proposer.clock.raise_to(metadata.now_ms, now_ms)
         self.health = self.health.after(HealthEvent.SNAPSHOT_INSTALLED)
         self.replay_to = meta.index
         self.isolations.snapshot_installed(meta.index, turn.batch)

@@ -70,7 +70,7 @@ def obstacle(replica: ShardReplica) -> str:
     raft, staging = replica.raft, replica.split_staging
     if not replica.serves or replica.request_tracker.led_term is None or not replica.health.may_propose:
         return "its leader is catching up"
-    if replica.request_tracker.splitting:
+    if replica.proposer.proposals.has_split:
         return "the split entry is in flight"
     if staging is None or not staging.ready:
         return "documents are being copied"
@@ -90,7 +90,7 @@ def propose(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> bool:
     staging = replica.split_staging
     assert staging is not None, "the split was prepared"
     entry = SplitEntry(SEMANTICS_MIN, staging.split, staging.end, voters_alone(replica.raft.configuration))
-    return replica.request_tracker.propose_split(encode_split(entry), now_ms, turn)
+    return replica.proposer.propose_split(encode_split(entry), now_ms, turn)
 
 
 def voters_alone(configuration: Configuration) -> Configuration:

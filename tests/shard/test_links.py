@@ -12,6 +12,7 @@ from cluster.documents.handlers.links import Update
 from cluster.documents.runtime import NO_LINK_USES
 from cluster.foundation.session.operations import Delta, Kind
 from cluster.ids import DocumentId, Principal
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.link_freshness import LinkFreshness
 from cluster.shard.proposals import links as proposals
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, OPENED_AT_ONCE, PAUSE_MS, Links, pause_after
@@ -78,7 +79,7 @@ def test_a_document_that_freezes_with_two_updates_in_flight_stops_following_its_
     commands = links.take(0.0)
     assert [command.payload for command in commands] == updates
     room.frozen = "poison"
-    links.concluded(commands)
+    links.concluded(commands, [], ReadyBuilder())
     assert followed(links) == 0
 
 
@@ -102,7 +103,7 @@ def test_an_update_that_went_around_a_cycle_waits_even_if_an_earlier_one_is_appl
         links.arrived([Delta(1, 0, -1, 1, index, True, body)], 0.0)
         if not hops:
             first = links.take(0.0)
-    links.concluded(first)
+    links.concluded(first, [], ReadyBuilder())
     assert links.take(PAUSE_MS - 1) == []
     assert len(links.take(PAUSE_MS)) == 1
 
@@ -137,7 +138,7 @@ def test_a_source_that_is_followed_again_waits_for_the_update_in_flight() -> Non
     links.arrived([Delta(2, 0, -1, 1, 3, True, newer)], 0.0)
     assert links.take(0.0) == []
     room.instance.links.lacks = lambda payload: payload == newer
-    links.concluded(on_its_way)
+    links.concluded(on_its_way, [], ReadyBuilder())
     assert [command.payload for command in links.take(0.0)] == [newer]
 
 
@@ -183,7 +184,7 @@ def test_a_turn_lasts_until_the_pause_of_an_update_is_over(monkeypatch: pytest.M
     assert links.take(LATER_MS) == []
     commands = links.take(pause_after(hops))
     assert [command.payload for command in commands] == [update]
-    links.concluded(commands)
+    links.concluded(commands, [], ReadyBuilder())
     links.take(pause_after(hops) + LATER_MS)
     assert (links.operations[-1].kind, links.operations[-1].key) == (Kind.WATCH, "c")
 
@@ -236,7 +237,7 @@ def test_a_source_is_followed_again_if_its_value_was_dropped_while_the_link_was_
             room.answer("sit", host="", members=["bob"])
         room.fire(command.channel, command.payload, Principal("system:link", "moot"))
         room.answer("sit", host="", members=["ann", "bob"])
-        links.concluded([command])
+        links.concluded([command], [], ReadyBuilder())
         links.changed(live)
     links.take(0.0)
     watches = [each for each in links.operations if each.key == "ann" and each.kind == Kind.WATCH]

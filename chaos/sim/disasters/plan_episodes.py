@@ -459,7 +459,7 @@ async def overwritten_split(stage: EpisodeContext) -> None:
 def propose_burst(core: NodeCore, now_ms: float) -> None:
     """Make the leader propose several empty entries in one batch, as it does with real entries under load."""
     replica = core.replicas[FIRST]
-    payload, _, _ = replica.request_tracker._batcher.entry_of([], replica.request_tracker.time_ms)
+    payload, _, _ = replica.proposer.batcher.entry_of([], replica.time_ms)
     replica.handle(Propose([payload] * BURST_ENTRIES), now_ms, core._turn)
     core.replica_changed(replica, now_ms)
 

@@ -20,7 +20,7 @@ from cluster.node.core.clients.streams import WATCHES_PER_STREAM_MAX
 from cluster.node.core.node_core import NodeCore
 from cluster.node.transport.tcp_local import SILENCE_MS_MAX
 from cluster.shard.accounting.recent_work import SLICE_S, SLICES, Part, Summary
-from cluster.shard.proposals.asks import Progress, QueueName
+from cluster.shard.proposals.asks import Asks, Progress, QueueName
 
 SHOWN_MAX: Final = 5
 HANDLERS_SHOWN_MAX: Final = 10
@@ -70,8 +70,8 @@ def recent_work(context: AdminContext, caller: str) -> Row:
 def workers_at_work(core: NodeCore, wall_ms: float) -> dict[QueueName, Progress]:
     """Return the progress of each worker queue, summed over the shards that this node leads."""
     found: dict[QueueName, Progress] = {}
-    for replica in core.replicas.values():
-        for name, progress in replica.request_tracker.workers(wall_ms).items():
+    for asks, time_ms in _dispatchers(core, wall_ms):
+        for name, progress in asks.progress(time_ms).items():
             found.setdefault(name, Progress()).add(progress)
     return found
 
@@ -120,9 +120,16 @@ def _backing_off(core: NodeCore, *, sees_names: bool) -> Iterator[tuple[Name, Ro
         yield each.document, {"cause": cause, "failures": each.failures, "delay_ms": math.ceil(each.delay_ms)}
 
 
+def _dispatchers(core: NodeCore, wall_ms: float) -> Iterator[tuple[Asks, float]]:
+    """Yield the `Asks` of the shards that this node leads, each with its shard's current time."""
+    for replica in core.replicas.values():
+        if (asks := replica.leader_tasks.find(Asks)) is not None:
+            yield asks, max(wall_ms, replica.time_ms)
+
+
 def _stalled_asks(core: NodeCore, wall_ms: float, *, sees_names: bool) -> Iterator[tuple[Name, Row]]:
     """Yield the stalled asks of the shards that this node leads, the oldest first."""
-    stalled = [each for replica in core.replicas.values() for each in replica.request_tracker.stalled_asks(wall_ms)]
+    stalled = [each for asks, time_ms in _dispatchers(core, wall_ms) for each in asks.stalled(time_ms)]
     for each in sorted(stalled, key=lambda each: -each.waiting_ms):
         principal = each.principal if sees_names else ""
         yield each.document, {"principal": principal, "waiting_ms": round(each.waiting_ms), "attempts": each.attempts}

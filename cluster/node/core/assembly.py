@@ -57,8 +57,7 @@ from cluster.shard.proposals.batcher import BatcherDependencies
 from cluster.shard.reads.connections import GRACE_MS
 from cluster.shard.reads.reader import ReaderDependencies
 from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
-from cluster.shard.replica import ShardReplica
-from cluster.shard.request_tracker import TrackerDependencies
+from cluster.shard.replica import NodeServices, ShardReplica
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage import refused_heals
 from cluster.shard.storage.bundles import BundleStore
@@ -189,7 +188,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
             metadata, programs, usage, traces, uploaded_files, around.entropy, around.on_failure, scheduler
         ),
         reader=ReaderDependencies(metadata, programs, around.work, uploaded_files, around.connection_grace_ms, around.clock),
-        tracker=TrackerDependencies(metadata, usage, scheduler, traces),
+        services=NodeServices(usage, scheduler, traces),
         random=around.random,
         raft=around.raft,
         on_failure=around.on_failure,

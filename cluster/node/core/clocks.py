@@ -189,7 +189,7 @@ class Clocks:
         if self._doubted:
             wall_ms = 1 << 50
             ahead_ms = float(self.stamp(replica, wall_ms) - wall_ms)
-        slewed_ms = replica.request_tracker.clock.reaches_ms(time_ms) + self._exact_ms
+        slewed_ms = replica.proposer.clock.reaches_ms(time_ms) + self._exact_ms
         return min(time_ms - ahead_ms, math.floor(slewed_ms) + 1)
 
     def resign(self, replica: ShardReplica, answers: Callable[[NodeId], bool], now_ms: float, turn: ReadyBuilder) -> None:

@@ -1,5 +1,6 @@
 """The leader's write path: everything that happens to a command before it enters the log.
 
+proposer.py            proposes entries, and follows them until they are applied
 admission.py           fair queuing and load shedding for commands
 batcher.py             validates operations and batches them into entries
 in_flight.py           proposed entries that are not yet applied, and their waiting clients

@@ -8,48 +8,68 @@ operations are rejected.
 Invariant: every queued operation receives exactly one reply. Operations on the same document keep their order.
 
 Invariant: no command that would change a document is logged between its offload and its reload, because the stub would reject
-it and a restored cluster would run it. `RequestTracker` proposes these commands last in their batch, and starts no other batch
-until they are applied. From then on, the batcher and the leader's tasks see the stub.
+it and a restored cluster would run it. `Proposer` proposes these commands last in their batch, and starts no other batch
+until they are applied. An earlier command cancels the offload. Afterward, the batcher and the leader's tasks see the stub.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
 
-from cluster.errors import Overloaded
-from cluster.foundation.session.operations import Operation
+from cluster.errors import ClusterError, Overloaded, Unavailable
+from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import Name
 from cluster.shard.apply.cold_storage import COLD_STORAGE_KINDS
-from cluster.shard.messages.ready import StreamKey
+from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, LogCommand
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.proposals.leader_task import LeaderTask
 from cluster.shard.proposals.waiting_operations import WaitingOperations
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
+from cluster.shard.refusals import not_leader, refuse, refuse_all
+
+if TYPE_CHECKING:
+    from cluster.shard.replica import ShardReplica
 
 WAITING_MAX: Final = 1_024
 """The maximum number of operations per shard that wait for cold documents."""
 
 
-class ColdStorageQueue:
+class ColdStorageQueue(LeaderTask):
     """A leader's queue of operations that wait for cold documents, and of commands that offload or reload documents.
 
     It is created when a document is first offloaded or a cold document is first requested, and it is dropped when leadership
     ends.
 
+    retry: requeues operations whose wait is over.
     commands: the commands to propose next.
     """
 
-    __slots__ = ("_cache", "_coming", "_waiting", "commands")
+    __slots__ = ("_coming", "_retry", "_waiting", "commands")
 
-    def __init__(self, cache: DocumentCache, watches: WaitingWatches) -> None:
-        self._cache = cache
+    def __init__(self, cache: DocumentCache, watches: WaitingWatches, retry: Callable[[list[Waiting]], None]) -> None:
+        super().__init__(cache)
+        self._retry = retry
         self._waiting = WaitingOperations(watches, WAITING_MAX)
         self._coming: set[Name] = set()
         """Documents whose reload command is in flight."""
         self.commands: list[LogCommand] = []
 
-    def __len__(self) -> int:
-        return len(self._waiting)
+    @classmethod
+    def begin(cls, replica: ShardReplica) -> ColdStorageQueue:
+        """See LeaderTask."""
+        return cls(replica.cache, replica.read_server.reader.waiting_watches, replica.request_tracker.retry)
+
+    @property
+    def urgent(self) -> bool:
+        """See LeaderTask."""
+        return bool(self.commands)
+
+    @property
+    def awaited(self) -> bool:
+        """See LeaderTask."""
+        return bool(self._waiting)
 
     def wait(self, stream: StreamKey, operation: Operation) -> None:
         """Queue an operation until its document is loaded. Raises Overloaded."""
@@ -73,7 +93,7 @@ class ColdStorageQueue:
         else:
             self._coming.update(names)
 
-    def take(self) -> list[LogCommand]:
+    def take_barrier(self) -> list[LogCommand]:
         """Dequeue the commands for the next entry."""
         size, count = 0, 0
         for command in self.commands[:COMMANDS_MAX]:
@@ -84,11 +104,10 @@ class ColdStorageQueue:
         taken, self.commands = self.commands[:count], self.commands[count:]
         return taken
 
-    def concluded(self, commands: list[LogCommand]) -> list[Waiting]:
-        """Handle commands that were applied or that Raft rejected. Returns the waiting operations, which must be retried."""
-        if not commands or commands[0].kind not in COLD_STORAGE_KINDS:  # an entry that only advances the time has no commands
-            return []
-        return self.release(self._forget(commands))
+    def concluded(self, commands: list[LogCommand], replies: list[Reply], turn: ReadyBuilder) -> None:
+        """Retry the operations that waited for these commands, which were applied or which Raft rejected."""
+        if commands and commands[0].kind in COLD_STORAGE_KINDS:  # an entry that only advances the time has no commands
+            self.retry(self._forget(commands))
 
     def withdraw(self) -> list[Name]:
         """Drop the commands that are not yet proposed, and return their documents, which stay where they are."""
@@ -103,12 +122,42 @@ class ColdStorageQueue:
         self._coming.difference_update(names)
         return names
 
-    def release(self, names: list[Name]) -> list[Waiting]:
-        """Remove and return the operations that wait for these documents."""
-        return self._waiting.release(names)
+    def retry(self, names: list[Name]) -> None:
+        """Retry the operations that wait for these documents, for which no reload is pending."""
+        self._retry(self._waiting.release(names))
 
-    def end(self) -> list[Waiting]:
+    def fail(self, names: list[Name], error: ClusterError, turn: ReadyBuilder) -> None:
+        """Fail the operations that wait for these documents, which cannot be reloaded now."""
+        refuse_all([(stream, [operation]) for stream, operation in self._waiting.release(names)], error, turn)
+
+    def end(self, error: ClusterError, leader: str, turn: ReadyBuilder) -> list[Waiting]:
         """Remove and return all operations, because this replica is no longer the leader or may not serve."""
         self._cache.offloading = {}
         self._cache.wanted = {}
         return self._waiting.release_all()
+
+
+def await_reloads(replica: ShardReplica, cold: list[Waiting], turn: ReadyBuilder) -> None:
+    """Queue operations on cold documents until the documents are loaded from the archive."""
+    for stream, operation in cold:
+        try:
+            if not replica.serves:
+                raise not_leader(replica)
+            if replica.archive is None:
+                raise Unavailable(
+                    f"{operation.space}/{operation.key} is in the archive, but node {replica.node} has no archive; "
+                    "set the same `archive` on all nodes",
+                    retry_after_ms=1_000,
+                )
+            replica.leader_tasks.get(ColdStorageQueue).wait(stream, operation)
+        except ClusterError as error:
+            refuse(stream, operation, error, turn)
+
+
+def is_used(replica: ShardReplica, name: Name, since_ms: float) -> bool:
+    """Whether a document is watched, subscribed to or held, has queued jobs, or was used after `since_ms`."""
+    cache, live = replica.cache, replica.cache.peek(*name)
+    if live is not None and (live.touched_ms > since_ms or live.first_unsaved):
+        return True
+    permits = replica.proposer.proposals.permits
+    return name in cache.held or replica.fanout.shows(name) or (permits is not None and name in permits.jobs)

@@ -9,19 +9,36 @@ from scratch, and two leaders may safely propose the same command.
 
 from __future__ import annotations
 
+import enum
 import math
-from typing import Final, Self
+from typing import TYPE_CHECKING, ClassVar, Final, Self
 
+from cluster.errors import ClusterError
 from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Cause, Delta, Operation, Reply
-from cluster.ids import Term
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.causes import newest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
-from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.reads.waiting_watches import Waiting
+from cluster.shard.scheduling.permits import Job
+
+if TYPE_CHECKING:
+    from cluster.shard.replica import ShardReplica
 
 PREPARED_AT_ONCE: Final = 256
 """The number of commands that a task builds in one step. Admission control decides when they run."""
+
+
+class Occasion(enum.IntEnum):
+    """Why the tasks are notified of a document. Each occasion implies the lower ones."""
+
+    LOADED = enum.auto()
+    USED = enum.auto()
+    """A client has used the document, and the leader is checking it (`DocumentCache.touched`)."""
+    APPLIED = enum.auto()
+    """Commands have run on the document."""
 
 
 class LeaderTask:
@@ -35,6 +52,11 @@ class LeaderTask:
 
     __slots__ = ("_cache", "causes", "grants", "operations")
 
+    occasion: ClassVar[Occasion] = Occasion.LOADED
+    """The lowest occasion on which `concerns` and `changed` are called."""
+    restarts: ClassVar[bool] = False
+    """Whether a new instance starts right after `end` if the replica is still the leader."""
+
     def __init__(self, cache: DocumentCache) -> None:
         self._cache = cache
         self.operations: list[Operation] = NO_ITEMS
@@ -42,13 +64,13 @@ class LeaderTask:
         self.grants: list[tuple[int, int]] = NO_ITEMS
 
     @classmethod
-    def begin(cls, cache: DocumentCache, term: Term, metadata: MetadataCache) -> Self:
-        """Create the task for the leader of this term."""
-        return cls(cache)
+    def begin(cls, replica: ShardReplica) -> Self:
+        """Create the task for this leader."""
+        return cls(replica.cache)
 
     @staticmethod
     def concerns(live: LiveDocument) -> bool:
-        """Return whether this document needs the task. It is called after every change, so it must be cheap."""
+        """Return whether this document needs the task. Until the task runs, it is called after every change."""
         return False
 
     @staticmethod
@@ -71,8 +93,26 @@ class LeaderTask:
         """When `take` next has work to do, by this node's clock."""
         return math.inf
 
-    def changed(self, live: LiveDocument) -> None:
-        """Handle a document that was loaded, or changed by a command."""
+    @property
+    def due_ms(self) -> float:
+        """When `take` or `step` next has work to do, in the shard's time."""
+        return math.inf
+
+    @property
+    def step_ms(self) -> float:
+        """When `step` next has work, by this node's clock. Only this time also wakes a leader that cannot propose."""
+        return math.inf
+
+    @property
+    def awaited(self) -> bool:
+        """Whether the task holds operations that may include watches, which must end when their gateway is gone."""
+        return False
+
+    def changed(self, live: LiveDocument, turn: ReadyBuilder) -> None:
+        """Handle a document that was loaded, used or changed. See `occasion`."""
+
+    def step(self, now_ms: float, time_ms: int, turn: ReadyBuilder) -> None:
+        """Do the work that needs no entry. It is called in every step of the replica, unless all tasks are at rest."""
 
     def take(self, now_ms: float, time_ms: int) -> list[LogCommand]:
         """Return the commands that are due, at most about `PREPARED_AT_ONCE`. `time_ms` is the shard's time.
@@ -81,12 +121,41 @@ class LeaderTask:
         """
         return []
 
+    def take_jobs(self, now_ms: float, time_ms: int) -> list[Job]:
+        """Return the commands of `take` as jobs. A task that needs its commands' replies overrides this to number them."""
+        if not (commands := self.take(now_ms, time_ms)):
+            return NO_ITEMS
+        causes = newest(self.causes)
+        return [Job(command, 0, causes) for command in commands]
+
+    def take_barrier(self) -> list[LogCommand]:
+        """Return commands for a separate entry that bypasses admission control and ends the batch.
+
+        No other batch starts until that entry is applied.
+        """
+        return NO_ITEMS
+
+    def is_stale(self, command: LogCommand) -> bool:
+        """Return whether a background command that has waited in the admission queue must be withdrawn."""
+        return False
+
     def arrived(self, events: list[Reply | Delta], now_ms: float) -> None:
         """Handle responses from the leaders of other documents."""
 
-    def concluded(self, commands: list[LogCommand]) -> None:
-        """Handle applied commands, which may include commands that this task did not propose."""
+    def concluded(self, commands: list[LogCommand], replies: list[Reply], turn: ReadyBuilder) -> None:
+        """Handle applied commands, which may include commands that this task did not propose.
 
-    def refused(self, commands: list[LogCommand], now_ms: float) -> None:
+        replies: the replies to the leader's own commands.
+        """
+
+    def refused(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> None:
         """Handle commands that Raft rejected, or that were withdrawn from the queue."""
-        self.concluded(commands)
+        self.concluded(commands, NO_ITEMS, turn)
+
+    def end(self, error: ClusterError, leader: str, turn: ReadyBuilder) -> list[Waiting]:
+        """Stop, because the replica no longer serves. Fail each waiting operation, or return it to be redirected.
+
+        error: why the replica does not serve.
+        leader: the leader's node, or empty if it is unknown.
+        """
+        return NO_ITEMS

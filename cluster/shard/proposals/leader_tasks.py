@@ -6,97 +6,191 @@ Most shards need only some tasks. A task starts when a document first needs it, 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from cluster.ids import Term
-from cluster.shard.model.causes import newest
+from cluster.errors import ClusterError
+from cluster.foundation.empty import NO_ITEMS
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.proposals.alarms import Alarms
-from cluster.shard.proposals.leader_task import LeaderTask
+from cluster.shard.proposals.asks import Asks
+from cluster.shard.proposals.cold_storage import ColdStorageQueue
+from cluster.shard.proposals.leader_task import LeaderTask, Occasion
+from cluster.shard.proposals.link_guard import LinkGuard
 from cluster.shard.proposals.links import Links
 from cluster.shard.proposals.outbox_relay import OutboxRelay
+from cluster.shard.reads.connections import Connections
+from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.scheduling.permits import Job
 
-LEADER_TASKS: Final[tuple[type[LeaderTask], ...]] = (Alarms, Links, OutboxRelay)
-"""All task types, in the order in which their commands are proposed."""
+if TYPE_CHECKING:
+    from cluster.shard.replica import ShardReplica
 
-D = TypeVar("D", bound=LeaderTask)
+LEADER_TASKS: Final[tuple[type[LeaderTask], ...]] = (Alarms, Links, OutboxRelay, LinkGuard, ColdStorageQueue, Connections, Asks)
+"""All task types, in the order in which they are called and their commands are proposed."""
+
+_STARTED_BY_DOCUMENTS: Final = [kind for kind in LEADER_TASKS if kind.concerns is not LeaderTask.concerns]
+
+T = TypeVar("T", bound=LeaderTask)
 
 
 class LeaderTasks:
-    """The background tasks that one shard's leader is running, which always include `Alarms`.
+    """The background tasks of one replica. A follower has none.
 
-    It exists while `RequestTracker.led_term` is set.
+    running: a tuple, because a dictionary would take four times the memory in each of thousands of shards.
+    alarms: the task that runs whenever `RequestTracker.led_term` is set. Before that, only a read can start a task.
     """
 
-    __slots__ = ("_cache", "_held", "_metadata", "_term", "alarms")
+    __slots__ = ("_replica", "alarms", "running")
 
-    def __init__(self, cache: DocumentCache, term: Term, metadata: MetadataCache, alarms: Alarms) -> None:
-        self._metadata = metadata
-        self._cache = cache
-        self._term = term
-        self.alarms = alarms
-        self._held: tuple[LeaderTask, ...] = (alarms,)
-        """A tuple, because a dictionary would take four times the memory in each of thousands of shards."""
+    def __init__(self, replica: ShardReplica) -> None:
+        self._replica = replica
+        self.running: tuple[LeaderTask, ...] = ()
+        self.alarms: Alarms | None = None
 
-    def __iter__(self) -> Iterator[LeaderTask]:
-        return iter(self._held)
+    # -- starting and ending -------------------------------------------------------------------------------------------
 
-    def find(self, kind: type[D]) -> D | None:
-        """Return the task of this type, or None if no document has needed it."""
-        for leader_task in self._held:
-            if isinstance(leader_task, kind):
-                return leader_task
+    def find(self, kind: type[T]) -> T | None:
+        """Return the task of this type, or None if it is not running."""
+        for task in self.running:
+            if isinstance(task, kind):
+                return task
         return None
 
-    def begin(self, *kinds: type[LeaderTask]) -> None:
-        """Start or restart tasks of these types."""
-        begun = [kind.begin(self._cache, self._term, self._metadata) for kind in kinds]
-        held = [*begun, *[leader_task for leader_task in self._held if not isinstance(leader_task, kinds)]]
-        self._held = tuple(leader_task for kind in LEADER_TASKS for leader_task in held if isinstance(leader_task, kind))
+    def get(self, kind: type[T]) -> T:
+        """Return the task of this type, starting it if necessary. Only a leader calls this."""
+        return self.find(kind) or self.begin(kind)
 
-    def begin_waiting(self) -> None:
-        """Start the tasks that existing documents need, including those on disk. Call this before the turn writes anything."""
-        self.begin(*[kind for kind in LEADER_TASKS if self.find(kind) is None and kind.waits(self._cache)])
+    def begin(self, kind: type[T]) -> T:
+        """Start or restart the task of this type."""
+        assert kind in LEADER_TASKS, "every task type is listed"
+        begun = kind.begin(self._replica)
+        tasks = [begun if each is kind else self.find(each) for each in LEADER_TASKS]
+        self.running = tuple([task for task in tasks if task is not None])
+        return begun
 
-    def changed(self, live: LiveDocument) -> None:
-        """Notify the tasks of a document that was loaded or changed, starting any task that it needs."""
-        for kind in LEADER_TASKS:
-            if kind.concerns(live) and self.find(kind) is None:
-                self.begin(kind)
-        for leader_task in self._held:
-            leader_task.changed(live)
+    def lead(self) -> None:
+        """Start `Alarms`. The next `take_jobs` starts the other tasks that existing documents need."""
+        self.alarms = self.begin(Alarms)
+
+    def end(self, error: ClusterError, leader: str, turn: ReadyBuilder, *, still_leads: bool) -> list[Waiting]:
+        """End all tasks (see `LeaderTask.end`). A replica that still leads starts over, because it may serve again."""
+        waited = [each for task in self.running for each in task.end(error, leader, turn)]
+        ended, self.running = self.running, ()
+        self.alarms = self._replica.cache.freshness = None
+        if still_leads:
+            self.lead()
+            for task in ended:
+                if task.restarts:
+                    self.begin(type(task))
+        return waited
+
+    @property
+    def guards_links(self) -> bool:
+        """Whether `LinkGuard` is needed. The code that uses links knows only the cache, and so cannot start it."""
+        return self._replica.cache.freshness is not None and self.alarms is not None
+
+    def _with_link_guard(self) -> tuple[LeaderTask, ...]:
+        if self.guards_links:
+            self.get(LinkGuard)
+        return self.running
+
+    # -- status: read after every event, so these use loops, which are faster than `any` and `min` ---------------------
 
     @property
     def at_rest(self) -> bool:
-        """Whether no document has pending work other than alarms. It is read after every event, so it must be cheap."""
-        return len(self._held) == 1 and self.alarms.at_rest
+        """Whether no document has pending work other than alarms."""
+        for task in self.running:
+            if not task.at_rest:
+                return False
+        return self._replica.cache.freshness is None
 
     @property
     def urgent(self) -> bool:
-        """Whether `take` has work to do now."""
-        for leader_task in self._held:  # noqa: SIM110 - runs after every event, and `any` takes three times as long
-            if leader_task.urgent:
+        """Whether any task has commands to propose now."""
+        for task in self.running:  # noqa: SIM110
+            if task.urgent:
+                return True
+        return False
+
+    @property
+    def awaited(self) -> bool:
+        """Whether any task may hold a watch."""
+        for task in self.running:  # noqa: SIM110
+            if task.awaited:
                 return True
         return False
 
     @property
     def deadline_ms(self) -> float:
-        """When `take` next has work to do, by this node's clock."""
+        """The earliest `LeaderTask.deadline_ms`."""
         earliest_ms = math.inf
-        for leader_task in self._held:
-            if (deadline_ms := leader_task.deadline_ms) < earliest_ms:
-                earliest_ms = deadline_ms
+        for task in self.running:
+            if (at_ms := task.deadline_ms) < earliest_ms:
+                earliest_ms = at_ms
         return earliest_ms
 
-    def take(self, now_ms: float, time_ms: int) -> list[Job]:
-        """See `LeaderTask.take`."""
-        jobs: list[Job] = []
-        for leader_task in self._held:
-            if commands := leader_task.take(now_ms, time_ms):
-                causes = newest(leader_task.causes)
-                jobs += [Job(command, 0, causes) for command in commands]
-        return jobs
+    @property
+    def due_ms(self) -> float:
+        """The earliest `LeaderTask.due_ms`."""
+        earliest_ms = math.inf
+        for task in self.running:
+            if (at_ms := task.due_ms) < earliest_ms:
+                earliest_ms = at_ms
+        return earliest_ms
+
+    @property
+    def step_ms(self) -> float:
+        """The earliest `LeaderTask.step_ms`."""
+        earliest_ms = math.inf
+        for task in self._with_link_guard():
+            if (at_ms := task.step_ms) < earliest_ms:
+                earliest_ms = at_ms
+        return earliest_ms
+
+    # -- work ----------------------------------------------------------------------------------------------------------
+
+    def changed(self, live: LiveDocument, occasion: Occasion, turn: ReadyBuilder) -> None:
+        """Notify the tasks of a document, starting any task that it needs."""
+        started = tuple(map(type, self.running))
+        for kind in _STARTED_BY_DOCUMENTS:
+            if kind not in started and kind.occasion <= occasion and kind.concerns(live):
+                self.begin(kind)
+        for task in self.running:
+            if task.occasion <= occasion:
+                task.changed(live, turn)
+
+    def applied(self, live: LiveDocument, turn: ReadyBuilder) -> None:
+        """Schedule the background work of a document that commands have changed, if this replica leads."""
+        if self.alarms is not None:
+            self.changed(live, Occasion.APPLIED, turn)
+            if not live.code_revision and live.id in self._replica.fanout.documents:
+                self._replica.cache.touch_watched([live.id])  # it may have been thawed after missing a deployment
+
+    def step(self, now_ms: float, time_ms: int, turn: ReadyBuilder) -> None:
+        """Let every task do the work that needs no entry."""
+        for task in self._with_link_guard():
+            task.step(now_ms, time_ms, turn)
+
+    def take_jobs(self, now_ms: float, time_ms: int, turn: ReadyBuilder) -> list[Job]:
+        """Return the commands that are due. Call this before the turn writes anything."""
+        cache, alarms = self._replica.cache, self.alarms
+        assert alarms is not None, "only a leader proposes"
+        if alarms.unread:
+            for kind in LEADER_TASKS:
+                if self.find(kind) is None and kind.waits(cache):
+                    self.begin(kind)
+        for name in cache.next_touched if cache.touched else ():
+            if (live := cache.peek(*name)) is not None:
+                self.changed(live, Occasion.USED, turn)
+        if len(self.running) == 1 and alarms.at_rest and not alarms.may_be_due(time_ms):
+            return []
+        return [job for task in self.running for job in task.take_jobs(now_ms, time_ms)]
+
+    def take_barrier(self) -> list[LogCommand]:
+        """Return the commands of the first task that has any for `LeaderTask.take_barrier`."""
+        for task in self.running:
+            if commands := task.take_barrier():
+                return commands
+        return NO_ITEMS

@@ -3,41 +3,57 @@
 It queues the operations that wait for a confirmation, and acts on each change of a document's freshness: it retries those
 operations, ends the watches of a stale document, and notifies the document's subscribers and its aggregates.
 
-It is not a `LeaderTask`, because copies must also go stale while the leader cannot propose anything.
+It does all its work in `step`, because copies must also go stale while the leader cannot propose anything.
 """
 
 from __future__ import annotations
 
 import math
-from typing import Final
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
 
-from cluster.errors import CodeMissing, Overloaded, StaleRoute, StorageDamaged
+from cluster.errors import ClusterError, CodeMissing, Overloaded, StaleRoute, StorageDamaged
+from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Operation
 from cluster.ids import Name
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, Freshness, has_links, stale_link
 from cluster.shard.persistence.cache import DocumentCache, DocumentCold
 from cluster.shard.persistence.pending_work import AT_ONCE
-from cluster.shard.proposals.leader_tasks import LeaderTasks
+from cluster.shard.proposals.leader_task import LeaderTask, Occasion
 from cluster.shard.proposals.links import LATER_MS, OPENED_AT_ONCE, Links
 from cluster.shard.proposals.waiting_operations import WaitingOperations
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
+from cluster.shard.refusals import not_leader, redirect, refuse
+
+if TYPE_CHECKING:
+    from cluster.shard.proposals.leader_tasks import LeaderTasks
+    from cluster.shard.replica import ShardReplica
 
 WAITING_MAX: Final = 16_384
 """The maximum number of operations per shard that wait for links."""
 
 
-class LinkGuard:
-    """Enforces the freshness of links on one shard. It lives as long as the leader's tasks.
+class LinkGuard(LeaderTask):
+    """Enforces the freshness of links on one shard. It runs once the cache has a `freshness`.
 
+    retry: requeues operations whose wait is over.
     waiting: the operations whose documents are being confirmed.
     """
 
-    __slots__ = ("_absent", "_cache", "_fanout", "_freshness", "_leader_tasks", "_retry_ms", "_unloaded", "waiting")
+    __slots__ = ("_absent", "_fanout", "_freshness", "_leader_tasks", "_retry", "_retry_ms", "_unloaded", "waiting")
 
-    def __init__(self, cache: DocumentCache, fanout: Fanout, leader_tasks: LeaderTasks, watches: WaitingWatches) -> None:
-        self._cache = cache
+    def __init__(
+        self,
+        cache: DocumentCache,
+        fanout: Fanout,
+        leader_tasks: LeaderTasks,
+        watches: WaitingWatches,
+        retry: Callable[[list[Waiting]], None],
+    ) -> None:
+        super().__init__(cache)
+        self._retry = retry
         self._fanout = fanout
         self._leader_tasks = leader_tasks
         self._freshness = cache.get_freshness()
@@ -50,7 +66,13 @@ class LinkGuard:
         self._absent: set[Name] = set()
         """The documents that `_follow` did not find, until they are reported."""
 
-    def wait(self, stream: StreamKey, operation: Operation) -> None:
+    @classmethod
+    def begin(cls, replica: ShardReplica) -> LinkGuard:
+        """See LeaderTask."""
+        watches = replica.read_server.reader.waiting_watches
+        return cls(replica.cache, replica.fanout, replica.leader_tasks, watches, replica.request_tracker.retry)
+
+    def wait(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder) -> None:
         """Queue an operation until its document's links are confirmed or stale. Raises Overloaded."""
         name = (operation.space, operation.key)
         if self.waiting.full:
@@ -59,30 +81,31 @@ class LinkGuard:
             raise Overloaded("too many operations are waiting for links", retry_after_ms=100, bound="links_waiting_max")
         self.waiting.add(stream, operation)
         if not self._freshness.follows(name):
-            self._follow(name)
+            self._follow(name, turn)
         self._hurry(name)
 
-    def close(self) -> list[Waiting]:
-        """Break the reference cycle with the freshness, and return the operations that still wait."""
+    def end(self, error: ClusterError, leader: str, turn: ReadyBuilder) -> list[Waiting]:
+        """Break the reference cycle with the freshness, and redirect the operations that still wait."""
         self._freshness.keeps, self._freshness.hurry = lambda name: False, lambda name: None
-        return self.waiting.release_all()
+        redirect(self.waiting.release_all(), leader, turn)
+        return NO_ITEMS
 
     def _hurry(self, name: Name) -> None:
         if (links := self._leader_tasks.find(Links)) is not None:
             links.hurry(name)
 
     @property
-    def urgent(self) -> bool:
-        """Whether `step` has work to do now."""
-        return self.deadline_ms == -math.inf
+    def awaited(self) -> bool:
+        """See LeaderTask."""
+        return bool(self.waiting)
 
     @property
-    def deadline_ms(self) -> float:
+    def step_ms(self) -> float:
         """When `step` next has work."""
         return -math.inf if self._freshness.changed or self._may_load else min(self._freshness.deadline_ms, self._retry_ms)
 
-    def step(self, now_ms: float, turn: ReadyBuilder) -> list[Waiting]:
-        """Advance the grace periods, act on the changes of freshness, and return the operations to retry."""
+    def step(self, now_ms: float, time_ms: int, turn: ReadyBuilder) -> None:
+        """Advance the grace periods, act on the changes of freshness, and retry the operations that waited for them."""
         freshness, enough = self._freshness, self._cache.loads_enough()
         if now_ms >= self._retry_ms:
             freshness.requested.update(self._unloaded)
@@ -92,7 +115,7 @@ class LinkGuard:
                 break
             name, _ = freshness.requested.popitem(last=False)
             if self._is_needed(name):
-                self._follow(name)
+                self._follow(name, turn)
         if self._unloaded:
             self._retry_ms = min(self._retry_ms, now_ms + LATER_MS)
         freshness.tick(now_ms)
@@ -101,7 +124,7 @@ class LinkGuard:
             freshness.queued.pop(name, None)
             self._notify(name, turn)
         self._absent.difference_update(changed)
-        return self.waiting.release(changed)
+        self._retry(self.waiting.release(changed))
 
     @property
     def _may_load(self) -> bool:
@@ -115,7 +138,7 @@ class LinkGuard:
         waits = name in self.waiting or name in self._freshness.asking
         return counted or waits or (subscribers is not None and subscribers.depends_on_links(name))
 
-    def _follow(self, name: Name) -> None:
+    def _follow(self, name: Name, turn: ReadyBuilder) -> None:
         """Start following a document's links, loading it if necessary."""
         self._freshness.changed[name] = None
         if self._freshness.follows(name):
@@ -124,7 +147,7 @@ class LinkGuard:
         try:
             if (live := self._cache.find_or_halt(*name)) is not None:
                 self._absent.remove(name)
-                self._leader_tasks.changed(live)
+                self._leader_tasks.changed(live, Occasion.LOADED, turn)
         except StaleRoute:
             pass
         except StorageDamaged as error:
@@ -154,3 +177,14 @@ class LinkGuard:
         else:
             freshness.requested[name] = None
             totals.links_changed(name, Freshness.CONFIRMING)
+
+
+def await_links(replica: ShardReplica, unconfirmed: list[Waiting], turn: ReadyBuilder) -> None:
+    """Queue operations until their documents' links are confirmed."""
+    for stream, operation in unconfirmed:
+        try:
+            if not replica.serves or not replica.leader_tasks.guards_links:
+                raise replica.proposer.refusal() or not_leader(replica)
+            replica.leader_tasks.get(LinkGuard).wait(stream, operation, turn)
+        except ClusterError as error:
+            refuse(stream, operation, error, turn)

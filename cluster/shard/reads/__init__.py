@@ -1,5 +1,6 @@
 """The read path: serves reads and watches from a shard's applied state, on the leader.
 
+read_server.py      decides when each read or watch runs
 reader.py           serves reads, and queues them until leadership is confirmed
 public_files.py     serves public pages and their assets
 fanout.py           sends deltas to viewers

@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec import Struct
@@ -70,6 +71,9 @@ from cluster.shard.reads.totals import Totals
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.refusals import compared, failure_for_clients
 from cluster.shard.storage.checkpoints import CheckpointStore
+
+if TYPE_CHECKING:
+    from cluster.shard.proposals.leader_tasks import LeaderTasks
 
 LIST_PAGE_MAX = 1000
 LIST_ROWS_MAX = 4096
@@ -143,7 +147,7 @@ class ReaderDependencies:
 
 
 class Reader:
-    """Executes the reads of one shard against its applied state. `RequestTracker` decides when each read may run."""
+    """Executes the reads of one shard against its applied state. `ReadServer` decides when each read may run."""
 
     __slots__ = (
         "_cache",
@@ -154,7 +158,7 @@ class Reader:
         "_shared",
         "_voters",
         "answered",
-        "connections",
+        "leader_tasks",
         "term",
         "upgrades",
         "waiting_watches",
@@ -171,7 +175,7 @@ class Reader:
     ) -> None:
         self._shared = shared
         self.answered: list[tuple[tuple[str, str], StreamKey, int]] = NO_ITEMS
-        """This turn's reads of watched documents whose round may be deferred. `RequestTracker` consumes them."""
+        """This turn's reads of watched documents whose round may be deferred. `ReadServer` consumes them."""
         self._running = False
         """Whether the scheduler has let the current read run author code."""
         self._voters = voters
@@ -180,9 +184,9 @@ class Reader:
         self._records = records
         self._fanout = fanout
         self.upgrades: Upgrades | None = None
-        """The upgrades that must be applied before documents are read. `RequestTracker` sets this on the leader."""
-        self.connections: Connections | None = None
-        """Created once a document tracks connections."""
+        """The upgrades that must be applied before documents are read. `ReadServer` sets this on the leader."""
+        self.leader_tasks: LeaderTasks | None = None
+        """The tasks of the replica, which sets this. Watches pass through its `Connections`."""
         self.waiting_watches = WaitingWatches()
         self.term = 0
         """The term in which this replica is the serving leader, or 0."""
@@ -424,7 +428,10 @@ class Reader:
             self._check_room_to_pin(live)
             self._prepare(live, who)
         given = (operation.arguments, operation.version, operation.presence.encode())
-        doorkeeper = self.get_connections() if live.instance is not None and live.instance.connections is not None else None
+        doorkeeper = None
+        if Connections.concerns(live):
+            assert self.leader_tasks is not None, "only a replica tracks connections"
+            doorkeeper = self.leader_tasks.get(Connections)
         try:
             if doorkeeper is not None:
                 self._fanout.admit(live, who, seen, operation.arguments)
@@ -501,11 +508,10 @@ class Reader:
             return None
         return Reply(operation.id, epoch=self.term, payload=Unredacted(part))
 
-    def get_connections(self) -> Connections:
-        """Return the shard's `Connections`, creating it on first use. Only the leader may call this."""
-        if self.connections is None:
-            self.connections = Connections(self._cache, self._fanout, self.waiting_watches, self._shared.connection_grace_ms)
-        return self.connections
+    @property
+    def connection_grace_ms(self) -> int:
+        """See `connections.GRACE_MS`."""
+        return self._shared.connection_grace_ms
 
     def _list(self, operation: Operation) -> Reply:
         """Return a page of this shard's existing documents that match a key prefix, in key order."""

@@ -23,7 +23,7 @@ def test_a_new_leader_finds_a_connection_just_checkpointed_by_a_buggify_site(sit
     world.run(200)
     others = world.others(dying)
     dying.crash()
-    world.run_until(lambda: any(node.core.replicas[shard].request_tracker._index_unread for node in others))
+    world.run_until(lambda: any((alarms := node.core.replicas[shard].leader_tasks.alarms) and alarms.unread for node in others))
     leader = leader_of(world)
     replica = leader.core.replicas[shard]
     assert replica.cache.unsaved

@@ -37,9 +37,9 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     times.note(2_000.0, 2, monotonic_ms())
     wall_ms = round(time.time() * 1000)
     failures = [HandlerFailure("e", DocumentId("burn", "hot"), 1, 1, "-alarm", "", at_ms, "") for at_ms in (0, wall_ms)]
-    request_tracker = SimpleNamespace(
-        workers=lambda wall_ms: {("burn", "pay@acme"): Progress(1, 2.0, 3, 4.0)},
-        stalled_asks=lambda wall_ms: [StalledAsk(("burn", "hot"), "pay@acme", 5.0, 3)],
+    asks = SimpleNamespace(
+        progress=lambda wall_ms: {("burn", "pay@acme"): Progress(1, 2.0, 3, 4.0)},
+        stalled=lambda wall_ms: [StalledAsk(("burn", "hot"), "pay@acme", 5.0, 3)],
     )
     space = SimpleNamespace(deployed_ms=wall_ms - deployed_ago_ms, deployments=deployments)
     heard_ms = {"n2": monotonic_ms(), "n3": 1.0}
@@ -51,7 +51,7 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
         context=SimpleNamespace(work=work, scheduler=scheduler, chains=SimpleNamespace(looping=lambda: looping)),
         metadata=SimpleNamespace(current=SimpleNamespace(access=access), find_space=lambda name: space),
         routing=SimpleNamespace(shard_of=lambda space, key: 2),
-        replicas=dict.fromkeys((1, 2), SimpleNamespace(request_tracker=request_tracker)),
+        replicas=dict.fromkeys((1, 2), SimpleNamespace(time_ms=0, leader_tasks=SimpleNamespace(find=lambda kind: asks))),
         clients=SimpleNamespace(streams=SimpleNamespace(watches_held=lambda: Counter({"wall@acme": 70}))),
         liveness=SimpleNamespace(expected_ms=heard_ms.get),
     )

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from cluster.foundation.session.operations import Kind
-from cluster.shard.request_tracker import UNAPPLIED_MAX
+from cluster.shard.proposals.proposer import UNAPPLIED_MAX
 from tests.node.core.world import tallies
 
 

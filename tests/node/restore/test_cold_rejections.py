@@ -113,7 +113,7 @@ def test_a_link_update_during_an_offload_survives_a_restore(apply_lags: bool, mo
     store.held = []
     store.run_until(lambda: store.held, 10)
 
-    links = replica.request_tracker.leader_tasks.find(Links)
+    links = replica.leader_tasks.find(Links)
     assert links is not None
 
     with monkeypatch.context() as patch:
@@ -156,7 +156,7 @@ def test_a_leader_that_has_replayed_its_log_still_waits_for_an_unapplied_offload
     replica = leader.core.replicas[world.shard_of(cold, SPACE)]
     store.held = []
     store.run_until(lambda: store.held, 10)
-    term, offload, tasks = replica.raft.term, replica.raft.last_index + 1, replica.request_tracker.leader_tasks
+    term, offload, alarms = replica.raft.term, replica.raft.last_index + 1, replica.leader_tasks.alarms
     apply_entry, waits = apply_loop._apply_entry, vars(ShardReplica)["apply_waits"].fget
     rewound = False
 
@@ -177,7 +177,7 @@ def test_a_leader_that_has_replayed_its_log_still_waits_for_an_unapplied_offload
         patch.setattr(apply_loop, "_apply_entry", apply_until_offload)
         patch.setattr(ShardReplica, "apply_waits", property(apply_waits))
         store.release(leader)
-        store.run_until(lambda: replica.request_tracker.leader_tasks not in (None, tasks), 1)
+        store.run_until(lambda: replica.leader_tasks.alarms not in (None, alarms), 1)
         assert (replica.request_tracker.led_term, replica.applied, replica.raft.commit_index) == (term, offload - 1, offload)
         sender = world.client(leader.name)
         number = sender.submit(Kind.CREATE, other, space=SPACE)

@@ -277,10 +277,10 @@ def test_a_state_that_does_not_load_is_corruption() -> None:
         lambda parts: Alarms(
             parts.cache, parts.metadata, parts.programs, parts.usage, parts.fanout, parts.batcher.upgrades, lambda space: 0
         )._of(("tally", "a"), 0, 1),
-        lambda parts: Asks(parts.cache, parts.metadata, parts.usage, parts.traces, parts.batcher.admits_recipient)._pending(
-            ("tally", "a"), "bob@acme"
-        ),
-        lambda parts: Connections(parts.cache, parts.fanout, WaitingWatches(), GRACE_MS)._find(("tally", "a")),
+        lambda parts: Asks(
+            parts.cache, parts.metadata, parts.usage, parts.traces, parts.batcher.admits_recipient, int
+        )._pending(("tally", "a"), "bob@acme"),
+        lambda parts: Connections(parts.cache, parts.fanout, WaitingWatches(), GRACE_MS, lambda *_: None)._find(("tally", "a")),
         lambda parts: Links(parts.cache)._find(("tally", "a"), 0.0),
         lambda parts: PendingWorkScanner(parts.cache, lambda after, most: [], lambda: [("tally", "a")]).take(0.0),
         lambda parts: (parts.cache.touch(("tally", "a")), parts.make_entries()),

@@ -24,5 +24,5 @@ async def documents_ahead(core: NodeCore) -> tuple[int, int]:
         if replica.leads:
             by_ms = replica.time_at(core.now_ms, 0.0) - (core.now_ms + core.context.clocks.agreed_ms)
             ahead_ms = max(ahead_ms, by_ms)
-            right_in_ms = max(right_in_ms, by_ms / (1 - replica.request_tracker.clock.speed))
+            right_in_ms = max(right_in_ms, by_ms / (1 - replica.proposer.clock.speed))
     return round(ahead_ms), round(right_in_ms)

@@ -23,6 +23,7 @@ from cluster.shard.archive.objects import Download
 from cluster.shard.archive.packs import Pack, decode_pack
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.proposals.cold_storage import ColdStorageQueue
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.history import StoredCommands
 from cluster.shard.storage.keys import checkpoint_name
@@ -61,15 +62,15 @@ class PackFetcher:
 
     def give_up(self, replica: ShardReplica) -> None:
         """Reject the waiting operations of a replica that cannot propose. That can last long, for example on a full disk."""
-        cold_storage = replica.request_tracker.cold_storage
+        cold_storage = replica.leader_tasks.find(ColdStorageQueue)
         if cold_storage is not None and cold_storage.commands:
-            replica.request_tracker.refuse_cold(cold_storage.withdraw(), _not_served(), self._context.turn)
+            self._fail(replica, cold_storage.withdraw(), _not_served())
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """Start loading the cold documents that operations on this shard are waiting for."""
-        names, replica.cache.wanted, cold_storage = replica.cache.wanted, {}, replica.request_tracker.cold_storage
+        names, replica.cache.wanted, cold_storage = replica.cache.wanted, {}, replica.leader_tasks.find(ColdStorageQueue)
         if not replica.serves or not replica.health.may_propose:
-            replica.request_tracker.refuse_cold(list(names), _not_served(), self._context.turn)
+            self._fail(replica, list(names), _not_served())
             return
         for name in names:
             if cold_storage is not None and cold_storage.brings(name):
@@ -77,19 +78,19 @@ class PackFetcher:
             try:
                 live = replica.cache.find_even_if_cold(*name)
             except ClusterError as error:
-                replica.request_tracker.refuse_cold([name], error, self._context.turn)
+                self._fail(replica, [name], error)
                 continue
             if live is not None and live.pack:
                 self._want(replica, name, live.pack, now_ms)
-            elif name not in replica.cache.offloading:
-                replica.request_tracker.use_again(name)
+            elif name not in replica.cache.offloading and cold_storage is not None:
+                cold_storage.retry([name])
 
     def _want(self, replica: ShardReplica, name: Name, pack: str, now_ms: float) -> None:
         asked = self._packs.get(pack)
         if asked is None:
             if len(self._packs) >= PACKS_MAX:
                 error = Unavailable("too many cold documents are being loaded from the archive", retry_after_ms=100)
-                replica.request_tracker.refuse_cold([name], error, self._context.turn)
+                self._fail(replica, [name], error)
                 return
             asked = self._packs[pack] = _Pack(now_ms + PATIENCE_MS, {})
             download = Download(pack, lambda body: decode_pack(pack, body, self._cluster))
@@ -120,17 +121,17 @@ class PackFetcher:
             if replica is None:
                 continue
             if not replica.serves:
-                replica.request_tracker.refuse_cold([name], _not_served(), self._context.turn)
+                self._fail(replica, [name], _not_served())
                 continue
             try:
                 command = _command(replica, DocumentId(*name), pack, bodies, rows)
             except ClusterError as error:
-                replica.request_tracker.refuse_cold([name], error, self._context.turn)
+                self._fail(replica, [name], error)
             else:
                 if command is not None:
-                    replica.request_tracker.get_cold_storage().propose([command])
-                else:
-                    replica.request_tracker.use_again(name)
+                    replica.leader_tasks.get(ColdStorageQueue).propose([command])
+                elif (cold_storage := replica.leader_tasks.find(ColdStorageQueue)) is not None:
+                    cold_storage.retry([name])
             self._context.schedule.ready[shard] = None
 
     def _refuse(self, pack: str, error: ClusterError) -> None:
@@ -138,7 +139,11 @@ class PackFetcher:
         for shard, name in asked.wanted if asked is not None else ():
             replica = self._context.replicas.get(shard)
             if replica is not None:
-                replica.request_tracker.refuse_cold([name], error, self._context.turn)
+                self._fail(replica, [name], error)
+
+    def _fail(self, replica: ShardReplica, names: list[Name], error: ClusterError) -> None:
+        if (cold_storage := replica.leader_tasks.find(ColdStorageQueue)) is not None:
+            cold_storage.fail(names, error, self._context.turn)
 
 
 def _not_served() -> Unavailable:

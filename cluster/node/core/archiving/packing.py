@@ -37,6 +37,7 @@ from cluster.shard.map.hashing import Interval
 from cluster.shard.model.document import RECORD_FORMAT, decode_head, decode_record, waiting_of
 from cluster.shard.model.entries import RULES
 from cluster.shard.persistence.last_rows import last_row
+from cluster.shard.proposals.cold_storage import ColdStorageQueue, is_used
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.checkpoints import NOT_WAITING
 from cluster.shard.storage.keys import document_of
@@ -214,7 +215,7 @@ class Packer:
         head, document = decode_head(body), document_of(name)
         if head.format != RECORD_FORMAT or not head.alive or head.frozen or head.applied_through > search.cut:
             return False
-        used = search.replica.request_tracker.is_used((document.space, document.key), now_ms - self._cold_ms)
+        used = is_used(search.replica, (document.space, document.key), now_ms - self._cold_ms)
         return not used and waiting_of(body) == NOT_WAITING
 
     # -- packs -------------------------------------------------------------------------------------------------------
@@ -263,7 +264,7 @@ class Packer:
             if self._is_cold(search, stored, body, now_ms):
                 commands.append(offload_command(document_of(stored), decode_record(body), name, cluster, rows.get(stored)))
         if commands:
-            search.replica.request_tracker.get_cold_storage().propose(commands)
+            search.replica.leader_tasks.get(ColdStorageQueue).propose(commands)
             self._context.schedule.ready[search.replica.id] = None
 
 

@@ -67,12 +67,12 @@ class DocumentStreams:
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """Submit the pending operations of a replica's leader tasks. Called after each event that the replica handles."""
-        leader_tasks = replica.request_tracker.leader_tasks
+        leader_tasks = replica.leader_tasks
         if self._open and replica.id in self._open:
             for kind, stream in list(self._open[replica.id].items()):
-                if leader_tasks is None or leader_tasks.find(kind) is not stream.leader_task:
+                if leader_tasks.find(kind) is not stream.leader_task:
                     self._end(replica.id, kind)
-        for leader_task in leader_tasks or ():
+        for leader_task in leader_tasks.running:
             if leader_task.operations or leader_task.grants:
                 self._carry_out(replica.id, leader_task, now_ms)
 
@@ -105,8 +105,7 @@ class DocumentStreams:
         if place is None:
             return
         (shard, kind), replica = place, self._replicas.get(place[0])
-        leader_tasks = None if replica is None else replica.request_tracker.leader_tasks
-        leader_task = None if leader_tasks is None else leader_tasks.find(kind)
+        leader_task = None if replica is None else replica.leader_tasks.find(kind)
         if replica is None or leader_task is None or leader_task is not self._open[shard][kind].leader_task:
             self._end(shard, kind)
             return

@@ -347,7 +347,7 @@ class DivergenceDetector:
         if plan.heal is not None and is_cold(replica, examined.name, examined.answers.values(), right):
             replica.cache.want(examined.name)
         elif plan.heal is not None:
-            entry = replica.request_tracker.propose_now([plan.heal], now_ms, turn)
+            entry = replica.proposer.propose_now([plan.heal], now_ms, turn)
         agreeing = [peer for peer, answer in examined.answers.items() if answer.chain == right]
         if right != replica.cache.get(*examined.name).chain:
             self._resign(replica, state, agreeing, report, now_ms, turn)

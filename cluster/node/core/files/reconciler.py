@@ -118,7 +118,7 @@ class FileReconciler:
         late, self._late = self._late, {}
         for replica, hold in late.items():
             if replica.leads:
-                replica.request_tracker.propose_time(now_ms, self._clocks.time_of(replica, now_ms), self._turn)
+                replica.proposer.propose_time(now_ms, self._clocks.time_of(replica, now_ms), self._turn)
             elif replica.leader_node in self._connected and _has_applied_all(replica):
                 self._turn.send_now(replica.leader_node, HoldOverdue(replica.id, hold.until_ms))
 
@@ -129,7 +129,7 @@ class FileReconciler:
             return
         time_ms = self._clocks.time_of(replica, now_ms)
         if time_ms >= item.until_ms:  # the follower's clock may be ahead
-            replica.request_tracker.propose_time(now_ms, time_ms, self._turn)
+            replica.proposer.propose_time(now_ms, time_ms, self._turn)
 
     def _postpone_if_unsettled(self) -> None:
         """Postpone deletions if the disk has data that no running replica covers. Checked every turn, as a replica may stop."""

@@ -121,5 +121,5 @@ class HeartbeatRounds:
         """Set the rate at which document time advances while it is ahead of the wall clocks."""
         context = self._context
         for replica in context.replicas.values():
-            replica.request_tracker.clock.slow_down(speed, context.now_ms)
+            replica.proposer.clock.slow_down(speed, context.now_ms)
         self._unclocked.update(dict.fromkeys(context.replicas))  # this changes when alarms fire

@@ -59,7 +59,7 @@ def test_a_leader_with_offloaded_documents_can_propose_the_shard_time() -> None:
     core = world.leader("a").core
     replica = core.replicas[shard_of(world)]
     applied = replica.applied
-    replica.request_tracker.propose_time(world.now_ms, world.now_ms, core._turn)
+    replica.proposer.propose_time(world.now_ms, world.now_ms, core._turn)
     store.run(100)
     assert replica.applied > applied
     assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
@@ -332,7 +332,7 @@ def test_a_watch_of_a_just_reloaded_document_ends_with_its_gateway() -> None:
     while replica.raft.commit_index == replica.raft.last_index:
         store.run(1)
     world.client(leader.name).submit(Kind.CREATE, other)
-    world.run_until(lambda: not replica.request_tracker.cold_storage)
+    world.run_until(lambda: not replica.leader_tasks.awaited)
     gateway.crash()
     store.run(500)
     assert len(replica.fanout) == 0

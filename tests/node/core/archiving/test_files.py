@@ -18,6 +18,7 @@ from cluster.shard.archive.files import parse_file_name
 from cluster.shard.archive.names import DAY_MS, FILES, day_of
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.files import FilesQuery, HoldRequest, PartReply
+from cluster.shard.proposals.cold_storage import ColdStorageQueue
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.files import PART_BYTES, StoredFile
 from tests.node.core.alarm_cluster import AnyLoader
@@ -297,7 +298,7 @@ def test_upload_holds_expire_even_when_documents_are_offloaded() -> None:
     for node in world.nodes.values():
         for replica in node.core.replicas.values():
             if replica.serves:
-                replica.request_tracker.get_cold_storage()
+                replica.leader_tasks.get(ColdStorageQueue)
     store.run(60_000)
     assert not any(has(node, sent["hash"]) for node in world.nodes.values())
     assert hung(client, 2)

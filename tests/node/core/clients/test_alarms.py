@@ -268,7 +268,7 @@ def test_a_document_copied_from_another_replica_fires_that_replicas_alarms() -> 
     replica = leader_of(world, "a").core.replicas[leader_of(world, "a").core.routing.shard_of("clock", "a")]
     body = replica.cache.get("clock", "a").record()
     batch = Batch()
-    alarms_of = replica.request_tracker.leader_tasks.find(alarms.Alarms)
+    alarms_of = replica.leader_tasks.find(alarms.Alarms)
     assert alarms_of is not None
     alarms_of._known.clear()  # as if it had never heard of it
     replica.cache.adopt(DocumentId("clock", "a"), body, batch)

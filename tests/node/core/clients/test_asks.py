@@ -193,20 +193,20 @@ def test_operators_see_how_long_workers_have_lagged() -> None:
     for key in "ab":
         make(client, key)
     worker = Worker(world, client)
-    request_tracker = leader_of(world, "a").core.replicas[ShardId(worker.shard)].request_tracker
+    replica = leader_of(world, "a").core.replicas[ShardId(worker.shard)]
     assert worker.take(1) == []
     world.run(5_000)
-    assert request_tracker.workers(0) == {}
+    assert replica.leader_tasks.find(asks.Asks).progress(replica.time_ms) == {}
     for key in "ab":
         asked(world, client, key)
     assert len(worker.take(1, lease_ms=50_000)) == 1
-    now_ms = request_tracker.time_ms + 100
-    (progress,) = request_tracker.workers(now_ms + 20_000).values()
+    now_ms = replica.time_ms + 100
+    (progress,) = replica.leader_tasks.find(asks.Asks).progress(now_ms + 20_000).values()
     assert (progress.in_work, progress.documents_waiting) == (1, 1)
     assert 20_000 <= progress.oldest_ms <= progress.behind_ms < 21_000, "the time without questions does not count"
-    assert request_tracker.workers(now_ms + asks.GONE_MS + 1_000) == {}, "the worker is gone"
+    assert replica.leader_tasks.find(asks.Asks).progress(now_ms + asks.GONE_MS + 1_000) == {}, "the worker is gone"
     assert len(worker.take(1, lease_ms=50_000)) == 1
-    (progress,) = request_tracker.workers(now_ms + 20_000).values()
+    (progress,) = replica.leader_tasks.find(asks.Asks).progress(now_ms + 20_000).values()
     assert (progress.in_work, progress.documents_waiting, progress.behind_ms) == (2, 0, 0)
 
 
@@ -281,7 +281,8 @@ def test_an_ask_can_be_released_while_the_disk_is_full(postpones: bool) -> None:
 def stalled(world: World, after_ms: float = 0.0) -> list[tuple[str, str, int]]:
     """The key, principal and attempts of each ask that the leader would report after some more time."""
     replicas = leader_of(world, "a").core.replicas.values()
-    found = [each for one in replicas for each in one.request_tracker.stalled_asks(one.request_tracker.time_ms + after_ms)]
+    tasks = [(one.leader_tasks.find(asks.Asks), one.time_ms) for one in replicas]
+    found = [each for task, time_ms in tasks if task for each in task.stalled(time_ms + after_ms)]
     return [(each.document[1], each.principal, each.attempts) for each in found]
 
 

@@ -293,7 +293,7 @@ def test_a_worker_that_waits_for_a_payment_wakes_no_shard_without_asks() -> None
     worker = Worker(shops.world, shops.client, space=SPACE)
     worker.order(wait=True)
     shops.world.run(100)
-    assert shops.client.node.core.replicas[worker.shard].request_tracker.due_ms == math.inf
+    assert shops.client.node.core.replicas[worker.shard].proposer.due_ms == math.inf
 
 
 def test_many_alarms_that_wait_for_a_payment_delay_no_other_space(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -319,7 +319,7 @@ def test_a_pending_watch_is_not_opened_if_its_gateway_goes_silent(monkeypatch: p
     client, bob = world.client(leader.name), elsewhere(world)
     gateway = world.others(leader)[0]
     with monkeypatch.context() as patch:
-        patch.setattr(Connections, "take", lambda *given: [])
+        patch.setattr(Connections, "take_jobs", lambda *given: [])
         patch.setattr(Connections, "urgent", False)
         patch.setattr(Connections, "deadline_ms", math.inf)
         number = bob.submit(Kind.WATCH, "one", space="lobby", principal="bob@acme")

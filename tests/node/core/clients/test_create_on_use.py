@@ -129,7 +129,7 @@ def test_a_read_does_not_get_the_outcome_of_a_creation_in_another_shard() -> Non
     deposed, staying, *_ = [node.core.replicas[shard] for shard in keys if node.core.replicas[shard].leads]
     client = world.client(node.name)
     lost, served = (client.submit(Kind.READ, keys[replica.id], space="book") for replica in (deposed, staying))
-    world.run_until(lambda: bool(staying.request_tracker._creations))
+    world.run_until(lambda: bool(staying.read_server.creations))
     other = world.others(node)[0]
     newer = AppendEntriesReply(Term(deposed.raft.term + 1), LogIndex(1), True, LogIndex(0), Term(0))
     deposed.receive(other.core.replicas[deposed.id].replica, other.name, newer)

@@ -6,9 +6,9 @@ from cluster.documents.deploy import bundle
 from cluster.documents.meter import Meter
 from cluster.documents.runtime import Settings
 from cluster.foundation.session.operations import Kind
-from cluster.shard import request_tracker
 from cluster.shard.model import cluster_metadata
 from cluster.shard.proposals import alarms
+from cluster.shard.reads import read_server
 from cluster.shard.scheduling import read_scheduler
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.clients.calls import view_of
@@ -140,7 +140,7 @@ def test_messages_after_an_exhausted_budget_in_their_entry_are_rejected_for_a_re
 def test_a_watch_that_is_shed_is_not_reopened_in_a_tight_loop(game, monkeypatch):
     game.send("a", "slow_down", steps=SLOW)
     attempts, submit = [], game.leader.core.clients.routes.submit_here
-    monkeypatch.setattr(request_tracker, "RETRY_MS_MAX", -1)
+    monkeypatch.setattr(read_server, "RETRY_MS_MAX", -1)
     monkeypatch.setattr(read_scheduler, "DIRECT_MS", 0)
     monkeypatch.setattr(
         type(game.leader.core.clients.routes), "submit_here", lambda _, *given: attempts.append(1) or submit(*given)
@@ -197,8 +197,8 @@ def test_a_queued_expiry_is_withdrawn_when_a_viewer_arrives(game):
     game.send("a", "later", after_ms=7_200_000 - 500, steps=ENDLESS, count=8)
     game.world.now_ms += 7_200_000 + 500
     game.world.run(1_000)
-    tracker = game.leader.core.replicas[1].request_tracker
-    queued = [job.command.kind for flows in tracker._admission._queue.by_space() for flow in flows for job in flow.jobs]
+    admission = game.leader.core.replicas[1].proposer.proposals.admission
+    queued = [job.command.kind for flows in admission._queue.by_space() for flow in flows for job in flow.jobs]
     assert queued[-1] == alarms.CommandKind.EXPIRE
     game.watch("lucky")
     game.world.run(30_000)
@@ -210,9 +210,9 @@ def test_a_full_backlog_pauses_a_space_without_losing_alarms(game, monkeypatch):
     monkeypatch.setattr(alarms, "PREPARED_AT_ONCE", 3)
     for key in "abcdef":
         game.send(key, "later", after_ms=1_000, steps=SLOW, count=3)
-    permits = game.leader.core.replicas[1].request_tracker._proposals.permits
+    permits = game.leader.core.replicas[1].proposer.proposals.permits
     longest = 0
-    while game.leader.core.replicas[1].request_tracker.due_ms < game.world.wall_ms + 60_000 or permits.jobs:
+    while game.leader.core.replicas[1].proposer.due_ms < game.world.wall_ms + 60_000 or permits.jobs:
         game.world.run(50)
         longest = max(longest, permits.backlog["game"])
     assert [game.log(key) for key in "abcdef"] == [["alarm"] * 3] * 6

@@ -139,11 +139,11 @@ def test_a_full_document_forgets_senders_under_a_leader_that_did_not_see_it_fill
 
 
 def refused_by_raft(replica: ShardReplica, event: Read, turn: ReadyBuilder) -> None:
-    replica.request_tracker.confirm_reads(Effects(reads_refused=[event.context]), turn)
+    replica.read_server.confirm_reads(Effects(reads_refused=[event.context]), turn)
 
 
 def refused_by_its_health(replica: ShardReplica, event: Read, turn: ReadyBuilder) -> None:
-    replica.request_tracker.refuse_reads(turn)
+    replica.read_server.refuse_reads(turn)
 
 
 @pytest.mark.parametrize("refuse", [refused_by_raft, refused_by_its_health])
@@ -154,7 +154,7 @@ def test_sends_continue_after_a_leader_could_not_confirm_that_it_leads(
     handle, asked = ShardReplica.handle, []
 
     def handled(replica: ShardReplica, event: Any, now_ms: float, turn: ReadyBuilder) -> Effects:
-        reads = replica.request_tracker._reads._asked.get(event.context, ()) if type(event) is Read else ()
+        reads = replica.read_server.waiting._asked.get(event.context, ()) if type(event) is Read else ()
         if not asked and any(stream == ITSELF for stream, _ in reads):
             asked.append(event)
             refuse(replica, event, turn)

@@ -21,7 +21,6 @@ from cluster.shard.model.entries import CommandKind, decode_row
 from cluster.shard.persistence import cache
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE
 from cluster.shard.reads.reader import DeferredReads, Reader
-from cluster.shard.request_tracker import RequestTracker
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.system.program import bundle_hash
@@ -144,7 +143,7 @@ def test_a_watch_that_ends_while_it_waits_for_new_code_is_never_opened() -> None
     client.submit_all(client.operation(Kind.READ, "a"))
     leader = world.leader("a")
     replica = leader.core.replicas[leader.core.routing.shard_of("tally", "a")]
-    world.run_until(lambda: replica.request_tracker._reads._held)
+    world.run_until(lambda: replica.read_server.waiting._held)
     client.submit_all(Operation(watch, Kind.UNWATCH, "tally", "a", "alice@acme"))
     world.run(100)
     assert code_of(world, "a") == bundle_hash(SECOND)
@@ -589,8 +588,8 @@ def test_followers_build_no_not_leader_errors_for_upgrades(monkeypatch: pytest.M
     world.run(100)
     for node in world.nodes.values():
         node.core.replicas[ShardId(1)].cache.touch(("tally", "a"))
-    refusals: list[RequestTracker] = []
-    monkeypatch.setattr(RequestTracker, "_not_leader", refusals.append)
+    refusals: list[object] = []
+    monkeypatch.setattr("cluster.shard.proposals.proposer.not_leader", refusals.append)
     world.run(1_000)
     assert refusals == []
 

@@ -21,7 +21,7 @@ from cluster.shard.messages.divergence import Resolution
 from cluster.shard.model import entries
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import decode_row
-from cluster.shard.request_tracker import RequestTracker
+from cluster.shard.proposals.proposer import Proposer
 from tests.node.core.archiving.store import Store
 from tests.node.core.clients.purses import FULL, Purses
 from tests.node.core.divergence.frozen_documents import order, thaw
@@ -122,7 +122,7 @@ def test_an_outvoted_replica_stays_in_the_old_epoch_until_it_is_repaired(monkeyp
 
 def test_the_epoch_rises_although_all_nodes_restart_and_the_replica_replays_correctly(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the stored report still shows that clients may have seen something else."""
-    monkeypatch.setattr(RequestTracker, "propose_now", lambda *given: None)
+    monkeypatch.setattr(Proposer, "propose_now", lambda *given: None)
     world, victim, leaking = with_one_that_differs()
     client = world.client(leader_of(world).name)
     assert claim(client, 1, MARKER).failure is None
@@ -142,7 +142,7 @@ def test_the_epoch_rises_although_all_nodes_restart_and_the_replica_replays_corr
 
 def test_a_split_does_not_release_a_document_whose_epoch_has_yet_to_rise(monkeypatch: pytest.MonkeyPatch) -> None:
     """A split that was proposed before the document was held is applied all the same."""
-    monkeypatch.setattr(RequestTracker, "propose_now", lambda *given: None)
+    monkeypatch.setattr(Proposer, "propose_now", lambda *given: None)
     obstacle = splits.obstacle
     monkeypatch.setattr(splits, "obstacle", lambda replica: "" if "compared" in obstacle(replica) else obstacle(replica))
     world, _, _ = with_one_that_differs()
@@ -207,7 +207,7 @@ def test_messages_between_documents_that_were_sent_before_heals_arrive_once() ->
         replica.cache.hold(live.id, doubted=False)
         world.run(20)
         heal = heals.command(live.id, decode_record(live.record()), epoch + 1, "replicas differed")
-        assert replica.request_tracker.propose_now([heal], world.now_ms, leader.core._turn) is not None
+        assert replica.proposer.propose_now([heal], world.now_ms, leader.core._turn) is not None
         purses.ask(Kind.READ, next(other for other in keys if other != key))
         world.run_until(lambda live=live, epoch=epoch: live.epoch > epoch)
         replica.cache.release(live.id)

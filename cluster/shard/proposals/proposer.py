@@ -1,0 +1,382 @@
+"""Proposes a leader's entries, and follows each one until it is applied.
+
+A batch consists of the clients' commands and of the background commands that are due (`leader_tasks`). It passes through
+admission control (`admission`) and validation (`batcher`), and then goes to Raft.
+
+Invariant: a command that is rejected here was never logged.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from cluster.errors import (
+    ClusterError,
+    CodeMissing,
+    Overloaded,
+    StorageFull,
+    Unavailable,
+)
+from cluster.foundation.empty import NO_ITEMS
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Operation, Reply
+from cluster.ids import SYSTEM_SHARD, LogIndex, Name, Term
+from cluster.raft.events import Propose
+from cluster.shard.apply.answers import Origin
+from cluster.shard.messages.ready import NOBODY, ReadyBuilder, StreamKey
+from cluster.shard.model.entries import LogCommand
+from cluster.shard.proposals.admission import Admission, AdmittedBatch
+from cluster.shard.proposals.batcher import Batcher
+from cluster.shard.proposals.cold_storage import await_reloads
+from cluster.shard.proposals.in_flight import NOTHING_PROPOSED, InflightEntry, InflightProposals
+from cluster.shard.proposals.link_guard import await_links
+from cluster.shard.refusals import not_leader, refuse, refuse_all
+from cluster.shard.scheduling.handler_costs import IDLE_MS
+from cluster.shard.scheduling.permits import NEXT_ENTRY, Job, Permits, Wait
+from cluster.shard.slewed_clock import SlewedClock
+
+if TYPE_CHECKING:
+    from cluster.shard.replica import ShardReplica
+
+FEW = 8
+"""Up to this many commands are proposed without admission control, unless recent commands were slow."""
+UNAPPLIED_MAX = 4
+"""A leader stops proposing commands while this many committed entries wait to be applied.
+
+A node with many busy shards commits faster than it applies. The backlog must form before the log, where commands can still be
+batched or rejected.
+"""
+QUICK_MS = 5.0
+"""An entry with few commands that is applied within this time is not charged to any sender's fair share."""
+
+
+class Proposer:
+    """The write path of one replica, between the arrival of commands and their apply.
+
+    clock: the source of proposal timestamps. It may be ahead of the applied entries, so the code that applies entries must
+    never use it.
+    proposals: the entries in flight, and the admission queue and permits in front of them.
+    """
+
+    __slots__ = ("_barrier", "_replica", "batcher", "clock", "proposals")
+
+    def __init__(self, replica: ShardReplica, batcher: Batcher, clock: SlewedClock) -> None:
+        self._replica = replica
+        self.batcher = batcher
+        self.clock = clock
+        self.proposals = NOTHING_PROPOSED
+        self._barrier = 0
+        """The index of this leader's last entry from `LeaderTask.take_barrier`. It outlasts `fail_in_flight` and a replay,
+        after which the replica can lead again in the same term.
+        """
+
+    # -- status --------------------------------------------------------------------------------------------------------
+
+    def refusal(self) -> ClusterError | None:
+        """Return the error that prevents this replica from proposing now, or None if it can propose."""
+        replica = self._replica
+        if not replica.serves:
+            return not_leader(self._replica)
+        if replica.request_tracker.led_term is None:
+            return Unavailable("the new leader is catching up", retry_after_ms=20)
+        if replica.health.stalled:
+            return CodeMissing(f"shard {replica.id} is stalled: {replica.health.stalled}", retry_after_ms=100)
+        if replica.health.no_room:
+            return StorageFull(replica.health.no_room, retry_after_ms=1000)
+        if self.proposals.full:
+            return Overloaded("too many commands are queued", retry_after_ms=50, bound="commands_waiting_max")
+        return replica.raft.transfer_refusal
+
+    @property
+    def may_propose(self) -> bool:
+        """Whether this replica accepts proposals. Otherwise it rejects clients' commands, and makes none of its own."""
+        return self._replica.serves and self.refusal() is None  # a follower builds no error
+
+    @property
+    def must_wait(self) -> bool:
+        """Whether new commands must wait: entries are uncommitted, apply lags, or a split or barrier is unapplied."""
+        replica = self._replica
+        # A blocked apply does not count, because it may be waiting for a later entry.
+        lags = replica.raft.commit_index - replica.applied >= UNAPPLIED_MAX and replica.apply_waits
+        if (lags or replica.applied < self._barrier) and self.may_propose:
+            return True
+        uncommitted = replica.raft.commit_index < replica.raft.last_index
+        # A leader whose Raft has stopped never learns of a commit, so it must reject commands instead of queueing them.
+        return (uncommitted and replica.leads and replica.health.may_vote) or self.proposals.has_split
+
+    @property
+    def urgent(self) -> bool:
+        """Whether `propose` has work even without new commands: queued commands, upgrades or a leader task's work."""
+        replica = self._replica
+        return (bool(replica.cache.touched or replica.leader_tasks.urgent) and self.may_propose) or self.has_turn
+
+    @property
+    def has_turn(self) -> bool:
+        """Whether commands that admission control has queued can be proposed now."""
+        return self.proposals.admission is not None and self.proposals.admission.ready(self._replica.applied)
+
+    @property
+    def due_ms(self) -> float:
+        """When a leader task next has work, in the shard's time. Infinite while nothing can be proposed."""
+        return self._unless_blocked(self._replica.leader_tasks.due_ms)
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `propose` next has work, on this node's clock. Infinite while nothing can be proposed."""
+        deadline_ms, admission = self._replica.leader_tasks.deadline_ms, self.proposals.admission
+        return self._unless_blocked(deadline_ms if admission is None else min(deadline_ms, admission.deadline_ms))
+
+    def _unless_blocked(self, at_ms: float) -> float:
+        return math.inf if at_ms == math.inf or self.must_wait or not self.may_propose else at_ms
+
+    # -- batches -------------------------------------------------------------------------------------------------------
+
+    def propose(
+        self, arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, wall_ms: int, turn: ReadyBuilder
+    ) -> None:
+        """Propose the new client commands together with the leader's own commands that are due."""
+        refusal = self.refusal()
+        if refusal is not None:
+            self._refuse_waiting(refusal, now_ms, turn)
+            refuse_all(arrived, refusal, turn)
+            self._replica.read_server.waiting.release_all()
+            return
+        time_ms = self.clock.keep(now_ms, wall_ms)
+        jobs, admitted = self._admit(self._new_jobs(now_ms, time_ms, turn), arrived, now_ms, turn)
+        try:
+            self._propose_admitted(jobs, admitted, now_ms, time_ms, turn)
+        except Exception:
+            self._replica.request_tracker.note_in_hand(admitted)
+            raise
+
+    def _new_jobs(self, now_ms: float, time_ms: int, turn: ReadyBuilder) -> list[Job]:
+        """Collect the background commands that are due."""
+        replica = self._replica
+        jobs = replica.leader_tasks.take_jobs(now_ms, time_ms, turn)
+        if replica.cache.touched:
+            checked = replica.cache.next_touched
+            jobs = self.batcher.upgrade_jobs() + jobs
+            replica.read_server.release(checked)
+        if jobs and (permits := self._get_permits()) is not None:
+            for job in jobs:
+                permits.made(job.command, now_ms)
+        return jobs
+
+    def _propose_admitted(
+        self, jobs: list[Job], arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, time_ms: int, turn: ReadyBuilder
+    ) -> None:
+        replica = self._replica
+        permits = self._get_permits() if jobs or arrived else None  # an idle leader allocates none
+        grant = None if permits is None else permits.begin(now_ms)
+        barrier = replica.leader_tasks.take_barrier()
+        made = self.batcher.make_entries(arrived, time_ms, turn, jobs, permits)
+        entries = made.entries
+        if barrier:
+            entries.append(self.batcher.entry_of(barrier, time_ms))
+        if made.cold:
+            await_reloads(replica, made.cold, turn)
+        if made.unconfirmed:
+            await_links(replica, made.unconfirmed, turn)
+        admission = self._get_admission() if made.waiting or made.jobs_left else self.proposals.admission
+        if admission is not None and (made.left or made.waiting or made.jobs_left or jobs):
+            admission.put_back(made.left, now_ms, made.jobs_left)
+            admission.postpone(made.waiting, now_ms)
+        elif made.left:
+            replica.request_tracker.put_back(made.left)
+        for asker, wrong in made.refused:
+            replica.read_server.await_confirmation(asker, wrong, turn)
+        if jobs:
+            replica.read_server.release([(job.command.space, job.command.key) for job in jobs])
+        if not entries:
+            replica.read_server.release(NO_ITEMS)
+            return
+        effects = replica.handle(Propose([payload for payload, _, _ in entries]), now_ms, turn)
+        ticket = effects.ticket
+        if ticket is None:
+            if permits is not None and grant is not None:
+                permits.finish(grant, applied=False)
+            refusal = effects.refusal or not_leader(replica)
+            failure = failure_of(refusal)
+            for _, origins, commands in entries:
+                self._tell_refused(commands, now_ms, turn)
+                for stream, operation in origins:
+                    turn.reply(stream, Reply(operation, 0, 0, b"", failure))
+            self._refuse_waiting(refusal, now_ms, turn)
+            return
+        for index, (payload, origins, commands) in enumerate(entries, ticket.first):
+            returned = grant if index == ticket.last else None
+            self._get_proposals().add(InflightEntry(LogIndex(index), ticket.term, origins, commands, returned, len(payload)))
+        if barrier:
+            self._barrier = ticket.last
+        if self.proposals.admission is not None:
+            self.proposals.admission.proposed(ticket.last)
+        traces = replica.services.traces
+        if traces.encoded:
+            places = replica.raft.configuration.places
+            traces.proposed(replica.id, ticket, [commands for _, _, commands in entries], [node for _, node in places])
+
+    def _get_proposals(self) -> InflightProposals:
+        if self.proposals is NOTHING_PROPOSED:
+            self.proposals = InflightProposals()
+        return self.proposals
+
+    def _refuse_waiting(self, error: ClusterError, now_ms: float, turn: ReadyBuilder) -> None:
+        """Empty the admission queue, because nothing can be proposed for now."""
+        jobs, waiting = self.take_waiting()
+        self._withdraw([job.command for job in jobs], now_ms, turn)
+        refuse_all(waiting, error, turn)
+
+    def _withdraw(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> None:
+        """Return queued background commands to the tasks that made them."""
+        if (permits := self.proposals.permits) is not None:
+            for command in commands:
+                permits.dequeued(command)
+        if commands:
+            self._tell_refused(commands, now_ms, turn)
+
+    def _tell_refused(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> None:
+        """Notify everything that waits for these commands that they will not be logged."""
+        self.batcher.refused(commands)
+        self._replica.read_server.release([(command.space, command.key) for command in commands])
+        for task in self._replica.leader_tasks.running:
+            task.refused(commands, now_ms, turn)
+
+    # -- admission control ---------------------------------------------------------------------------------------------
+
+    def _admit(
+        self, jobs: list[Job], arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, turn: ReadyBuilder
+    ) -> AdmittedBatch:
+        """Return the commands to propose now. The others are queued, or rejected if they would wait too long."""
+        admission = self.proposals.admission
+        if admission is None or admission.calm(now_ms):
+            few = len(arrived) <= FEW and len(jobs) + sum([len(operations) for _, operations in arrived]) <= FEW
+            if few or self._replica.id == SYSTEM_SHARD:
+                return AdmittedBatch(jobs, arrived)
+            admission = self._get_admission()
+        if admission.lets_through(arrived, self._replica.applied):
+            return AdmittedBatch(jobs, arrived)
+        admission.add(arrived, now_ms, jobs)
+        for stream, operation, retry_after_ms in admission.refuse(now_ms):
+            error = Overloaded("too many commands are queued", retry_after_ms=retry_after_ms, bound="wait_ms_max")
+            refuse(stream, operation, error, turn)
+        if not admission.ready(self._replica.applied):
+            return AdmittedBatch(NO_ITEMS, NO_ITEMS)
+        jobs, arrived = admission.take(now_ms)
+        if jobs and (stale := {job: None for job in jobs if self._is_stale(job.command)}):
+            self._withdraw([job.command for job in stale], now_ms, turn)
+            jobs = [job for job in jobs if job not in stale]
+        return AdmittedBatch(jobs, arrived)
+
+    def _is_stale(self, command: LogCommand) -> bool:
+        """Return whether a queued background command would no longer be made."""
+        is_held = (command.space, command.key) in self._replica.cache.held
+        return is_held or any(task.is_stale(command) for task in self._replica.leader_tasks.running)
+
+    def _get_admission(self) -> Admission:
+        proposals = self._get_proposals()
+        if proposals.admission is None:
+            proposals.admission = Admission(self._replica.services.scheduler, self._replica.id)
+        return proposals.admission
+
+    def _get_permits(self) -> Permits | None:
+        """Return the shard's permits, creating them on first use. The system shard runs no author code, and has none."""
+        if self.proposals.permits is None and self._replica.id != SYSTEM_SHARD:
+            self._get_proposals().permits = Permits(self._replica.services.scheduler, self._replica.id, self._viewers_wait)
+        return self.proposals.permits
+
+    def backlog(self, space: str) -> int:
+        """Return the number of a space's background commands that wait in the admission queue."""
+        return 0 if self.proposals.permits is None else self.proposals.permits.backlog[space]
+
+    def _viewers_wait(self, name: Name) -> Wait | None:
+        """Return what a document's next commands must wait for, so that they do not interrupt a deferred round of deltas."""
+        if name not in self._replica.fanout.documents:
+            return None
+        if self._replica.fanout.lags(name):
+            return Wait(name)
+        if self._replica.fanout.is_slow(name) and self.proposals.has_commands(name):
+            return Wait(NEXT_ENTRY, self._replica.services.scheduler.clock() + IDLE_MS)
+        return None
+
+    def take_waiting(self) -> AdmittedBatch:
+        """Remove and return the commands that admission control has queued."""
+        admission = self.proposals.admission
+        if admission is None:
+            return AdmittedBatch(NO_ITEMS, NO_ITEMS)
+        self.proposals.admission = None
+        return admission.take_all()
+
+    # -- single entries ------------------------------------------------------------------------------------------------
+
+    def propose_split(self, payload: bytes, now_ms: float, turn: ReadyBuilder) -> bool:
+        """Propose the entry that splits the shard. Commands wait until it is applied. Return False if Raft rejects it."""
+        return self._propose_entry(payload, [], [], now_ms, turn) is not None
+
+    def propose_time(self, now_ms: float, wall_ms: float, turn: ReadyBuilder) -> None:
+        """Propose an empty entry to advance the shard's time. Once it is applied, no later command has an earlier timestamp."""
+        if self.may_propose and not self.must_wait:  # otherwise the entries in flight or the next attempt will advance it
+            self._propose_entry(*self.batcher.entry_of([], self.clock.keep(now_ms, wall_ms)), now_ms, turn)
+
+    def propose_now(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> LogIndex | None:
+        """Propose the leader's own commands in a separate entry, even for a held document.
+
+        Return the entry's index, or None if nothing can be proposed now.
+        """
+        if not self.may_propose or self.proposals.has_split:
+            return None
+        return self._propose_entry(*self.batcher.entry_of(commands, self._replica.time_ms), now_ms, turn)
+
+    def _propose_entry(
+        self, payload: bytes, origins: list[Origin], commands: list[LogCommand], now_ms: float, turn: ReadyBuilder
+    ) -> LogIndex | None:
+        ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket
+        if ticket is None:
+            return None
+        self._get_proposals().add(InflightEntry(ticket.first, ticket.term, origins, commands))
+        return ticket.first
+
+    # -- apply ---------------------------------------------------------------------------------------------------------
+
+    def proposed_at(self, index: LogIndex, term: Term) -> InflightEntry | None:
+        """Return the proposal for entry `index`, which is about to be applied, or None if this replica did not propose it."""
+        proposed = self.proposals.at(index)
+        assert proposed is None or proposed.term == term, "the committed entry must be the one that this leader proposed"
+        if proposed is not None:
+            shares = self._replica.services.scheduler.shares
+            shares.began_ms = shares.clock()
+        return proposed
+
+    def applied(self, proposed: InflightEntry, turn: ReadyBuilder) -> None:
+        """Finish a local proposal after its entry has been applied and its responses have been produced."""
+        self.proposals.applied(proposed)
+        self._account_for(proposed.commands)
+        self.batcher.forget_creations(proposed.commands)
+        replies = turn.replies.pop(NOBODY, NO_ITEMS)
+        self._replica.read_server.applied(proposed, replies, turn)
+        for task in self._replica.leader_tasks.running:
+            task.concluded(proposed.commands, replies, turn)
+
+    def _account_for(self, commands: list[LogCommand]) -> None:
+        """Charge the time spent on the applied commands to their senders."""
+        shares, admission = self._replica.services.scheduler.shares, self.proposals.admission
+        now_ms = shares.clock()
+        took_ms = now_ms - shares.began_ms
+        quick = took_ms < QUICK_MS and len(commands) <= FEW and (admission is None or admission.calm(now_ms))
+        if not quick and self._replica.id != SYSTEM_SHARD:
+            shares.charge(now_ms, took_ms, shares.costs())
+            if self._replica.leads:
+                self._get_admission().applied(now_ms, took_ms, {command.space for command in commands})
+        shares.ran = NO_ITEMS  # allow the documents to be evicted
+
+    # -- leadership ----------------------------------------------------------------------------------------------------
+
+    def lead(self) -> None:
+        """Prepare to propose again. Another leader may have truncated the log in the meantime."""
+        self._barrier = min(self._barrier, self._replica.raft.last_index)
+
+    def fail_in_flight(self, turn: ReadyBuilder) -> None:
+        """Fail the proposed commands, because this replica can no longer learn their outcomes."""
+        self.batcher.reset()
+        self.proposals.lose(turn)
+        self.proposals.permits = None
