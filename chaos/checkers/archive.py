@@ -207,7 +207,8 @@ def _lacking(replica: ShardReplica) -> str:
     through = replica.archive.archived.through
     if through < replica.applied:
         return _span({through + 1, replica.applied})
-    based = replica.archive.archived.base or replica.cache.doubted  # no base can be taken while a divergence is unresolved
+    # No base can be taken while a divergence is unresolved.
+    based = replica.archive.archived.base or replica.cache.doubts.documents
     return "" if based else "a base"
 
 

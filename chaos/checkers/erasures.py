@@ -96,7 +96,7 @@ class Erasures(Checker):
 def _is_kept(replica: ShardReplica) -> bool:
     """Whether the log must be retained, for a lagging follower or an unresolved divergence."""
     lacking = replica.leads and min(replica.raft.progress.values()) < replica.applied
-    return lacking or bool(replica.cache.doubted)
+    return lacking or bool(replica.cache.doubts.documents)
 
 
 def _stored(node: SimulatedNode, replica: ShardReplica, document: DocumentId) -> Iterator[tuple[str, bytes]]:

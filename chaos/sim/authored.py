@@ -351,7 +351,7 @@ class AuthoredTestDriver(Observer):
                 node.core.replica_changed(replica, node.clock_ms)
             self._check(replica.cache.peek(*self.name))
             # record deadlines now: documents may be evicted before the next time skip
-            for live in replica.cache._documents.values():
+            for live in replica.cache.documents.values():
                 if live.id not in self._due or self._due[live.id][0] < live.position:
                     self._due[live.id] = (live.position, math.inf if live.due_ms is None else live.due_ms)
 

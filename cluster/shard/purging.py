@@ -154,7 +154,7 @@ class Proposer:
         floors: dict[str, PurgeBounds] = {}
         for (space, _), record in records.items():
             floors = merged(floors, {space: purges.floor_of(record, cache.lineage, deleted=space in replica.metadata.deleted)})
-        cache.proposed_floors = merged(cache.proposed_floors, floors)
+        replica.proposer.batcher.proposed_floors = merged(replica.proposer.batcher.proposed_floors, floors)
         self._advance_time()
         return replica.proposer.propose_now(list(map(purges.command, records)), self._clock(), self._turn) is not None
 

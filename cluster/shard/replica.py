@@ -60,6 +60,7 @@ from cluster.shard.model.parked import ParkedState
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence import slicing
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.housekeeping import housekeep
 from cluster.shard.persistence.snapshot import ShardMetadata, StoredShard
 from cluster.shard.persistence.split_data import SplitStaging
 from cluster.shard.proposals.batcher import Batcher
@@ -710,7 +711,7 @@ class ShardReplica:
         try:
             if self.on_metadata is not None:
                 self.on_metadata(self.cache.get(SYSTEM_SPACE, SYSTEM_KEY), turn)
-            if self.cache.totals is not None and not self.cache.unfinished:  # it counts whole passes, not slices
+            if self.cache.totals is not None and self.cache.housekeeping is None:  # it counts whole passes, not slices
                 self.cache.totals.housekeep()
         except CodeMissing:
             pass  # the code is being fetched, and a later pass will find it
@@ -731,7 +732,7 @@ class ShardReplica:
             cut -= self._compaction.every_entries
         cut = LogIndex(max(cut, self._overdue))
         has_room = not self.health.no_room
-        return self.cache.housekeep(now_ms, self.applied, turn.batch, self.fanout.documents, cut, expired, has_room=has_room)
+        return housekeep(self.cache, now_ms, self.applied, turn.batch, self.fanout.documents, cut, expired, has_room=has_room)
 
     def metadata_changed(self, isolated: list[IsolatedCommand]) -> bool:
         """Resume apply after a deployment or an isolation, which may have unblocked it. Return whether a step is due.
@@ -819,7 +820,7 @@ class ShardReplica:
         shard, or of code that this node is missing, in entries that it has not applied.
         """
         seeks_code = self.id == SYSTEM_SHARD and self.programs.seeks_code
-        return bool(self.cache.doubted) or seeks_code or is_unconfirmed(self)
+        return bool(self.cache.doubts.documents) or seeks_code or is_unconfirmed(self)
 
     def compact(self, now_ms: float, turn: ReadyBuilder, old: LogIndex | None = None) -> None:
         """Truncate the part of the log that all checkpoints include.

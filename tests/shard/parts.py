@@ -33,6 +33,8 @@ from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.eviction import evict
+from cluster.shard.persistence.housekeeping import housekeep
 from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
 from cluster.shard.reads.connections import GRACE_MS
 from cluster.shard.reads.fanout import Fanout
@@ -180,8 +182,8 @@ class Parts:
 
     def housekeep(self, now_ms: float, pinned: set[tuple[str, str]] | None = None) -> None:
         batch = Batch()
-        self.cache.housekeep(now_ms, LogIndex(self.index), batch, pinned or set(), LogIndex(0), lambda: False)
-        self.cache.evict(batch, pinned or set(), lambda: False)
+        housekeep(self.cache, now_ms, LogIndex(self.index), batch, pinned or set(), LogIndex(0), lambda: False)
+        evict(self.cache, batch, pinned or set(), lambda: False)
         self.engine.write(batch)
 
     def live(self, key: str) -> LiveDocument:

@@ -18,7 +18,8 @@ from cluster.foundation.session.operations import Kind
 from cluster.node.admin import account
 from cluster.shard.model.document import FREEZE_AFTER_POISON
 from cluster.shard.model.usage import ACCOUNTS
-from cluster.shard.persistence.cache import IDLE_MS
+from cluster.shard.persistence.eviction import evict
+from cluster.shard.persistence.housekeeping import IDLE_MS
 from cluster.shard.storage.engine import Batch
 from cluster.simulate import Simulation
 
@@ -109,7 +110,7 @@ def _evict(world: World, subjects: list[Simulation], *, restart: bool) -> None:
     replica = core.replicas[core.routing.shard_of(*world.staff.document)]
     cache, batch = replica.cache, Batch()
     bytes_max, cache.budget.bytes_max = cache.budget.bytes_max, 0
-    cache.evict(batch, replica.fanout.documents, lambda: False)
+    evict(cache, batch, replica.fanout.documents, lambda: False)
     cache.budget.bytes_max = bytes_max
     assert not batch, "the documents already had checkpoints"
     assert all(cache.peek(*subject.document) is None for subject in subjects)

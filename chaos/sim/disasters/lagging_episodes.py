@@ -74,7 +74,7 @@ async def checkpoint_hides_archived_parent(stage: EpisodeContext) -> None:
     await _fill_first(stage, N2)
     await stage.complete_archive()
     await _until_applied(stage)
-    node.core.replicas[FIRST].cache._checkpoints = False  # until N1 restarts, it saves only what the script asks for
+    node.core.replicas[FIRST].cache.writes_checkpoints = False  # until N1 restarts, it saves only what the script asks for
     node.ask(lambda core, now_ms: core.replicas[FIRST].checkpoint(core._turn))
     await stage.ship()
     first_unsaved = LogIndex(node.core.replicas[FIRST].applied + 1)

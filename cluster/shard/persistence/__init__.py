@@ -2,7 +2,9 @@
 
 cache.py               the documents in memory, and when their checkpoints are written
 budget.py              the memory limit that all caches of a node share
-eviction_order.py      sorts the documents by their last use, in steps
+housekeeping.py        the periodic pass that writes due checkpoints and measures documents
+eviction.py            evicts the least recently used documents
+holds.py               holds documents while their replicas are compared
 slicing.py             spreads the encoding of a large checkpoint over many turns
 pending_work.py        scans incrementally for documents with pending work
 snapshot.py            a replica's stored state as a whole: sending, receiving and installing snapshots

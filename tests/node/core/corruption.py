@@ -14,6 +14,6 @@ def rot(node: SimulatedNode, key: str) -> None:
     replica = node.core.replicas[SHARD]
     replica.save_all(node.core._turn)
     node.world.run(5)
-    replica.cache._documents.clear()
+    replica.cache.documents.clear()
     stored = next(at for at, _ in node.engine.scan(Family.RECORDS, b"\0\0\0\1", b"\0\0\0\2") if at.endswith(key.encode()))
     node.engine.corrupt(Family.RECORDS, stored, b"rotten")

@@ -247,7 +247,7 @@ def test_a_leader_with_a_corrupt_record_hands_over_and_is_reinstalled() -> None:
         world.run_until(world.settled)
         world.run(500)  # until all have what was committed: otherwise they would not vote for each other
     replica = leader.core.replicas[SHARD]
-    replica.cache._documents.clear()
+    replica.cache.documents.clear()
     key = next(key for key, _ in leader.engine.scan(Family.RECORDS, b"", b"\xff" * 32) if key.endswith(b"tally\0a"))
     leader.engine.corrupt(Family.RECORDS, key, b"rotten bytes here")
     client = world.client(next(name for name in world.names if name != leader.name))

@@ -10,7 +10,7 @@ import pytest
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId, ShardId
 from cluster.raft.config import RaftConfig
-from cluster.shard.persistence.cache import IDLE_MS
+from cluster.shard.persistence.housekeeping import IDLE_MS
 from cluster.shard.storage import keys, memory
 from tests.node.core.world import tallies
 

@@ -18,7 +18,7 @@ from cluster.raft.effects import Role
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.persistence import cache
+from cluster.shard.persistence import cache, housekeeping
 from cluster.shard.request_tracker import RequestTracker as ShardRequestTracker
 from cluster.shard.storage.engine import Batch
 from tests.node.core.world import World, tallies
@@ -249,7 +249,7 @@ def test_housekeeping_writes_the_checkpoints_that_do_not_fit_a_truncation(
     by_age: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cache, "TRUNCATION_SAVES_MAX", 2)
-    monkeypatch.setattr(cache, "IDLE_MS", float("inf"))
+    monkeypatch.setattr(housekeeping, "IDLE_MS", float("inf"))
     world = World(nodes=1, shards=1, compaction=CompactionConfig(kept_entries=1000 if by_age else 0))
     keys = [f"d{number}" for number in range(12)]
     client = world.start(*keys)

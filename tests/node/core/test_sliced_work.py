@@ -23,7 +23,9 @@ from cluster.node.core.retention import history as old_history
 from cluster.raft.config import RaftConfig
 from cluster.shard import replica
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
-from cluster.shard.persistence import cache, split_data
+from cluster.shard.persistence import housekeeping, split_data
+from cluster.shard.persistence.eviction import evict
+from cluster.shard.persistence.housekeeping import housekeep
 from cluster.shard.reads import export_pages
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.memory import MemoryEngine
@@ -146,8 +148,8 @@ def checkpoints(*size):
     documents, applied = cluster.replica.cache, cluster.replica.applied
 
     def run():
-        for now_ms in (cluster.world.now_ms, cluster.world.now_ms + cache.IDLE_MS):  # the first pass only measures them
-            _in_slices(lambda batch, expired, now_ms=now_ms: documents.housekeep(now_ms, applied, batch, (), 0, expired))
+        for now_ms in (cluster.world.now_ms, cluster.world.now_ms + housekeeping.IDLE_MS):  # the first pass only measures them
+            _in_slices(lambda batch, expired, now_ms=now_ms: housekeep(documents, now_ms, applied, batch, (), 0, expired))
         assert not documents.unsaved
 
     return run
@@ -160,7 +162,7 @@ def eviction(*size):
     documents.budget.bytes_max = 0
 
     def run():
-        _in_slices(lambda batch, expired: documents.evict(batch, (), expired))
+        _in_slices(lambda batch, expired: evict(documents, batch, (), expired))
         assert not documents.unsaved
 
     return run
@@ -288,7 +290,8 @@ def _short_slices(monkeypatch):
     monkeypatch.setattr(logs, "READ_BYTES", SLICE_BYTES)
     monkeypatch.setattr(split_data, "SLICE_BYTES", SLICE_BYTES)
     monkeypatch.setattr(export_pages, "PAGE_BYTES", 32)
-    monkeypatch.setattr(cache, "WEIGHED_AT_ONCE", 1)
+    monkeypatch.setattr("cluster.shard.persistence.eviction.WEIGHED_AT_ONCE", 1)
+    monkeypatch.setattr(housekeeping, "WEIGHED_AT_ONCE", 1)
     monkeypatch.setattr(old_history, "SLICE_MS", 0.0)
     monkeypatch.setattr(old_history, "PAUSE_MS", 1.0)
     monkeypatch.setattr(old_history, "FIRST_MS", 10_000.0)

@@ -42,7 +42,7 @@ def disable(node: SimulatedNode) -> ShardReplica:
     replica = node.core.replicas[SHARD]
     replica.save_all(node.core._turn)
     node.world.run(5)
-    replica.cache._documents.clear()
+    replica.cache.documents.clear()
     node.core.programs._programs.clear()
     node.core.programs._loader = UnfitLoader()  # type: ignore[assignment]
     return replica

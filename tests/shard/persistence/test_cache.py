@@ -19,7 +19,9 @@ from cluster.raft.lineage import Lineage
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.document import DOCUMENT_MEMORY_BYTES, FREEZE_AFTER_POISON, LiveDocument
 from cluster.shard.model.entries import CommandKind
-from cluster.shard.persistence.cache import CHECKPOINT_BYTES_MIN, IDLE_MS, IDLE_MS_MAX, WEIGHED_AT_ONCE
+from cluster.shard.persistence.cache import CHECKPOINT_BYTES_MIN
+from cluster.shard.persistence.eviction import WEIGHED_AT_ONCE, evict
+from cluster.shard.persistence.housekeeping import IDLE_MS, IDLE_MS_MAX, housekeep
 from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.asks import Asks
@@ -81,7 +83,7 @@ def test_an_idle_document_is_written() -> None:
     parts.housekeep(parts.now_ms + IDLE_MS - 1)
     assert "tally" in {space for space, _ in parts.cache.unsaved}
     idle_ms, batch = parts.now_ms + IDLE_MS, Batch()
-    parts.cache.housekeep(idle_ms, LogIndex(parts.index), batch, set(), LogIndex(0), lambda: False, has_room=False)
+    housekeep(parts.cache, idle_ms, LogIndex(parts.index), batch, set(), LogIndex(0), lambda: False, has_room=False)
     assert not batch.operations, "the log has it, and a full disk may have no room for it"
     parts.housekeep(idle_ms)
     assert not parts.cache.unsaved
@@ -124,7 +126,7 @@ def test_eviction_writes_and_drops_documents_in_slices_of_time() -> None:
     complete = False
     while not complete:
         before, batch = set(parts.cache.unsaved), Batch()
-        complete = parts.cache.evict(batch, set(), lambda: True)
+        complete = evict(parts.cache, batch, set(), lambda: True)
         parts.engine.write(batch)
         saved.append(sorted(key for _, key in before - set(parts.cache.unsaved)))
     assert saved[:4] == [[], ["a"], ["b"], ["c"]]
@@ -139,7 +141,7 @@ def test_documents_that_need_no_writing_leave_memory_in_slices_of_time_too() -> 
     assert not parts.cache.unsaved
     held, complete = [len(names)], False
     while not complete:
-        complete = parts.cache.evict(Batch(), set(), lambda: True)
+        complete = evict(parts.cache, Batch(), set(), lambda: True)
         held.append(sum(parts.cache.peek("tally", name) is not None for name in names))
     assert max(before - after for before, after in pairwise(held)) <= WEIGHED_AT_ONCE
     assert held[-1] <= 4
@@ -147,7 +149,7 @@ def test_documents_that_need_no_writing_leave_memory_in_slices_of_time_too() -> 
 
 @pytest.mark.parametrize("watched", [False, True])
 def test_a_slice_of_eviction_does_not_grow_with_the_cache(watched: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.persistence.eviction_order.SORTED_AT_ONCE", 16)
+    monkeypatch.setattr("cluster.shard.persistence.eviction.SORTED_AT_ONCE", 16)
 
     def longest_slice(count: int) -> int:
         parts, done, lines = Parts(), [False], []
@@ -157,7 +159,7 @@ def test_a_slice_of_eviction_does_not_grow_with_the_cache(watched: bool, monkeyp
         pinned = {live.id for live in parts.cache.living() if watched}
         parts.cache.budget.bytes_max = parts.cache.size_bytes // 2
         while not done[-1]:
-            lines.append(count_lines(lambda: done.append(parts.cache.evict(Batch(), pinned, lambda: True))))
+            lines.append(count_lines(lambda: done.append(evict(parts.cache, Batch(), pinned, lambda: True))))
         kept = sorted(live.touched_ms for live in parts.cache.living())
         assert kept == list(range(count))[-len(kept) :]
         assert (len(kept) == count) == watched

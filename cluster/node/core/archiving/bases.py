@@ -127,7 +127,7 @@ class Base:
         """Whether the checkpoints read so far are still valid for the shard."""
         replica = self.replica
         leads = replica.serves and replica.raft.term == self.led_term
-        return leads and not replica.cache.doubted and replica.cache.interval == self.interval
+        return leads and not replica.cache.doubts.documents and replica.cache.interval == self.interval
 
     @property
     def is_ahead(self) -> bool:
@@ -264,7 +264,7 @@ class BaseWriter:
             raft, point = replica.raft, replica.applied
             if replica.request_tracker.led_term != raft.term:
                 continue  # it is catching up, and is examined again afterwards
-            if replica.cache.doubted or replica.cache.parked or _may_offload_into_lost_pack(replica):
+            if replica.cache.doubts.documents or replica.cache.parked or _may_offload_into_lost_pack(replica):
                 self._queue.postpone(replica, now_ms, DOUBT_PAUSE_MS)
                 continue
             self._number += 1

@@ -81,7 +81,7 @@ class _Search:
         """Whether this node can still offload these documents."""
         replica = self.replica
         leads = replica.serves and replica.health.may_propose and replica.request_tracker.led_term == self.led_term
-        return leads and not replica.cache.doubted and replica.cache.interval == self.interval
+        return leads and not replica.cache.doubts.documents and replica.cache.interval == self.interval
 
 
 class Packer:
@@ -175,7 +175,13 @@ class Packer:
     def _search_in(self, replica: ShardReplica, now_ms: float) -> _Search | None:
         """Return a scan of this shard, or None if no document can have become idle or none can be offloaded now."""
         term = replica.request_tracker.led_term
-        if replica.id == SYSTEM_SHARD or replica.archive is None or term is None or not replica.serves or replica.cache.doubted:
+        if (
+            replica.id == SYSTEM_SHARD
+            or replica.archive is None
+            or term is None
+            or not replica.serves
+            or replica.cache.doubts.documents
+        ):
             return None
         cut = last_before(replica.archive.archived.marks, self._context.clocks.time_of(replica, now_ms) - self._cold_ms)
         if cut <= self._searched.get(replica.id, 0) or not replica.health.may_propose:

@@ -44,6 +44,7 @@ from cluster.shard.messages.divergence import (
     VerdictItem,
 )
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.persistence import holds
 from cluster.shard.replica import ShardReplica
 
 ANSWER_MS = 1_000.0
@@ -233,7 +234,7 @@ class DivergenceDetector:
     def _examine(self, replica: ShardReplica, state: ShardComparison, name: Name, now_ms: float) -> None:
         self._number += 1
         report = self.reports.open.get((replica.id, name))
-        replica.cache.hold(name, doubted=report is None or not report.right)
+        holds.hold(replica.cache, name, doubted=report is None or not report.right)
         began_ms = state.waiting.get(name, now_ms)
         state.examined = Examination(self._number, name, replica.raft.last_index, began_ms, now_ms + ANSWER_MS)
 
@@ -243,7 +244,7 @@ class DivergenceDetector:
         live = replica.cache.get(*examined.name)
         first, marks = divergence.history_marks(replica, document, live.epoch, live.index)
         peers = self._peers(replica)
-        replica.cache.doubt_yields = False
+        replica.cache.doubts = replica.cache.doubts._replace(yields=False)
         examined.asked = set(peers) | {replica.replica}
         examined.until_ms = now_ms + ANSWER_MS
         for peer, node in peers.items():
@@ -367,7 +368,7 @@ class DivergenceDetector:
     ) -> None:
         """Send the majority's state to the outvoted replicas. The document accepts no commands until they have installed it."""
         assert examined.outvoted is not None, "a majority has decided"
-        replica.cache.doubt_yields = False
+        replica.cache.doubts = replica.cache.doubts._replace(yields=False)
         live = replica.cache.get(*examined.name)
         if live.chain == examined.superseded:
             state.set_aside(examined)  # the heal has not run, so the epoch is not raised yet
@@ -425,7 +426,7 @@ class DivergenceDetector:
         if state.examined is not None:
             name = state.examined.name
             state.examined = None
-            replica.cache.release(name)
+            holds.release(replica.cache, name)
             state.waiting.pop(name, None)
 
     def _on_reminder(self, replica: ShardReplica, reminder: VerdictItem, turn: ReadyBuilder) -> None:
@@ -530,7 +531,7 @@ class DivergenceDetector:
         else:
             examined.until_ms = now_ms + ANSWER_MS  # the leader has not applied the commands in flight yet
             # If they cannot commit, the quorum may depend on a replica that needs a snapshot, so allow snapshots again.
-            replica.cache.doubt_yields = replica.raft.commit_index < examined.settled
+            replica.cache.doubts = replica.cache.doubts._replace(yields=replica.raft.commit_index < examined.settled)
 
     def _retry_later(self, replica: ShardReplica, name: Name, now_ms: float) -> None:
         key = (replica.id, name)
@@ -573,7 +574,7 @@ class DivergenceDetector:
         The document is held from now on if this leader may be incorrect or the epoch has not been raised yet.
         """
         if self.reports.doubts(replica, name) and name not in state.waiting and replica.cache.owns(*name):
-            replica.cache.hold(name, doubted=True)
+            holds.hold(replica.cache, name, doubted=True)
             state.waiting[name] = now_ms
         if name not in state.waiting and self.reports.try_settle(replica, name, turn):
             return
@@ -605,7 +606,7 @@ class DivergenceDetector:
 
     def reset(self, replica: ShardReplica) -> None:
         """Abandon a shard's comparisons after a loss of leadership or a split. Open reports are kept."""
-        replica.cache.release_all()
+        holds.release_all(replica.cache)
         self._busy.discard(replica.id)
         self._states.pop(replica.id, None)
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 from cluster.ids import ShardId
 from cluster.node.core.context import CoreContext
 from cluster.shard.persistence.budget import CacheBudget
+from cluster.shard.persistence.eviction import evict
 
 
 class Evictor:
@@ -66,7 +67,7 @@ class Evictor:
             replica, done = context.replicas.get(shard), True
             if replica is not None and not (replica.health.failed or replica.health.damaged):
                 with context.work_for(replica):
-                    done = replica.cache.evict(context.turn.batch, replica.fanout.documents, expired, kept_bytes, self._spared)
+                    done = evict(replica.cache, context.turn.batch, replica.fanout.documents, expired, kept_bytes, self._spared)
                 context.replica_changed(replica, now_ms)
             if not done:
                 return False

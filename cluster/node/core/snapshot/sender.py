@@ -35,6 +35,7 @@ from cluster.shard.messages.ready import (
     SnapshotPull,
 )
 from cluster.shard.model.purge_summary import PurgeBounds
+from cluster.shard.persistence import holds
 from cluster.shard.persistence.snapshot import MissingHistory
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import is_unconfirmed
@@ -176,8 +177,8 @@ class SnapshotSender:
         """
         place = (replica.id, peer)
         node = replica.members.node_of(peer)
-        doubted = bool(replica.cache.doubted)
-        if node is None or not replica.serves or replica.cache.withholds:  # do not send state that may have diverged
+        doubted = bool(replica.cache.doubts.documents)
+        if node is None or not replica.serves or replica.cache.doubts.withholds:  # do not send state that may have diverged
             return
         if not self._responds(node):
             return  # the transfer would checkpoint needlessly and occupy a slot that other receivers need
@@ -214,7 +215,7 @@ class SnapshotSender:
     def on_request(self, replica: ShardReplica, peer: ReplicaId, now_ms: float, turn: ReadyBuilder) -> None:
         """Handle a corrupt replica's request for a snapshot."""
         if replica.serves:
-            replica.cache.withhold(peer)
+            holds.withhold(replica.cache, peer)
         self.open(replica, peer, now_ms, turn, damaged=True)
 
     def on_pull(self, replica: ShardReplica, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder) -> None:
@@ -308,7 +309,7 @@ class SnapshotSender:
             self._end(place, now_ms, turn, failed=True, notify_peer=True)
             replica.found_unreadable(error.message, turn)
             return
-        doubted = transfer.doubted or bool(replica.cache.doubted)
+        doubted = transfer.doubted or bool(replica.cache.doubts.documents)
         end = b""
         if not records:
             raft = replica.raft

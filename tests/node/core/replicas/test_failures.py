@@ -16,7 +16,7 @@ from cluster.node.core.replicas.halts import Halts
 from cluster.node.monitoring.halt_log import HaltLog
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.halts import HaltQuery, HaltReply
-from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence import housekeeping
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.persistence.split_data import SplitStaging
 from cluster.shard.proposals.batcher import Batcher
@@ -99,7 +99,7 @@ def test_the_shard_and_the_node_survive_an_exception(monkeypatch, caplog, place)
         fail_once(monkeypatch, RequestTracker, "close_stream", lambda request_tracker: True)
         node.core.clients.close_stream(viewer.number)
     else:
-        fail_once(monkeypatch, DocumentCache, "housekeep", lambda cache: cache is replica.cache)
+        fail_once(monkeypatch, housekeeping, "evict_ended", lambda cache: cache is replica.cache)
     world.run_until(lambda: replica.health.failed)
 
     assert client.result(Kind.SEND, "a", "add", {"amount": 1}) == added + 1

@@ -8,7 +8,7 @@ from cluster.documents.state import StateRoot
 from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.model.document import decode_head
-from cluster.shard.persistence.cache import IDLE_MS_MAX
+from cluster.shard.persistence.housekeeping import IDLE_MS_MAX
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import SHORT_LOGS
 

@@ -27,7 +27,7 @@ from cluster.shard.messages.ready import (
     SnapshotClose,
     SnapshotOpening,
 )
-from cluster.shard.persistence import cache
+from cluster.shard.persistence import cache, housekeeping
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
@@ -143,7 +143,7 @@ def test_a_shard_continues_after_the_newest_record_of_a_snapshot(history_came: b
     client = world.client(world.leader(KEYS[0]).name)
     for amount in range(30):
         assert client.insist(Kind.SEND, KEYS[-1], "add", {"amount": 1000 + amount}).failure is None
-    world.run(2 * cache.IDLE_MS)
+    world.run(2 * housekeeping.IDLE_MS)
     tap.loses = lambda chunk: False
     replica = late.core.replicas[SHARD]
     world.run_until(lambda: replica.cache.generation == 1 and tap.history_from != [])
