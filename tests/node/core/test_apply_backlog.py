@@ -1,4 +1,4 @@
-"""Tests for backpressure on a leader that commits entries faster than it applies them."""
+"""Tests for the commands that a leader queues while earlier entries wait to be committed or applied."""
 
 from __future__ import annotations
 
@@ -26,3 +26,16 @@ def test_commands_that_arrive_while_apply_lags_share_an_entry(nodes):
     positions = [client.reply_to(number).index for number in sent]
     assert positions == list(range(positions[0], positions[0] + len(sent)))
     assert replica.raft.last_index == before + UNAPPLIED_MAX + 1
+
+
+def test_batches_that_wait_for_an_entry_in_flight_keep_their_order():
+    """The commands have no session, whose retries would restore the order."""
+    world, _ = tallies("one", shards=1)
+    leader = world.leader("one")
+    client, replica, sent = world.client(leader.name), leader.core.replicas[world.shard_of("one")], []
+    for _ in range(4):
+        sent.append(client.submit(Kind.SEND, "one", "add", {"amount": 1}))
+        replica.step(world.now_ms, replica.time_ms, leader.core._turn)
+        assert replica.proposer.must_wait
+    positions = [client.reply_to(number).index for number in sent]
+    assert positions == list(range(positions[0], positions[0] + len(sent)))
