@@ -45,7 +45,7 @@ class Memory(dict[tuple[str, str], Any]):
     def owns(self, space: str, key: str) -> bool:
         return True
 
-    def woken(self, after: bytes, limit: int) -> list[bytes]:
+    def with_link_handlers(self, after: bytes, limit: int) -> list[bytes]:
         return []
 
     def read(self, live: Any) -> None:
