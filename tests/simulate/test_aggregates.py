@@ -225,7 +225,7 @@ def test_documents_are_not_counted_indefinitely_after_one_query(define: Define, 
 
     def note(counted: totals.Totals, live: LiveDocument) -> None:
         changed(counted, live)
-        forgotten.extend({game.space} - set(counted._counts))
+        forgotten.extend({game.space} - set(counted._by_space))
 
     monkeypatch.setattr(totals.Totals, "changed", note)
     assert game.aggregate(code.Board, by="ann@acme").documents == 0
