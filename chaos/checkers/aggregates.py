@@ -74,7 +74,7 @@ class Aggregates(WorkloadChecker):
         count = replica.cache.totals._by_space.get(SPACE)
         if count is None or count.after is not None or (self.may_omit and count.withheld):
             return
-        if count.deployments != replica.metadata.space(SPACE).deployments:
+        if count.deployments != replica.services.metadata.space(SPACE).deployments:
             return  # the space has newer code, so the next query triggers a recount
         if count.doubted_until_ms is not None:
             return  # the leader must not serve these totals, which `answered` verifies
@@ -94,8 +94,8 @@ class Aggregates(WorkloadChecker):
 
         before: the previous exports of the documents whose changes the leader has yet to process.
         """
-        code_hash = replica.metadata.space(SPACE).code_hash
-        total: Total = replica.programs.get(code_hash).aggregates[AGGREGATE].total()
+        code_hash = replica.services.metadata.space(SPACE).code_hash
+        total: Total = replica.services.programs.get(code_hash).aggregates[AGGREGATE].total()
         for name in sorted(self.names):
             if name[1] in before:
                 total.replace(name[1], None, before[name[1]])

@@ -132,7 +132,7 @@ class NewestCode(WorkloadChecker):
 
     def _runnable(self, replica: ShardReplica) -> int:
         """The last consecutive version that a replica has compiled and knows a majority of its voters to have compiled."""
-        configuration, known = replica.raft.configuration, replica.programs.compilations
+        configuration, known = replica.raft.configuration, replica.services.programs.compilations
         for version, code in enumerate(self._codes[1:]):
             have = {member for member, node in configuration.places if known.has(node, code)}
             if code not in known.own or not is_quorum(have, configuration):

@@ -26,7 +26,7 @@ from cluster.ids import LogIndex, NodeId, Principal, ShardId, Term
 from cluster.router.sessions.session import Session
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.proposals.admission import Admission, IncomingOperations, ShedCommand
-from cluster.shard.reads.connections import Connections, _key_of
+from cluster.shard.proposals.connections import Connections, _key_of
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.scheduling.handler_costs import HandlerCost
 from cluster.shard.system import access

@@ -12,7 +12,7 @@ from cluster.ids import NodeId
 from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.raft import lease
 from cluster.raft.state import State
-from cluster.shard.reads.read_server import ReadServer
+from cluster.shard.read_server import ReadServer
 
 MUTANTS, mutant = collector()
 

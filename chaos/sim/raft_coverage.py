@@ -29,7 +29,7 @@ from cluster.raft.events import (
 )
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, SnapshotOffer, TimeoutNow
 from cluster.raft.state import State
-from cluster.shard.reads.read_server import ReadServer
+from cluster.shard.read_server import ReadServer
 from cluster.shard.reads.reader import WaitingReads
 
 PATHS: dict[str, str] = {

@@ -11,6 +11,7 @@ apply_loop.py        the apply loop, which reads committed entries and stops at 
 read_ahead.py        the sizes of a time slice's reads from the log
 health.py            the fault conditions of a replica, and what each one forbids
 request_tracker.py   queues client operations, and passes them to the write path or the read path
+read_server.py       decides when each read or watch runs
 refusals.py          error responses to operations that are not executed
 slewed_clock.py      the shard's time, which always advances
 proposals/           validates, batches and proposes commands

@@ -75,7 +75,7 @@ class Proposer:
         yield from self._await_applied()  # earlier entries may create documents, but later ones cannot
         after = b""
         while self._leads and (first := replica.stored.read(replica.cache.generation, after, 1)):
-            if deleted is not replica.metadata.deleted:
+            if deleted is not replica.services.metadata.deleted:
                 return  # a recovery may have brought a space back
             space = keys.document_of(first[0][0]).space
             if space not in deleted and space != ACCOUNTS:
@@ -99,7 +99,7 @@ class Proposer:
         """Purge the tombstones of documents that deleted themselves or expired, once their history's retention has passed."""
         cache, space = self._replica.cache, ""
         while self._leads and (space := cache.records.next_ended_space(cache.generation, space)):
-            before_ms = time_ms - max(kept_ms_min, self._replica.metadata.settings.kept_ms(space))
+            before_ms = time_ms - max(kept_ms_min, self._replica.services.metadata.settings.kept_ms(space))
             if before_ms > 0:
                 yield from self._purge_tombstones(partial(cache.records.ended, space), int(before_ms))
             yield 0.0
@@ -153,7 +153,9 @@ class Proposer:
             return False
         floors: dict[str, PurgeBounds] = {}
         for (space, _), record in records.items():
-            floors = merged(floors, {space: purges.floor_of(record, cache.lineage, deleted=space in replica.metadata.deleted)})
+            floors = merged(
+                floors, {space: purges.floor_of(record, cache.lineage, deleted=space in replica.services.metadata.deleted)}
+            )
         replica.proposer.batcher.proposed_floors = merged(replica.proposer.batcher.proposed_floors, floors)
         self._advance_time()
         return replica.proposer.propose_now(list(map(purges.command, records)), self._clock(), self._turn) is not None
@@ -224,7 +226,7 @@ class Sweeper:
     def _is_in_use(self, space: str) -> bool:
         """Whether a recovery may have lost a space's deletion, so that this shard or its child still needs some histories."""
         replica = self._replica
-        is_deployed = replica.metadata.find_space(space) is not None
+        is_deployed = replica.services.metadata.find_space(space) is not None
         return is_deployed and (replica.stored.leaving is not None or holds_documents(replica, space))
 
     def _next_history(self, after: DocumentId) -> DocumentId | None:

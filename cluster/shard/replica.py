@@ -66,8 +66,8 @@ from cluster.shard.persistence.split_data import SplitStaging
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.proposals.leader_tasks import LeaderTasks
 from cluster.shard.proposals.proposer import Proposer
+from cluster.shard.read_server import ReadServer
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.read_server import ReadServer
 from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.totals import Totals
 from cluster.shard.removal import is_on_disk, short_log_of, tell_removed
@@ -85,6 +85,9 @@ LEADERS_KEPT = 4
 class NodeServices:
     """The node-wide services that the parts of a replica use. All replicas of a node share one instance to save memory."""
 
+    metadata: MetadataCache
+    programs: ProgramCache
+    files: Files
     usage: Usage
     scheduler: Scheduler
     traces: Traces
@@ -102,7 +105,6 @@ class ShardReplica:
         "__weakref__",
         "_compact_looked_at",
         "_compaction",
-        "_files",
         "_leader_transfer",
         "_messages",
         "_must_campaign",
@@ -127,10 +129,8 @@ class ShardReplica:
         "log_size",
         "malformed_messages",
         "members",
-        "metadata",
         "node",
         "on_metadata",
-        "programs",
         "proposer",
         "raft",
         "read_server",
@@ -164,9 +164,6 @@ class ShardReplica:
         applier: Applier,
         reader: Reader,
         fanout: Fanout,
-        metadata: MetadataCache,
-        programs: ProgramCache,
-        files: Files,
         services: NodeServices,
         compaction: CompactionConfig,
         now_ms: float,
@@ -176,9 +173,6 @@ class ShardReplica:
         self.id: ShardId = shard.shard
         self.replica = replica
         self.node = node
-        self.metadata = metadata
-        self.programs = programs
-        self._files = files
         self.health = WELL.after(HealthEvent.STATE_UNREADABLE, stored.damaged) if stored.damaged else WELL
 
         self.raft = raft
@@ -215,7 +209,7 @@ class ShardReplica:
         self.request_tracker = RequestTracker(self)
         self.proposer = Proposer(self, batcher, SlewedClock(stored.metadata().now_ms, now_ms))
         self.read_server = ReadServer(self, reader)
-        self.leader_tasks = reader.leader_tasks = LeaderTasks(self)
+        self.leader_tasks = LeaderTasks(self)
 
         self._compaction = compaction
         self.log_size = LogSize(self.applied, compaction.segment_bytes)
@@ -507,7 +501,7 @@ class ShardReplica:
             self._follow_isolations(effects, commit_before)
         if effects.configuration is not None:
             self._removed = self._removed | self.members.adopt(effects.configuration)
-            if self.programs.compilations.voters_changed():
+            if self.services.programs.compilations.voters_changed():
                 self.cache.touch_watched(self.fanout.documents)
         for receiver, message in effects.send_now:
             node = self.members.node_of(receiver)
@@ -611,7 +605,7 @@ class ShardReplica:
     def stop(self, turn: ReadyBuilder) -> None:
         """Shut the replica down and fail all waiting operations. It must not be used afterward."""
         self.health = self.health.after(HealthEvent.STOPPED)
-        self._files.replica_left = self._files.has_news = True
+        self.services.files.replica_left = self.services.files.has_news = True
         self.request_tracker.answer_all(turn)
         self.fanout.reads.clear()
         if self.archive is not None:
@@ -786,8 +780,8 @@ class ShardReplica:
         """Replace this replica's state with the received snapshot. Apply continues after `meta`."""
         assert not self.leads, "a leader's state comes from its own log"
         self.split_staging = None  # the checkpoints that it copied are being replaced
-        self._files.unread[self.id] = None
-        self._files.replica_left = self._files.has_news = True
+        self.services.files.unread[self.id] = None
+        self.services.files.replica_left = self.services.files.has_news = True
         self.stored.switch(meta, metadata, applied=self.settled, resets_log=resets_log, turn=turn)
         self.applied = meta.index
         if not resets_log:  # otherwise Raft takes the index from the snapshot
@@ -819,7 +813,7 @@ class ShardReplica:
         No snapshots are sent while a divergence is undecided. An offline voter may also hold the only other copy of a new
         shard, or of code that this node is missing, in entries that it has not applied.
         """
-        seeks_code = self.id == SYSTEM_SHARD and self.programs.seeks_code
+        seeks_code = self.id == SYSTEM_SHARD and self.services.programs.seeks_code
         return bool(self.cache.doubts.documents) or seeks_code or is_unconfirmed(self)
 
     def compact(self, now_ms: float, turn: ReadyBuilder, old: LogIndex | None = None) -> None:

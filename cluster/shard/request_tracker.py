@@ -18,7 +18,7 @@ from cluster.ids import LogIndex, NodeId, Term
 from cluster.shard.messages.ready import NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.metadata_cache import space_deleted
 from cluster.shard.proposals.asks import Asks
-from cluster.shard.reads.connections import Connections
+from cluster.shard.proposals.connections import Connections
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.refusals import not_leader, redirect, refuse, refuse_all, silent_gateway
 
@@ -179,7 +179,7 @@ class RequestTracker:
 
     def _take_work(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, time_ms: int) -> None:
         replica = self._replica
-        if operation.space in replica.metadata.deleted:
+        if operation.space in replica.services.metadata.deleted:
             refuse(stream, operation, space_deleted(operation.space), turn)
         elif (refusal := replica.proposer.refusal()) is None:
             replica.leader_tasks.get(Asks).run(stream, operation, time_ms, turn)

@@ -138,7 +138,7 @@ def is_unconfirmed(replica: ShardReplica) -> bool:
     could skip it through a snapshot. Every replica therefore retains the entry: no log is truncated, and no snapshot makes a
     log start after it.
     """
-    decided, end = replica.metadata.current.shard_map, replica.cache.interval[1]
+    decided, end = replica.services.metadata.current.shard_map, replica.cache.interval[1]
     if replica.id == SYSTEM_SHARD or end == HASH_SPACE:
         return False
     if decided is None:  # this node has been offline since the cluster was created

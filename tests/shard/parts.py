@@ -36,7 +36,7 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.eviction import evict
 from cluster.shard.persistence.housekeeping import housekeep
 from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
-from cluster.shard.reads.connections import GRACE_MS
+from cluster.shard.proposals.connections import GRACE_MS
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import DeferredReads, Reader, ReaderDependencies
 from cluster.shard.scheduling.scheduler import Scheduler
@@ -104,7 +104,7 @@ class Parts:
         )
         self.applier = Applier(SHARD, self.cache, self.history, applying, self.failures.append, AppliedDigest(LogIndex(0)))
         self.fanout = Fanout()
-        self.reader = Reader(self.cache, self.records, self.fanout, reading)
+        self.reader = Reader(self.cache, self.fanout, reading)
         self.batcher = Batcher(self.cache, batching)
         self.index = 0
         self.now_ms = 1_000

@@ -54,7 +54,7 @@ from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.proposals.batcher import BatcherDependencies
-from cluster.shard.reads.connections import GRACE_MS
+from cluster.shard.proposals.connections import GRACE_MS
 from cluster.shard.reads.reader import ReaderDependencies
 from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
 from cluster.shard.replica import NodeServices, ShardReplica
@@ -188,7 +188,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
             metadata, programs, usage, traces, uploaded_files, around.entropy, around.on_failure, scheduler
         ),
         reader=ReaderDependencies(metadata, programs, around.work, uploaded_files, around.connection_grace_ms, around.clock),
-        services=NodeServices(usage, scheduler, traces),
+        services=NodeServices(metadata, programs, files, usage, scheduler, traces),
         random=around.random,
         raft=around.raft,
         on_failure=around.on_failure,

@@ -116,7 +116,7 @@ def isolating_entry(
     # The shard's time must not go backward, and this leader has not applied the latest entries.
     payloads = (_payload(replica, LogIndex(index)) for index in range(replica.raft.last_index, query.index - 1, -1))
     now_ms = next(entry_time_ms(payload) for payload in payloads if payload and payload[0] != SPLIT_MARK)
-    semantics = replica.metadata.semantics
+    semantics = replica.services.metadata.semantics
     return encode_entry(ExtendedEntry(semantics, now_ms, bytes(SEED_BYTES), [], isolations=(isolation,)))
 
 

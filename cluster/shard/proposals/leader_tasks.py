@@ -16,11 +16,11 @@ from cluster.shard.model.entries import LogCommand
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.asks import Asks
 from cluster.shard.proposals.cold_storage import ColdStorageQueue
+from cluster.shard.proposals.connections import Connections
 from cluster.shard.proposals.leader_task import LeaderTask, Occasion
 from cluster.shard.proposals.link_guard import LinkGuard
 from cluster.shard.proposals.links import Links
 from cluster.shard.proposals.outbox_relay import OutboxRelay
-from cluster.shard.reads.connections import Connections
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.scheduling.permits import Job
 

@@ -1,6 +1,5 @@
 """The read path: serves reads and watches from a shard's applied state, on the leader.
 
-read_server.py      decides when each read or watch runs
 reader.py           serves reads, and queues them until leadership is confirmed
 public_files.py     serves public pages and their assets
 fanout.py           sends deltas to viewers
@@ -15,7 +14,6 @@ totals.py           computes one shard's part of each aggregate
 stateless_gates.py  runs the gates of aggregates and listings, and records their failures
 live_queries.py     queries that wait until their result changes
 changes.py          orders documents by their last change, for feeds
-connections.py      notifies documents when viewers connect and disconnect
 waiting_watches.py  tracks watches that are not yet open, so that they can be cancelled
 create_on_use.py    creates documents on first use
 """

@@ -60,20 +60,17 @@ from cluster.shard.model.epochs import epoch_after
 from cluster.shard.model.link_freshness import Unconfirmed
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.outbox_queries import ITEM_CHANNELS
-from cluster.shard.model.read_observer import NO_OBSERVER, ReadObserver
 from cluster.shard.persistence.cache import DocumentCache, DocumentCold
 from cluster.shard.reads import export_pages, items
-from cluster.shard.reads.connections import Connections
 from cluster.shard.reads.fanout import LARGE_BYTES, Fanout
 from cluster.shard.reads.public_files import public_file
 from cluster.shard.reads.subscribers import Subscribers
 from cluster.shard.reads.totals import Totals
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.refusals import compared, failure_for_clients
-from cluster.shard.storage.checkpoints import CheckpointStore
 
 if TYPE_CHECKING:
-    from cluster.shard.proposals.leader_tasks import LeaderTasks
+    from cluster.shard.read_server import ReadServer
 
 LIST_PAGE_MAX = 1000
 LIST_ROWS_MAX = 4096
@@ -152,13 +149,11 @@ class Reader:
     __slots__ = (
         "_cache",
         "_fanout",
-        "_observer",
-        "_records",
         "_running",
         "_shared",
         "_voters",
         "answered",
-        "leader_tasks",
+        "server",
         "term",
         "upgrades",
         "waiting_watches",
@@ -167,10 +162,8 @@ class Reader:
     def __init__(
         self,
         cache: DocumentCache,
-        records: CheckpointStore,
         fanout: Fanout,
         shared: ReaderDependencies,
-        observer: ReadObserver = NO_OBSERVER,
         voters: Voters | None = None,
     ) -> None:
         self._shared = shared
@@ -179,14 +172,12 @@ class Reader:
         self._running = False
         """Whether the scheduler has let the current read run author code."""
         self._voters = voters
-        self._observer = observer
         self._cache = cache
-        self._records = records
         self._fanout = fanout
         self.upgrades: Upgrades | None = None
         """The upgrades that must be applied before documents are read. `ReadServer` sets this on the leader."""
-        self.leader_tasks: LeaderTasks | None = None
-        """The tasks of the replica, which sets this. Watches pass through its `Connections`."""
+        self.server: ReadServer | None = None
+        """The owner of this reader, which provides connection tracking for watches."""
         self.waiting_watches = WaitingWatches()
         self.term = 0
         """The term in which this replica is the serving leader, or 0."""
@@ -300,7 +291,7 @@ class Reader:
             here = live.position if live is not None else Position(0, 0)
             fits = wanted <= here and (not wanted.epoch or wanted.epoch == here.epoch)
             if not fits and live is not None and (refused := of_stranger(live, Principal.parse(operation.principal))):
-                self._observer.report_read_failures(live, Principal.parse(operation.principal))
+                self._cache.observer.report_read_failures(live, Principal.parse(operation.principal))
                 raise refused  # do not reveal the position to an unauthorized client
             if wanted > here:  # checked first: a lagging replica knows neither whether the document exists nor its epoch
                 raise Unavailable(
@@ -334,7 +325,7 @@ class Reader:
         """Do one slice of the work for a view. Raises _Deferred if the rest is slow too."""
         assert live.instance is not None
         if not live.instance.prepare(who):
-            self._observer.report_read_failures(live, who)
+            self._cache.observer.report_read_failures(live, who)
             raise _Deferred
 
     def _read(self, stream: StreamKey, operation: Operation, now_ms: float, unanswered: DeferredReads) -> Reply | None:
@@ -346,7 +337,7 @@ class Reader:
             return None
         who = Principal.parse(operation.principal)
         if not live.instance.admits(who):
-            self._observer.report_read_failures(live, who)
+            self._cache.observer.report_read_failures(live, who)
             raise PermissionDenied("the document's gate denied access")
         instance = live.instance
         if operation.channel != HTTP_CHANNEL:
@@ -367,7 +358,7 @@ class Reader:
             else:
                 shown = instance.view(who, instance.arguments(operation.arguments))
         finally:
-            self._observer.report_read_failures(live, who)
+            self._cache.observer.report_read_failures(live, who)
             if instance.reads_run_code or operation.channel:  # the document caches the results, and indexes its blobs
                 self._cache.weigh(live)
         return Reply(operation.id, live.epoch, live.index, shown)
@@ -400,7 +391,7 @@ class Reader:
         assert live.instance is not None, "the document exists"
         who = Principal.parse(operation.principal)
         admitted = live.instance.admits(who)
-        self._observer.report_read_failures(live, who)
+        self._cache.observer.report_read_failures(live, who)
         if not admitted:
             raise PermissionDenied("the document's gate denied access")
         return Reply(operation.id, payload=Stateless(self._files.take(live, operation, turn, now_ms)))
@@ -429,9 +420,9 @@ class Reader:
             self._prepare(live, who)
         given = (operation.arguments, operation.version, operation.presence.encode())
         doorkeeper = None
-        if Connections.concerns(live):
-            assert self.leader_tasks is not None, "only a replica tracks connections"
-            doorkeeper = self.leader_tasks.get(Connections)
+        if live.instance.connections is not None:
+            assert self.server is not None, "only a replica tracks connections"
+            doorkeeper = self.server.get_connections()
         try:
             if doorkeeper is not None:
                 self._fanout.admit(live, who, seen, operation.arguments)
@@ -477,7 +468,7 @@ class Reader:
                 return None
             self._start_code(live, operation, unanswered)
         if self._fanout.subscribers is None:
-            self._fanout.subscribers = Subscribers(self._cache, self._shared.metadata, self._observer)
+            self._fanout.subscribers = Subscribers(self._cache, self._shared.metadata, self._cache.observer)
         self._fanout.subscribers.open(stream, operation, turn)
         return Reply(operation.id)
 
@@ -498,7 +489,7 @@ class Reader:
         if self._cache.totals is None:
             shared = self._shared
             self._cache.totals = Totals(
-                self._cache, self._records, shared.metadata, shared.programs, shared.clock, shared.watched_totals
+                self._cache, self._cache.records, shared.metadata, shared.programs, shared.clock, shared.watched_totals
             )
         part = self._cache.totals.answer(operation)
         if part is None:
@@ -510,7 +501,7 @@ class Reader:
 
     @property
     def connection_grace_ms(self) -> int:
-        """See `connections.GRACE_MS`."""
+        """See `cluster.shard.proposals.connections.GRACE_MS`."""
         return self._shared.connection_grace_ms
 
     def _list(self, operation: Operation) -> Reply:
@@ -582,7 +573,7 @@ class Reader:
         """
         rows: list[tuple[str, bytes]] = []
         size = 0
-        for row in self._records.scan(self._cache.generation, space, prefix, after, count):
+        for row in self._cache.records.scan(self._cache.generation, space, prefix, after, count):
             rows.append(row)
             size += len(row[1])
             if size >= bytes_max:

@@ -10,7 +10,7 @@ import pytest
 
 from chaos.sim.buggify import SITES
 from cluster.shard.compaction import CompactionConfig
-from cluster.shard.reads.connections import GRACE_MS
+from cluster.shard.proposals.connections import GRACE_MS
 from tests.node.core.lobby import leader_of, view, watch, with_lobby
 
 

@@ -169,7 +169,9 @@ def test_a_leader_that_cannot_run_the_code_of_an_aggregate_hands_over(work: str,
     leader = world.leader("a")
     replica = disable(leader)
     monkeypatch.setattr(Totals, work, lambda totals, *given: totals._begin(leader.core.metadata.space("tally")))
-    replica.cache.totals = Totals(replica.cache, replica.cache._records, replica.metadata, replica.programs, float, set())
+    replica.cache.totals = Totals(
+        replica.cache, replica.cache._records, replica.services.metadata, replica.services.programs, float, set()
+    )
     replica.cache.totals._awaited = work == "advance_scans"
     leader.core._schedule.ready[SHARD] = leader.core._schedule.untidy[SHARD] = None
     world.run_until(lambda: leads(world) not in ([], [leader.name]))

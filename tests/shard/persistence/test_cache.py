@@ -25,8 +25,8 @@ from cluster.shard.persistence.housekeeping import IDLE_MS, IDLE_MS_MAX, houseke
 from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.asks import Asks
+from cluster.shard.proposals.connections import GRACE_MS, Connections
 from cluster.shard.proposals.links import Links
-from cluster.shard.reads.connections import GRACE_MS, Connections
 from cluster.shard.reads.waiting_watches import WaitingWatches
 from cluster.shard.storage.engine import Batch, Family
 from cluster.tools.local.examples import example

@@ -167,7 +167,7 @@ def _command(
         record = decode_record(body)
         if record.chain != live.chain:
             raise StorageDamaged("the checkpoint has a different hash chain")
-        replica.programs.get(record.code_hash).load(document, record.state)
+        replica.services.programs.get(record.code_hash).load(document, record.state)
     except StorageDamaged as error:
         raise Unavailable(
             f"{pack} does not contain the expected state of {document}: {error.message}", retry_after_ms=1_000

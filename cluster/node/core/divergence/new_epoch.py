@@ -55,7 +55,7 @@ def plan_epoch(replica: ShardReplica, report: Divergence, answers: Iterable[Evid
     disputed = max([report.epoch, *(decode_head(record).epoch for record in records.values())])
     if majority.epoch > disputed:
         return EpochPlan()
-    if not RULES[replica.metadata.semantics].heals:
+    if not RULES[replica.services.metadata.semantics].heals:
         return EpochPlan(freezes=majority.runs and len(body) <= thaws.RECORD_BYTES_MAX)  # freeze only if a thaw is possible
     since = f" since command {report.epoch}.{report.index}" if report.index else ""
     reason = f"replicas differed{since}; the majority is {', '.join(report.right)}"

@@ -46,7 +46,9 @@ class MapSync:
         placements = placements_of(committed)
         if committed.outgoing or placements == known.replicas:
             return False  # only a learner changed, or the final configuration is still to come
-        if index > known.configured or RULES[replica.metadata.semantics].follows_recoveries:  # or it would have no effect yet
+        if (
+            index > known.configured or RULES[replica.services.metadata.semantics].follows_recoveries
+        ):  # or it would have no effect yet
             self._propose(PLACE_CHANNEL, {"shard": replica.id, "configured": index, "replicas": placements}, now_ms)
         return True
 

@@ -14,7 +14,7 @@ from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, DocumentId
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.messages.ready import ForwardItem
-from cluster.shard.reads.connections import GRACE_MS, Connections
+from cluster.shard.proposals.connections import GRACE_MS, Connections
 from cluster.shard.system.program import OPERATOR
 from tests.node.core.clients.calls import elsewhere
 from tests.node.core.lobby import (

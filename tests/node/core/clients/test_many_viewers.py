@@ -56,7 +56,7 @@ def test_each_clients_view_is_consistent_with_its_responses(
     monkeypatch.setattr(streams, "WATCHES_SERVED_AT_ONCE", 1)
     monkeypatch.setattr(fanout, "VIEWERS_AT_ONCE", 1)
     monkeypatch.setattr(reader, "READS_AT_ONCE", 1)
-    monkeypatch.setattr("cluster.shard.reads.read_server.READS_AT_ONCE", 1)
+    monkeypatch.setattr("cluster.shard.read_server.READS_AT_ONCE", 1)
     monkeypatch.setattr(watch_failover, "WATCHES_REOPENED_AT_ONCE", 1)
     world, _ = tallies("a", shards=1, seed=seed, core=CoreConfig(apply_slice_ms=0.0), watch_group_limits=watch_group_limits)
     clients = [world.client(world.names[number % 3]) for number in range(VIEWERS)]
@@ -133,7 +133,7 @@ def test_the_time_slice_is_checked_after_each_read_of_a_large_document(
 @pytest.mark.parametrize("lease_reads", [False, True])
 def test_reads_of_small_documents_are_answered_in_batches(lease_reads: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reader, "READS_AT_ONCE", 4)
-    monkeypatch.setattr("cluster.shard.reads.read_server.READS_AT_ONCE", 4)
+    monkeypatch.setattr("cluster.shard.read_server.READS_AT_ONCE", 4)
     world, client = tallies("a", shards=1, core=CoreConfig(apply_slice_ms=0.0), raft=RaftConfig(lease_reads=lease_reads))
     leader = world.leader_of(client.node.core.routing.shard_of("tally", "a"))
     answers = _count_answers(leader, monkeypatch)

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind
-from cluster.shard.reads.connections import GRACE_MS
+from cluster.shard.proposals.connections import GRACE_MS
 from tests.node.core.lobby import DEAF, SOURCE, leader_of, lobbies, name_of, send, view, watch
 from tests.node.core.world import Client, World
 

@@ -6,9 +6,9 @@ from cluster.documents.deploy import bundle
 from cluster.documents.meter import Meter
 from cluster.documents.runtime import Settings
 from cluster.foundation.session.operations import Kind
+from cluster.shard import read_server
 from cluster.shard.model import cluster_metadata
 from cluster.shard.proposals import alarms
-from cluster.shard.reads import read_server
 from cluster.shard.scheduling import read_scheduler
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.clients.calls import view_of

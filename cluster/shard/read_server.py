@@ -1,4 +1,4 @@
-"""Decides when each read or watch runs, and holds it until then. `reader` computes the responses.
+"""Decides when each read or watch runs, and holds it until then. `reads.reader` computes the responses.
 
 A linearizable read waits until leadership is confirmed, or is served under a lease. It may then wait again: for the scheduler,
 for links, or for its document to be upgraded, reloaded or created.
@@ -27,10 +27,10 @@ from cluster.raft.events import Read
 from cluster.shard.messages.ready import ITSELF, NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.proposals.admission import RETRY_MS_MAX
 from cluster.shard.proposals.cold_storage import await_reloads
+from cluster.shard.proposals.connections import Connections
 from cluster.shard.proposals.in_flight import InflightEntry
 from cluster.shard.proposals.link_guard import await_links
 from cluster.shard.proposals.outbox_relay import OutboxRelay
-from cluster.shard.reads.connections import Connections
 from cluster.shard.reads.create_on_use import Creations
 from cluster.shard.reads.reader import NO_READS, READS_AT_ONCE, READS_WAITING_MAX, DeferredReads, Reader, WaitingReads
 from cluster.shard.reads.totals import SOON
@@ -57,6 +57,7 @@ class ReadServer:
     def __init__(self, replica: ShardReplica, reader: Reader) -> None:
         self._replica = replica
         self.reader = reader
+        reader.server = self
         self.waiting = NO_READS
         self.creations: Creations | None = None
         self._answered: list[InflightEntry] = NO_ITEMS
@@ -133,6 +134,10 @@ class ReadServer:
         if totals is not None and totals.due:
             due, totals.due = totals.due, []
             self._get_waiting().add_confirmed(due)
+
+    def get_connections(self) -> Connections:
+        """Return the task that notifies documents of their viewers, starting it if necessary."""
+        return self._replica.leader_tasks.get(Connections)
 
     def _get_waiting(self) -> WaitingReads:
         if self.waiting is NO_READS:
