@@ -1,0 +1,58 @@
+"""Tests of the error that a client receives for each outcome of a command and each verdict of its session."""
+
+from __future__ import annotations
+
+from itertools import product
+
+from cluster import errors
+from cluster.documents.runtime import Code
+from cluster.foundation.session.table import Verdict
+from cluster.shard.apply.answers import DENIED_BY, failure_of_outcome, reply_to_verdict
+from cluster.shard.model.entries import CommandKind
+from tests.shard.apply.operations import SESSION
+from tests.shard.parts import with_tally
+
+
+def test_each_outcome_has_its_own_error() -> None:
+    expected = {
+        Code.FAILED: errors.HandlerFailed,
+        Code.BUDGET: errors.BudgetExceeded,
+        Code.DENIED: errors.PermissionDenied,
+        Code.POISONED: errors.Poisoned,
+        Code.REJECTED: errors.AnsweredError,
+    }
+    for kind, code, answer in product(CommandKind, expected, [b"", b'{"kept":true}']):
+        failure, is_raw = failure_of_outcome(int(kind), int(code), answer), kind is CommandKind.DELIVER
+        assert failure.reason == (errors.AnsweredError if is_raw else expected[code]).reason
+        assert ("kept" in failure.details) == (bool(answer) and code in (Code.FAILED, Code.BUDGET) and not is_raw)
+
+
+def test_a_denial_names_the_policy_and_its_failure() -> None:
+    for kind in set(CommandKind) - {CommandKind.DELIVER}:
+        by = {CommandKind.DELETE: "delete", CommandKind.ANSWER: "ask"}.get(kind, "allow")
+        denied, failed = (failure_of_outcome(int(kind), Code.DENIED, body) for body in (b'{"by":"allow"}', b'{"error_id":"e"}'))
+        assert (denied.message, denied.details["by"]) == (DENIED_BY[by], by)
+        assert (failed.message, failed.details["error_id"]) == ("the document's gate raised an error", "e")
+
+
+def test_each_verdict_has_its_own_error() -> None:
+    parts = with_tally()
+    for verdict, error, details in [
+        (Verdict.INVALID, errors.InvalidRequest, {}),
+        (Verdict.REUSED, errors.KeyReused, {"expected": "4"}),
+        (Verdict.GAP, errors.SequenceGap, {"expected": "4"}),
+        (Verdict.FORGOTTEN, errors.OutcomeUnknown, {"key": "forgotten"}),
+        (Verdict.FULL, errors.Overloaded, {"bound": "keys_max"}),
+        (Verdict.UNKNOWN, errors.OutcomeUnknown, {"expected": "4"}),
+    ]:
+        failure = reply_to_verdict(1, CommandKind.SEND, parts.add("a", 1), parts.live("a"), verdict, None, 4).failure
+        assert (failure.reason, failure.details) == (error.reason, details)
+
+
+def test_a_denied_principal_sees_only_the_denial_of_the_gate() -> None:
+    for kind, sequence, frozen in product([CommandKind.SEND, CommandKind.DELETE], [-1, 1, 5], ["", "poison"]):
+        parts = with_tally()
+        parts.live("a").frozen = frozen
+        command = parts.command(kind, "a", "add", principal="eve@outside", session=SESSION, sequence=sequence)
+        replies = parts.apply(command, command)
+        assert [(reply.id, reply.failure.message) for reply in replies] == [(0, DENIED_BY[""]), (1, DENIED_BY[""])]

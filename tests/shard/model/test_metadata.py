@@ -1,0 +1,114 @@
+"""Tests of the values that a node derives from the cluster metadata."""
+
+from __future__ import annotations
+
+import math
+from itertools import product
+
+import msgspec
+import pytest
+
+from cluster.documents.runtime import Limits
+from cluster.errors import InvalidRequest, InvalidSetting, UnderMaintenance, UnknownSpace
+from cluster.shard.archive.names import DAY_MS
+from cluster.shard.map.nodes import MembershipState, PlacementSettings, RegisteredNode, not_to_lead, without
+from cluster.shard.map.recoveries import RecoveredShard, Recovery
+from cluster.shard.model.cluster_metadata import ClusterMetadata, HeldAlarms, IsolatedCommand
+from cluster.shard.model.code.compilations import Compilations
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.entries import SEMANTICS
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.settings import ORIGINS_MAX, SettingsIndex, SpaceSettings, parse
+from cluster.shard.model.usage import Balance, Usage
+
+NODES = tuple(RegisteredNode(f"n{state:d}", state, b"", "localhost", 1, 2, 3, f"h{state:d}") for state in MembershipState)
+
+
+def test_each_feature_raises_the_log_version_and_survives_encoding() -> None:
+    for fields, version in [
+        ({"next_shard": 1}, 1),
+        ({"bundle_format": 2}, 2),
+        ({"held_alarms": HeldAlarms(1)}, 2),
+        ({"balances": (Balance("s", 1),)}, 2),
+        ({"settings": (SpaceSettings("s", page_spaces=("t",)),)}, 2),
+        ({"bundle_format": 3}, 3),
+        ({"bundle_format": 3, "protocol": 4}, 4),
+        ({"protocol": SEMANTICS + 1}, SEMANTICS),
+    ]:
+        metadata = ClusterMetadata(**fields)
+        assert metadata.semantics == version
+        assert msgspec.msgpack.decode(metadata.encode(), type=ClusterMetadata) == metadata
+
+
+def test_unused_fields_are_encoded_as_in_the_first_release() -> None:
+    assert msgspec.msgpack.decode(ClusterMetadata().encode()) == [0, None, [], [], [], 0, [False, [], 3, "", 0], []]
+    assert SpaceSettings("s").encodable() == ("s", None, None, None, None, ())
+
+
+def test_hosts_are_expected_if_there_are_several_or_a_restore_is_not_released() -> None:
+    for count, held in product(range(4), [HeldAlarms(), HeldAlarms(1), HeldAlarms(1, 1)]):
+        nodes = (*NODES[:count], msgspec.structs.replace(NODES[3], host_label=""))
+        assert ClusterMetadata(nodes=nodes, held_alarms=held).expects_hosts == (count > 1 or held == HeldAlarms(1, 0))
+
+
+def test_a_recovery_is_complete_once_its_lost_nodes_are_removed() -> None:
+    after = without(NODES, ("n2", "n4"), 7)
+    assert [(each.belongs, each.since_ms) for each in after] == [(True, 0), (False, 7), (True, 0), (False, 0)]
+    assert [ClusterMetadata(nodes=nodes).awaits_recovery({"n2"}) for nodes in (NODES, after)] == [True, False]
+    assert without((), ("n1",), 7) == ()
+    with pytest.raises(InvalidRequest):
+        without(after, ("n1", "n3"), 8)
+    log = tuple(Recovery(7 + shard, "", "", (), (RecoveredShard(shard, "n1", 1, 1, 1),)) for shard in (0, 1))
+    assert [ClusterMetadata(recoveries=each).recovered_ms for each in (log, log[1:])] == [7, 0]
+
+
+def test_the_maintenance_lock_excludes_others_until_it_expires() -> None:
+    lock = PlacementSettings(maintenance="n1", maintenance_until_ms=10)
+    assert [lock.maintained(at) for at in (9, 10, 11)] == ["n1", None, None]
+    lock.check_maintenance("n1", 9)
+    with pytest.raises(UnderMaintenance):
+        lock.check_maintenance("n2", 9)
+    assert [len(not_to_lead(NODES, holder)) for holder in (None, "n1", "host h1", "h1")] == [3, 4, 4, 3]
+
+
+def test_the_cache_reflects_only_the_newest_metadata() -> None:
+    cache, deployed = MetadataCache(b"system", Usage(), Compilations()), []
+    cache.on_deployed = deployed.append
+    a, b, c = (Space(name, name.encode(), 1, "", 0) for name in "abc")
+    first, second = (IsolatedCommand(1, 2, offset, "", "") for offset in (3, 4))
+    assert cache.absorb(ClusterMetadata(1, None, (a, b, c), (first,), deleted_spaces=("z",), hosts=(("old.test", "c"),)))
+    newest = ClusterMetadata(2, None, (a, b.retried()), (first, second), deleted_spaces=("c", "z"), hosts=(("a.test", "a"),))
+    assert cache.absorb(newest)
+    assert not any(cache.absorb(ClusterMetadata(version)) for version in (1, 2))
+    assert (deployed, cache.codes, cache.hosts) == (["b", "c"], {b"a", b"b"}, {"a.test": "a"})
+    assert (cache.newly_isolated, cache.isolated(1, 2, 3), cache.isolates(1, 3)) == ([second], first, False)
+    for name, message in [("c", "was deleted"), ("d", "deployed: a, b")]:
+        with pytest.raises(UnknownSpace, match=message):
+            cache.code_for(name, "key")
+
+
+def test_a_space_overrides_the_history_retention_of_its_nodes() -> None:
+    for default_ms, days in product([5, math.inf], [None, 0, 2]):
+        index = SettingsIndex(default_ms)
+        assert index.cuts_history == (default_ms == 5)
+        index.decided((SpaceSettings("s", history_days=days),))
+        kept_ms = [{None: default_ms, 0: math.inf, 2: 2 * DAY_MS}[days], default_ms]
+        assert [index.kept_ms("s"), index.kept_ms("other")] == kept_ms
+        assert (index.kept_ms_max, index.cuts_history) == (max(kept_ms), min(kept_ms) < math.inf)
+
+
+def test_the_index_of_settings_forgets_what_is_reset() -> None:
+    index, shared = SettingsIndex(5), {"http_origins": ("site",), "page_spaces": ("p",)}
+    index.decided((SpaceSettings("a", 7, page_policy="x", **shared), SpaceSettings("b", None, 8, asks_bytes_max=9, **shared)))
+    assert index.limits == {"a": Limits(7, 0, 0), "b": Limits(0, 8, 9)}
+    assert (index.sites, index.open_to_pages, index.page_policies) == ({"site": {"a", "b"}}, {"p": {"a", "b"}}, {"a": "x"})
+    index.decided((SpaceSettings("a"),))
+    assert index.limits == index.sites == index.open_to_pages == index.page_policies == {}
+
+
+def test_page_settings_are_validated() -> None:
+    assert parse("page_spaces", f'"{"a," * ORIGINS_MAX}"') == ("a",)
+    assert (parse("page_policy", '""'), parse("page_policy", '"img-src https:"')) == (None, "img-src https:")
+    for name, value in product(["page_spaces", "page_policy"], ["1", "[1]", '"not/valid"', "{", f'"{"a," * ORIGINS_MAX}a"']):
+        with pytest.raises(InvalidSetting):
+            parse(name, value)
