@@ -238,7 +238,8 @@ class Top(Measure):
         if entry[0] is None or (floor is not None and (entry > floor if self._lowest else entry < floor)):
             return
         if sign < 0:
-            del self._best[bisect_left(self._best, entry)]
+            removed = self._best.pop(bisect_left(self._best, entry))
+            assert removed == entry, "a retraction reverses an addition"
             del self._values[key]
             return
         insort(self._best, entry)

@@ -106,6 +106,7 @@ class VisibleRows:
         if aborted is not None and aborted[0] == evaluator.revision:
             raise aborted[1]
         self._work(evaluator, sliced=False)
+        assert not self._unasked, "the policy has decided every row"
 
     def _work(self, evaluator: Evaluator, *, sliced: bool) -> None:
         """Evaluate pending rows. On ReadAborted, discards all cached results and re-raises."""
@@ -254,6 +255,7 @@ class VisibleRowsCache:
         seen = self._last.pop((source.name, who), None)
         if seen is not None:
             self._counted -= seen.counted
+            assert bool(self._counted) == bool(self._last), "the total counts exactly the cached viewers"
 
     def keep(self, source: TableSource, who: Principal, seen: VisibleRows) -> None:
         """Cache a viewer's entry, evicting the least recently used ones if the cache is full."""

@@ -108,6 +108,7 @@ class ShardMap:
         edge = 0
         for shard in ranged:
             assert shard.start == edge, "intervals are contiguous and sorted"
+            assert shard.start < shard.end, "no interval is empty"
             edge = shard.end
         assert edge == HASH_SPACE, "intervals cover the hash space"
         self._starts = [shard.start for shard in ranged]

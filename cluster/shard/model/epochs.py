@@ -45,6 +45,7 @@ def raise_epoch(live: LiveDocument, lineage: Lineage) -> None:
     live.epoch_floor = first_epoch(lineage)
     epoch = epoch_after(live, lineage)
     if epoch != live.epoch:
+        assert epoch > live.epoch, "a recovery only raises epochs"
         live.epoch = epoch
         live.applied_through = lineage.fork
         live.upgraded_index = 0
