@@ -7,21 +7,39 @@ from itertools import product
 from typing import Any
 
 import pytest
-from msgspec import json, msgpack
+from msgspec import UNSET, json, msgpack
 from msgspec.structs import replace
 
 from cluster import errors
 from cluster.documents.canonical_json import INTEGER_MAX
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.runtime import ADDED_CHANNEL, Code, Outcome
+from cluster.documents.execution.repairs import RepairOrder, WholeState
+from cluster.documents.handlers.outbox import Delivery
+from cluster.documents.runtime import ADDED_CHANNEL, DELIVER_CHANNEL, RESTORE_CHANNEL, Code, Outcome
+from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId, Principal
-from cluster.shard.apply import endings, forks, heals, imports, incarnations, purges, thaws, upgrades
+from cluster.shard.apply import (
+    cold_storage,
+    deliveries,
+    drafts,
+    endings,
+    forks,
+    heals,
+    imports,
+    incarnations,
+    purges,
+    repairs,
+    thaws,
+    upgrades,
+)
+from cluster.shard.apply.kinds import copied_state
 from cluster.shard.apply.run import Run
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, decode_record
-from cluster.shard.model.entries import SEMANTICS, CommandKind, LogCommand
+from cluster.shard.model.entries import SEMANTICS, CommandKind, LogCommand, principal_of
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.model.lifetime import Lifetime
 from cluster.shard.system.program import bundle_hash
@@ -180,3 +198,90 @@ def test_the_commands_of_a_leader_have_no_session(parts: Parts) -> None:
     live = parts.live("a")
     for command in (endings.expiry(live), purges.command(live.id), heals.command(live.id, decode_record(live.record()), 2, "")):
         assert (command.session, command.sequence, command.acked_through) == (b"", 0, 0)
+
+
+def test_a_restore_needs_a_state_of_the_current_code_and_starts_an_epoch(parts: Parts) -> None:
+    live = parts.live("a")
+    state = WholeState(CODE.hex(), live.instance.dump(), ())
+
+    def checked(changes: dict[str, Any], version: int = SEMANTICS) -> bytes:
+        order = replace(RepairOrder([], "why", state=state), **changes)
+        return repairs.check_restore(live.id, json.encode(order), live.program, version)
+
+    assert error_of(checked, {}, 4) is errors.CodeMissing
+    assert (
+        error_of(checked, {"state": UNSET})
+        is error_of(checked, {"patch": [{"op": "remove", "path": "/text"}]})
+        is errors.InvalidRequest
+    )
+    assert {error_of(checked, {"state": replace(state, code=code.hex())}) for code in OTHER_CODES} == {errors.PositionMoved}
+    assert copied_state(int(CommandKind.REPAIR), checked({})) == state.encoded
+    with pytest.raises(errors.PositionMoved, match=r"not at 3\.4"):
+        repairs.check_target(live, RepairOrder([], "why", (3, 4)))
+    live.frozen = "poison"
+    for changes, version, expected in [
+        ({"expect": (1, 2)}, 6, (1, 1, "poison")),
+        ({"expect": (1, 1)}, 5, (1, 2, "poison")),
+        ({"expect": (1, 1)}, 6, (1, 2, "poison")),
+        ({"thaw": True}, 6, (2, 3, "")),
+    ]:
+        parts.apply(parts.command(CommandKind.REPAIR, "a", "", checked(changes, version), code_hash=CODE))
+        assert (live.epoch, live.index, live.frozen) == expected
+
+
+def test_a_repeated_delivery_gets_its_first_answer_until_its_sender_is_evicted(parts: Parts) -> None:
+    parts.live("a").heard = DedupTable([DedupEntry("s/b", (1, 2, 0), Code.OK, b"7")])
+    payload = json.encode(Delivery((1, 2, 0), (1, 0)))
+    repeat = parts.command(CommandKind.DELIVER, "a", DELIVER_CHANNEL, payload, principal=principal_of("s/b"), code_hash=CODE)
+    for index, outcome in [(1, errors.NotArmed.reason), (3, errors.NotArmed.reason), (2, None)]:
+        forget = parts.command(CommandKind.FORGET, "a", "", json.encode(deliveries.ForgetOrder((("s/b", (1, index, 0)),))))
+        repeated, forgotten = parts.apply(repeat, forget)
+        assert (repeated.id, repeated.index, repeated.payload, repeated.failure) == (0, 1, b"7", None)
+        assert (forgotten.failure and forgotten.failure.reason) == outcome
+    assert parts.apply(repeat)[0].failure.reason == errors.PositionMoved.reason
+
+
+def test_only_an_idle_document_with_the_same_chain_moves_to_or_from_cold_storage(parts: Parts) -> None:
+    live = parts.live("a")
+    body, program = live.record(), live.program
+    record = decode_record(body)
+    others = [replace(record, chain=chain) for chain in OTHER_CODES]
+
+    def offload(packed: Any = record, cluster: bytes = b"ours") -> bool:
+        return cold_storage.offload(live, cold_storage.offload_command(live.id, packed, "cold/1", cluster), b"ours")
+
+    assert not any([*map(offload, others), offload(cluster=b"another"), offload(cluster=b"theirs")])
+    for lifetime, frozen in [(Lifetime(7, 5), ""), (None, FREEZE_AFTER_DIVERGENCE), (None, "")]:
+        live.lifetime, live.frozen = lifetime, frozen
+        assert offload() == (not lifetime and not frozen)
+    live.epoch, live.rested = 9, False
+    stub = decode_record(live.record())
+    for other in map(msgpack.encode, others):
+        assert not cold_storage.reload(live, other, program)
+        assert error_of(cold_storage.whole_record, stub, other) is errors.StorageDamaged
+    assert [cold_storage.reload(live, body, program) for _ in range(2)] == [True, False]
+    assert (live.record(), live.rested) == (cold_storage.whole_record(stub, body), True)
+
+
+def test_the_leader_checks_the_document_only_in_a_dry_run(parts: Parts) -> None:
+    state = parts.live("a").instance.dump()
+    for draft, kind, order, error in [
+        (drafts.fork, Kind.FORK, forks.ForkOrder("", (1, 1), "", CODE.hex(), state), errors.DocumentExists),
+        (
+            drafts.repair,
+            Kind.REPAIR,
+            RepairOrder([], "why", (9, 9), state=WholeState(CODE.hex(), state, ())),
+            errors.PositionMoved,
+        ),
+    ]:
+        operation = parts.operation(kind, "a", RESTORE_CHANNEL, json.encode(order))
+        assert error_of(draft, parts.batcher, operation) is None
+        operation.dry_run = 1
+        assert error_of(draft, parts.batcher, operation) is error
+
+
+def test_an_answer_has_an_ask_and_either_a_value_or_a_refusal(parts: Parts) -> None:
+    valid = [{"ask": "a", "value": 1}, {"ask": "a", "refused": "no"}]
+    for given in [*valid, valid[0] | valid[1], {"ask": "a"}, {"ask": 1, "value": 1}, {"ask": "a", "refused": 1}]:
+        error = error_of(drafts.answer, parts.batcher, parts.operation(Kind.ANSWER, "a", "", json.encode(given)))
+        assert error is (None if given in valid else errors.InvalidPayload)

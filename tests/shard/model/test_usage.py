@@ -84,3 +84,10 @@ def test_erased_documents_and_deleted_spaces_leave_no_names() -> None:
         assert (counts.by_name, counts.others) == ({}, 3)
     usage.forget_spaces(["unknown", "s"])
     assert (list(usage.spaces), usage.leases["s"].limited, usage.leases["s"].daily) == (["other"], False, 0)
+
+
+def test_a_new_lease_has_no_steps_and_asks_for_some() -> None:
+    usage = Usage()
+    usage.decided([Balance("s", 0)])
+    lease = usage.leases["s"]
+    assert (lease.used, lease.granted, lease.last, lease.daily, lease.closed, lease.wanting) == (0, 0, 0, 0, False, True)

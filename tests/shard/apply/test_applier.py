@@ -1,0 +1,156 @@
+"""Tests of what applying an entry does besides running its commands: halts, step limits, tombstones, digests and charges."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from itertools import product
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.documents.runtime import Code, Outcome
+from cluster.errors import ApplyHalted, OutcomeUnknown, Poisoned, StorageDamaged
+from cluster.shard.accounting.traces import Traces
+from cluster.shard.apply import endings, purges
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model import digest
+from cluster.shard.model.cluster_metadata import IsolatedCommand
+from cluster.shard.model.digest import AppliedDigest
+from cluster.shard.model.entries import CHEAP_STEPS_MAX, ENTRY_STEPS_MAX, SEMANTICS, Entry, ExtendedEntry, encode_entry
+from cluster.shard.model.lifetime import Lifetime
+from cluster.shard.model.purge_summary import PurgeBounds
+from cluster.shard.model.usage import MESSAGE_STEPS
+from tests.node.core.tally import TallyInstance, TallyLoader, TallyProgram, session_id
+from tests.node.core.world import Marker
+from tests.shard.apply.operations import A, kept, offloaded
+from tests.shard.parts import SHARD, STREAM, Parts, with_tally
+
+
+def apply(parts: Parts, entry: Entry, *, leads: bool = False) -> ReadyBuilder:
+    parts.index += 1
+    turn, origins = ReadyBuilder(), [(STREAM, at) for at in range(len(entry.commands))] if leads else None
+    parts.applier.apply(parts.index, encode_entry(entry), origins, turn, 0.0)
+    parts.write(turn)
+    return turn
+
+
+@pytest.mark.parametrize(("version", "is_isolated"), list(product([3, SEMANTICS], [False, True])))
+def test_a_command_that_crashed_the_node_does_not_run_again(
+    monkeypatch: pytest.MonkeyPatch, version: int, is_isolated: bool
+) -> None:
+    parts, turn = with_tally(), ReadyBuilder()
+    monkeypatch.setattr(Marker, "suspected", lambda *_: 1)
+    if is_isolated:
+        parts.metadata.absorb(replace(parts.metadata.current, version=2, isolated=(IsolatedCommand(SHARD, 2, 1, "", ""),)))
+    with pytest.raises(ApplyHalted) if version == 3 and not is_isolated else nullcontext():
+        parts.commit([parts.create("b"), parts.add("a", 5)], turn, semantics=version)
+        assert (turn.replies[STREAM][1].failure.reason == Poisoned.reason) == is_isolated
+        assert [each.command for each in parts.applier.interrupted] == ([] if is_isolated else [(2, 1)])
+    assert parts.live("a").instance.numbers == [0]
+
+
+def test_a_halted_entry_has_no_effect() -> None:
+    parts, turn = with_tally(loader=TallyLoader(lambda: True)), ReadyBuilder()
+    assert not parts.applier.within_entry
+    with pytest.raises(ApplyHalted):
+        parts.commit([parts.create("b"), replace(parts.add("a", 5), channel="halt")], turn)
+    assert (parts.applier.within_entry, turn.batch.bytes, turn.replies, parts.live("b").alive) == (True, 0, {}, False)
+
+
+def test_expensive_messages_end_the_batch_of_their_document(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert (CHEAP_STEPS_MAX, ENTRY_STEPS_MAX) == (2_500, 200_000), "replicas of all releases must agree on both"
+    exhausted = Outcome(Code.BUDGET, b'{"limit":"steps"}', error="exhausted")
+    for version, code_format, outcome, runs in [
+        (6, 3, Outcome(Code.OK, b"0", steps=2_500), 90),
+        (6, 3, Outcome(Code.OK, b"0", steps=2_501), 80),
+        (6, 4, Outcome(Code.OK, b"0", steps=199_999), 2),
+        (6, 3, Outcome(Code.OK, b"0", steps=200_000), 1),
+        (6, 2, Outcome(Code.OK, b"0", steps=200_000), 90),
+        (5, 3, Outcome(Code.OK, b"0", steps=200_000), 90),
+        (5, 3, exhausted, 1),
+        (4, 3, exhausted, 90),
+        (5, 3, replace(exhausted, answer=b'{"limit":"depth"}'), 90),
+        (5, 3, replace(exhausted, code=Code.FAILED), 90),
+    ]:
+        parts, turn = with_tally(), ReadyBuilder()
+        with monkeypatch.context() as patch:
+            patch.setattr(TallyProgram, "semantics", code_format, raising=False)
+            patch.setattr(TallyInstance, "run", lambda *_, outcome=outcome: outcome)
+            parts.commit([parts.add("a", 1)] * 90, turn, semantics=version)
+        positions = [(reply.id, reply.epoch, reply.index) for reply in turn.replies[STREAM]]
+        assert positions == [(at, 1, at + 2) if at < runs else (at, 0, 0) for at in range(90)]
+
+
+def test_a_purged_document_returns_in_a_later_epoch_without_its_sessions() -> None:
+    parts, floors = with_tally(), {"tally": PurgeBounds(4, 500)}
+    apply(parts, ExtendedEntry(SEMANTICS, 1_000, bytes(32), [purges.command(A)], floors=floors))
+    assert (parts.live("a").epoch, kept(parts), parts.usage.spaces["tally"].documents.by_name) == (0, [], {})
+    assert parts.applier.sessions_refused_ms == Parts().applier.sessions_refused_ms == 0
+    creations = [parts.create("a", session=session_id(1, made_ms), sequence=1) for made_ms in (499, 501)]
+    old, new = apply(parts, ExtendedEntry(SEMANTICS, 1_000, bytes(32), creations, floors=floors), leads=True).replies[STREAM]
+    assert (old.failure.reason, parts.applier.sessions_refused_ms, new.epoch) == (OutcomeUnknown.reason, 500, 5)
+
+
+def test_a_purge_that_meets_corruption_is_replayed(monkeypatch: pytest.MonkeyPatch) -> None:
+    def damaged(*_: object) -> None:
+        raise StorageDamaged("corrupt")
+
+    parts, turn = with_tally(), ReadyBuilder()
+    monkeypatch.setattr(type(parts.history), "delete", damaged)
+    with pytest.raises(StorageDamaged):
+        parts.commit([purges.command(A)], turn)
+    assert (parts.applier.within_entry, turn.batch.bytes, parts.live("a").alive) == (True, 0, True)
+
+
+def test_the_tombstone_of_an_ended_document_is_timed_unless_it_is_erased() -> None:
+    parts = Parts()
+    live = parts.live("a")
+    for deletes, lifetime, ended_ms, erased_ms in product([False, True], [None, Lifetime(1, 1)], [0, 3], [0, 4]):
+        live.lifetime, live.ended_ms, live.erased_ms = lifetime, ended_ms, erased_ms
+        endings.settle(live, parts.add("a", 1), Outcome(Code.OK, b"", deletes=deletes), 9)
+        assert (live.lifetime, live.ended_ms) == (None, 9 if any([deletes, lifetime, ended_ms]) and not erased_ms else 0)
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_every_replica_traces_but_only_the_leader_charges(monkeypatch: pytest.MonkeyPatch, leads: bool) -> None:
+    parts, traced = with_tally(), []
+    monkeypatch.setattr(Traces, "applied", lambda _, place, *__, leads: traced.append((place, leads)))
+    for traces in (None, [(0, b"context")]):
+        apply(parts, Entry(SEMANTICS, 1_000, bytes(32), [parts.add("a", 1)], traces=traces), leads=leads)
+    assert (traced, parts.usage.spaces["tally"].steps) == ([((SHARD, 3), leads)], (3 if leads else 1) * (MESSAGE_STEPS + 1))
+
+
+def test_the_digest_restarts_after_an_entry_that_a_checkpoint_includes() -> None:
+    for offloads, through in product([False, True], [1, 2, 3]):
+        parts = with_tally()
+        live = parts.live("a")
+        live.replay_through, before = through, live.record()
+        parts.replay(offloaded(parts)[0] if offloads else parts.add("a", 1))
+        assert (live.record() == before, parts.applier.digest.origin) == ((True, 2) if through >= 2 else (False, 0))
+        assert parts.applier.digest.index == 2
+
+
+def test_dropping_old_sums_does_not_change_the_digest(monkeypatch: pytest.MonkeyPatch) -> None:
+    for gaps in product([1, 2, 4, 5], repeat=3):
+        whole, bounded, index = AppliedDigest(3), AppliedDigest(3), 3
+        for gap in gaps:
+            index += gap
+            whole.add(index, b"chain")
+            with monkeypatch.context() as patch:
+                patch.setattr(digest, "SUMS_KEPT", 3)
+                bounded.add(index, b"chain")
+            assert index - 2 * 3 <= bounded.first < index == bounded.index
+            assert [bounded.through(at) for at in range(20)] == [
+                whole.through(at) if at >= bounded.first else None for at in range(20)
+            ]
+
+
+def test_a_halt_while_saving_blames_the_last_command_of_that_document(monkeypatch: pytest.MonkeyPatch) -> None:
+    def halt(*_: object) -> None:
+        raise ApplyHalted("in an export")
+
+    parts = with_tally()
+    monkeypatch.setattr(TallyInstance, "dump", halt)
+    with pytest.raises(ApplyHalted) as halted:
+        parts.apply(parts.create("b"), parts.add("b", 1), parts.add("a", 1))
+    assert halted.value.details["suspect"] == "1"
