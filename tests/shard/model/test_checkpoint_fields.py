@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import combinations, product
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -170,3 +171,9 @@ def test_a_replay_creates_a_document_in_its_original_epoch() -> None:
         live = document()
         reach(live, timeline * EPOCHS_SKIPPED + epoch)
         assert (live.epoch, live.next_epoch) == (0, timeline * EPOCHS_SKIPPED + epoch)
+
+
+def test_a_partial_encoding_is_finished_only_if_it_is_of_the_current_state(exporter: Stage) -> None:
+    for root, state in [(exporter.instance.tree, b"finished"), (object(), exporter.instance.dump())]:
+        dump = SimpleNamespace(root=root, finish=lambda: b"finished")
+        assert decode_record(document(exporter).record(dump)).state == state

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+from enum import IntEnum
+
 import msgspec
 import pytest
 from msgspec.structs import astuple, replace
 
 from cluster.errors import StorageDamaged
 from cluster.foundation.session.operations import Cause
+from cluster.raft.messages import Configuration, RequestVote, SnapshotMeta
+from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.shard.model import entries
 from cluster.shard.model.causes import NO_CAUSE, UNKNOWN, causes_in, newest
+from cluster.shard.model.cluster_metadata import HeldAlarms
+from cluster.shard.model.document import DocumentCheckpoint
 from cluster.shard.model.entries import RULES, SEMANTICS, CommandKind, Entry, FirstRow, HistoryRow, Isolation, LogCommand
-from cluster.shard.model.purge_summary import PurgeBounds, merged
+from cluster.shard.model.outbox_queries import DedupState, TargetStatus
+from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord, merged
 
 COMMAND = LogCommand(CommandKind.SEND, "s", "a", "go", b"{}", "ann@acme", b"", 0, 0, b"code")
 ENTRY = Entry(SEMANTICS, 5, bytes(range(32)), [COMMAND] * 3)
@@ -80,3 +87,23 @@ def test_causes_are_unknown_only_for_exchanges_in_old_entries() -> None:
 def test_merged_purge_bounds_cover_both_sides() -> None:
     floors = merged({"a": PurgeBounds(1, 5, 3)}, {"a": PurgeBounds(2, 4, 6, True), "b": PurgeBounds()})
     assert floors == {"a": PurgeBounds(2, 5, 6, True), "b": PurgeBounds(0, 0, 0, False)}
+
+
+@pytest.mark.parametrize(("numbered", "first"), [(CommandKind, 1), (MembershipState, 1), (TargetStatus, 0)])
+def test_stored_numbers_are_distinct_and_consecutive(numbered: type[IntEnum], first: int) -> None:
+    numbers = list(numbered.__members__.values())
+    assert numbers == list(range(first, first + len(numbers)))
+
+
+def test_a_field_that_an_older_release_omits_reads_as_empty() -> None:
+    for struct in (
+        Configuration,
+        SnapshotMeta,
+        RequestVote,
+        DocumentCheckpoint,
+        DedupState,
+        PurgeRecord,
+        RegisteredNode,
+        HeldAlarms,
+    ):
+        assert not any(field.default for field in msgspec.structs.fields(struct) if isinstance(field.default, int)), struct
