@@ -404,3 +404,27 @@ def test_a_lease_ends_one_clock_drift_before_its_promises() -> None:
     solo.acked = {(2, 1): solo.now_ms}
     end_ms = solo.now_ms + TIMEOUT_MS - TEST_CONFIG.lease_drift_ms
     assert [solo.core.lease_holds(end_ms + late_ms) for late_ms in AROUND] == [True, False, False]
+
+
+def test_only_a_new_acknowledgement_postpones_the_resend() -> None:
+    for index in (1, 2):
+        solo = leading(voters=2)
+        solo.propose(b"x")
+        solo.propose(b"x")
+        solo.now_ms += 50
+        solo.receive(2, accept(1, index, 1))
+        solo.acked = {(2, 1): solo.now_ms}
+        assert bool(to(solo.at_deadline(), 2)) == (index == 1)
+
+
+def test_logs_that_diverge_in_compacted_entries_need_a_snapshot() -> None:
+    for compacted, hint_term in product([3, 4], [1, 2, 3]):
+        solo = elected(term=3, snapshot=(compacted, 2), log=[2] * 3)
+        effects = solo.receive(2, reject(4, compacted + 3, (compacted + 1, hint_term)))
+        assert effects.snapshot_to == ([2] if hint_term < 2 else [])
+
+
+def test_an_append_directly_after_the_snapshot_must_name_its_term() -> None:
+    for ahead in AROUND:
+        (reply,) = to(Solo(term=TERM, snapshot=(3, TERM)).receive(2, append(TERM + 1, (3, TERM + ahead))), 2)
+        assert reply.rejected == bool(ahead)

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.documents.quarantine import ReadAborted
-from cluster.documents.views import budget, indexes, postings, visible_rows
+from cluster.documents.views import budget, indexes, postings, search, visible_rows
 from cluster.documents.views.budget import FIELD_STEPS_MAX, FIELD_STEPS_PER_ROW, PASS_CPU_MS, FieldBudget, RowPass
 from cluster.documents.views.indexes import ROW_BYTES, Index, Order, first_rows
 from cluster.documents.views.postings import ENTRY_BYTES, TERM_BYTES, Postings
@@ -62,12 +62,13 @@ def test_postings_agree_with_a_dictionary(monkeypatch: pytest.MonkeyPatch) -> No
         assert index.candidates(TEXT.patterns({"text": f"{exact} {prefix}*"})) == expected
 
 
-def test_a_search_index_releases_what_it_has_counted() -> None:
+@pytest.mark.parametrize("word", ["tea", "afternoonteacake"])
+def test_a_search_index_releases_what_it_has_counted(word: str) -> None:
     index = SearchIndex(Order("notes", {}, "members", search=TEXT))
-    rows = index.rows("key", {"text": "tea", "members": ["a", "b"]}, {}, b"")
+    rows = index.rows("key", {"text": word, "members": ["a", "b"]}, {}, b"")
     index.replace([], rows)
-    content = len('{"members":["a","b"]}') + len("\ntea\n")
-    assert index.size == 2 * ROW_BYTES + DOCUMENT_BYTES + content + TERM_BYTES + len("tea") + ENTRY_BYTES
+    content = len('{"members":["a","b"]}') + len(f"\n{word}\n")
+    assert index.size == 2 * ROW_BYTES + DOCUMENT_BYTES + content + TERM_BYTES + len(word) + ENTRY_BYTES
     index.replace(rows, [])
     assert index.size == 0
 
@@ -119,3 +120,20 @@ def test_the_row_cache_retains_the_newest_changes_that_fit_while_it_has_viewers(
     cache.release(table, "ann")
     cache.add(changes[0])
     assert (cache.memory_bytes, cache.newest(1)) == (0, None)
+
+
+@pytest.mark.parametrize("rows_per_step", [1, 5, 99])
+def test_a_search_finds_only_the_callers_rows_in_its_range(monkeypatch: pytest.MonkeyPatch, rows_per_step: int) -> None:
+    """With five rows per step, the scan is too long but the candidates fit."""
+    monkeypatch.setattr(search, "STEP_BYTES", rows_per_step * (search.VISIT_BYTES + len("\ntea\n")))
+    order = Order("notes", {}, "members", search=TEXT)
+    index = SearchIndex(order)
+    for key in "abcdefghijk":
+        value = {"text": "tea" if key in "abejk" else "pie", "members": ["ben" if key == "e" else "ann"]}
+        index.replace([], index.rows(key, value, {}, b""))
+    for reverse in (False, True):
+        asked = json.dumps({"where": {"text": "tea"}, "start": "b", "stop": "k", "reverse": reverse}).encode()
+        for _ in range(8 if rows_per_step == 1 else 0):
+            assert index.page(asked, "ann") is None
+            index.housekeep()
+        assert [row[0] for row in order.merged(index.page(asked, "ann"))[0]] == sorted("bj", reverse=reverse)

@@ -15,10 +15,48 @@ from cluster.documents.state.footprint import overhead
 from cluster.documents.views import evaluator as evaluation
 from cluster.documents.views import visible_rows
 from cluster.documents.views.evaluator import FAILURES_MAX, POLICY_RESULT_BYTES, Evaluator
+from cluster.documents.views.visible_blobs import REFERENCE_BYTES
 from cluster.documents.views.visible_rows import CALL_STEPS, SEEN_ROW_BYTES, VIEWER_ROWS
 from cluster.ids import Principal
+from tests.documents.albums import name_of
 from tests.documents.conftest import Stage
 from tests.documents.views.followers import ALICE, ROWS, Follower
+
+ALBUM = """
+from cluster import Blob, Command, Document, Principal, Record, Table, anyone, field, latest, on, read
+
+class Photo(Record):
+    number: int
+    picture: Blob
+
+class Sealed(Record):
+    @read.policy
+    def is_owner(self, who: Principal) -> bool:
+        return who.agent == self.owner
+
+    owner: str = field.visible(is_owner)
+
+class Album(Document):
+    gate = anyone
+    photos: Table[Photo] = field.public(key="number")
+    last: list[Blob] = field.public()
+
+    @read.policy
+    def is_ann(self, who: Principal) -> bool:
+        return who.agent == "ann"
+
+    @read.policy
+    def may_see(self, photo: Photo, who: Principal) -> bool:
+        return photo.number == len(who.agent)
+
+    @on.message
+    def put(self, ctx: Command, texts: str, clears: bool) -> None:
+        if clears:
+            self.photos.clear()
+        self.last = [Blob(text.encode(), "image/png") for text in texts]
+        for number, picture in enumerate(self.last):
+            self.photos.put(Photo(number, picture))
+"""
 
 
 class Reads:
@@ -177,3 +215,36 @@ def test_rows_keep_their_order_when_their_policy_runs_in_a_later_slice(
         for name in names:
             document.answer("write", name=name, text="".join(names))
         assert list(document.view()["newest"]["rows"]) == ["b", "c"]
+
+
+def test_a_field_without_a_value_is_absent(document: Stage, evaluator: Evaluator, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Evaluator, "is_set", lambda *_: False)
+    assert (evaluator.prepare(ALICE), list(document.view())) == (True, ["length"])
+
+
+@pytest.mark.parametrize(
+    ("declared", "classes"),
+    [
+        ("Table[Photo] = field.public(window=latest(2))", 1),
+        ("Table[Photo] = field.visible(is_ann, window=latest(2))", 2),
+        ("list[Photo] = field.visible(is_ann)", 2),
+        ("Table[Photo] = field.visible(may_see)", 3),
+        ("Table[Sealed] = field.public()", 3),
+        ("list[Sealed] = field.public()", 3),
+    ],
+)
+def test_viewers_share_a_view_only_if_no_policy_can_distinguish_them(
+    stage: Callable[..., Stage], declared: str, classes: int
+) -> None:
+    instance = stage(f"{ALBUM}\n    more: {declared}\n").instance
+    assert len({instance.visibility_class(Principal(name, "acme")) for name in ("ann", "ben", "cem")}) == classes
+
+
+def test_the_index_of_blobs_counts_only_current_references(stage: Callable[..., Stage]) -> None:
+    album = stage(ALBUM)
+    evaluator = album.instance._evaluator
+    for texts, clears, held in [("aba", False, "aba"), ("c", False, "cba"), ("", True, ""), ("b", False, "b")]:
+        album.answer("put", texts=texts, clears=clears)
+        found = {text for text in "abc" if evaluator.find_blob(ALICE, evaluator.arguments(b""), name_of(text.encode()))}
+        assert found == set(held)
+        assert evaluator.memory_bytes == REFERENCE_BYTES * (len(held) + 1 + len(set(texts))), "the rows, and one scan of `last`"

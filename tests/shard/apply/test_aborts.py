@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from cluster.documents.handlers.author_errors import error_id_at
 from cluster.documents.runtime import Code, Item
 from cluster.errors import BudgetExceeded, Poisoned, Unavailable
 from cluster.foundation.session.operations import Reply
@@ -63,6 +64,7 @@ def test_an_isolated_command_fails_for_good_and_spares_other_documents(abort: Ab
     assert apply(parts, command) == [failed]
     assert (parts.live("a").instance.numbers, parts.live("a").awaits_repair) == ([0], abort is None)
     assert [(each.epoch, each.index) for each in parts.failures] == ([(epoch or 1, 2)] if abort else [])
+    assert all(each.error_id == error_id_at(bytes(32), 2) for each in parts.failures)
 
 
 def test_an_undecided_command_postpones_only_its_own_document() -> None:

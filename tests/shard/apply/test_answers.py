@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from itertools import product
 
+import pytest
+
 from cluster import errors
+from cluster.documents.execution.answers import AnswerRedactor
 from cluster.documents.runtime import Code
-from cluster.foundation.session.table import Verdict
+from cluster.foundation.session.table import Answer, Verdict
 from cluster.shard.apply.answers import DENIED_BY, failure_of_outcome, reply_to_verdict
 from cluster.shard.model.entries import CommandKind
 from tests.shard.apply.operations import SESSION
@@ -56,3 +59,14 @@ def test_a_denied_principal_sees_only_the_denial_of_the_gate() -> None:
         command = parts.command(kind, "a", "add", principal="eve@outside", session=SESSION, sequence=sequence)
         replies = parts.apply(command, command)
         assert [(reply.id, reply.failure.message) for reply in replies] == [(0, DENIED_BY[""]), (1, DENIED_BY[""])]
+
+
+@pytest.mark.parametrize("who", ["ann@acme", "eve@outside"])
+def test_a_retry_shows_text_only_behind_the_gate_and_never_a_hidden_total(who: str) -> None:
+    parts = with_tally()
+    live, stale = parts.live("a"), b'{"name":"StaleEdit","message":"","arguments":["secret",1]}'
+    live.program.answers = AnswerRedactor(tallies=frozenset(["add"]))
+    for code, body, is_shown in [(Code.REFUSED, stale, who == "ann@acme"), (Code.OK, b"7", False)]:
+        stored = Answer(1, b"", int(code), body, 1, 1)
+        reply = reply_to_verdict(1, CommandKind.SEND, parts.add("a", 1, principal=who), live, Verdict.REPEAT, stored, 2)
+        assert (reply.payload == body) == is_shown

@@ -8,8 +8,10 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from cluster.documents.runtime import Code, Outcome
+from cluster.documents.meter import METER
+from cluster.documents.runtime import Code, Invocation, Limits, Outcome
 from cluster.errors import ApplyHalted, OutcomeUnknown, Poisoned, StorageDamaged
+from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.apply import endings, purges
 from cluster.shard.messages.ready import ReadyBuilder
@@ -22,8 +24,12 @@ from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.model.usage import MESSAGE_STEPS
 from tests.node.core.tally import TallyInstance, TallyLoader, TallyProgram, session_id
 from tests.node.core.world import Marker
-from tests.shard.apply.operations import A, kept, offloaded
+from tests.shard.apply.operations import A, erase, kept, offloaded
 from tests.shard.parts import SHARD, STREAM, Parts, with_tally
+
+
+def halt(*_: object) -> None:
+    raise ApplyHalted("a fault of the node")
 
 
 def apply(parts: Parts, entry: Entry, *, leads: bool = False) -> ReadyBuilder:
@@ -146,11 +152,44 @@ def test_dropping_old_sums_does_not_change_the_digest(monkeypatch: pytest.Monkey
 
 
 def test_a_halt_while_saving_blames_the_last_command_of_that_document(monkeypatch: pytest.MonkeyPatch) -> None:
-    def halt(*_: object) -> None:
-        raise ApplyHalted("in an export")
-
     parts = with_tally()
     monkeypatch.setattr(TallyInstance, "dump", halt)
     with pytest.raises(ApplyHalted) as halted:
         parts.apply(parts.create("b"), parts.add("b", 1), parts.add("a", 1))
     assert halted.value.details["suspect"] == "1"
+
+
+def test_every_handler_runs_under_the_limits_of_its_entry(monkeypatch: pytest.MonkeyPatch) -> None:
+    for version, patience in [(3, 0.0), (SEMANTICS, 1.0)]:
+        parts, seen = Parts(), []
+
+        def run(_: object, call: Invocation, seen: list = seen) -> Outcome:
+            seen.append((call.index, call.limits, METER.patience))
+            return Outcome(Code.OK, b"0")
+
+        monkeypatch.setattr(TallyInstance, "run", run)
+        commands = [parts.create("a"), parts.add("a", 1), parts.add("a", 1, principal="new@acme")]
+        apply(parts, Entry(version, 1_000, bytes(32), commands, {"tally": Limits(7)}))
+        assert (seen, METER.patience) == ([(index, Limits(7), patience) for index in (1, 2, 3)], 1.0)
+
+
+def test_work_is_attributed_to_each_document_until_it_is_erased(monkeypatch: pytest.MonkeyPatch) -> None:
+    parts, work = with_tally(), []
+    parts.apply(parts.create("b"))
+    monkeypatch.setattr(
+        RecentWork, "ran", lambda _, at, name, commands, outcomes=(): work.append((name.key, len(outcomes))) or at
+    )
+    parts.apply(parts.add("a", 1), parts.add("missing", 1), parts.add("b", 1), parts.add("a", 1))
+    assert work == [("a", 2), ("missing", 0), ("b", 1)]
+    parts.apply(erase(parts))
+    assert list(parts.usage.spaces["tally"].documents.by_name) == ["b"]
+
+
+def test_a_fault_in_the_check_of_a_command_halts_until_the_command_is_isolated(monkeypatch: pytest.MonkeyPatch) -> None:
+    parts = with_tally()
+    monkeypatch.setattr(TallyProgram, "check", halt)
+    command = parts.add("a", 1, code_hash=b"other")
+    with pytest.raises(ApplyHalted):
+        parts.apply(command)
+    parts.metadata.absorb(replace(parts.metadata.current, version=2, isolated=(IsolatedCommand(SHARD, 3, 0, "", ""),)))
+    assert (parts.apply(command)[0].failure.reason, parts.live("a").awaits_repair) == (Poisoned.reason, True)

@@ -43,6 +43,7 @@ from cluster.shard.model.entries import SEMANTICS, CommandKind, LogCommand, prin
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.model.lifetime import Lifetime
 from cluster.shard.system.program import bundle_hash
+from tests.shard.apply.operations import offloaded
 from tests.shard.parts import Parts
 
 BUNDLE = bundle.from_source("""
@@ -196,7 +197,12 @@ def test_only_an_admitted_use_restarts_the_period(parts: Parts, monkeypatch: pyt
 
 def test_the_commands_of_a_leader_have_no_session(parts: Parts) -> None:
     live = parts.live("a")
-    for command in (endings.expiry(live), purges.command(live.id), heals.command(live.id, decode_record(live.record()), 2, "")):
+    for command in (
+        *offloaded(parts),
+        endings.expiry(live),
+        purges.command(live.id),
+        heals.command(live.id, decode_record(live.record()), 2, ""),
+    ):
         assert (command.session, command.sequence, command.acked_through) == (b"", 0, 0)
 
 

@@ -112,9 +112,30 @@ def test_new_voters_matter_only_while_code_is_wanted() -> None:
 def test_a_retry_may_differ_only_if_other_code_may_have_encoded_it() -> None:
     parts = with_tally()
     live = parts.live("a")
-    live.epoch, live.upgraded_index = 2, 5
-    for epoch, index, digest, code in product([1, 2, 3], [4, 5, 6], [b"", b"sum"], [b"\0", bundle_hash(FIRST), b"\xff" * 32]):
+    live.epoch, live.upgraded_index = 1_000, 5
+    for epoch, index, digest, code in product(
+        range(999, 1_002), [4, 5, 6], [b"", b"sum"], [b"\0", bundle_hash(FIRST), b"\xff" * 32]
+    ):
         may_differ = spelt_otherwise(live, parts.add("a", 1, code_hash=code), Answer(1, digest, 0, b"", epoch, index))
-        assert may_differ == ((epoch, index, digest, code) != (2, 6, b"sum", TALLY))
+        assert may_differ == ((epoch, index, digest, code) != (1_000, 6, b"sum", TALLY))
     refused = Answer(1, b"sum", 1, b"", 0, 1)
     assert [spelt_otherwise(parts.live("b"), each, refused) for each in (parts.create("b"), parts.add("b", 1))] == [True, False]
+
+
+def test_code_is_no_longer_arriving_once_a_report_of_it_is_discarded() -> None:
+    known = Compilations()
+    known.arriving = {b"reported", b"other"}
+    for node, code in [("n1", b"reported"), ("n2", b"other")]:
+        before = known.revision
+        assert [known.heard(node, code) for _ in range(2)] == [True, False]
+        assert known.revision > before
+    known.forget_node("n1")
+    assert known.arriving == {b"other"}
+
+
+def test_after_a_failed_upgrade_unlisted_code_goes_directly_to_the_latest(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(deployments, "DEPLOYMENTS_KEPT_MAX", 3)
+    for failed in (0, 1):
+        leader = Leader(b"tally 1 b", SECOND, THIRD)
+        leader.live.upgrade_failed = failed
+        leader.check_proposes(leader.codes[-1:] if failed else leader.codes)

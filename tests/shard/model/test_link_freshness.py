@@ -55,6 +55,7 @@ def test_an_unconfirmed_value_is_stale_after_its_grace_period(is_new: bool, has_
 
 
 def test_doubt_decreases_with_each_link() -> None:
+    assert DOUBT_MAX == 8, "the manual promises chains of eight links"
     links = LinkFreshness()
     links.follow(NAME)
     links.open(NAME, LINK, has_value=True)
@@ -86,6 +87,7 @@ def test_each_kind_of_operation_depends_on_its_own_links() -> None:
         (Kind.READ, "", {"view"}),
         (Kind.READ, HTTP_CHANNEL, {HTTP_CHANNEL}),
         (Kind.SEND, "go", {"go"}),
+        (Kind.IMPORT, "", {""}),
         (Kind.DELETE, "", {DELETE_CHANNEL}),
         (Kind.DELIVER, "", {DELIVER_CHANNEL}),
     ]:

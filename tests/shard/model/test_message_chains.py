@@ -36,6 +36,7 @@ class Echo:
         message = Operation(1, int(Kind.DELIVER), *NAME, SENDER, "", json.encode(Delivery((1, index, 0), (1, 0))))
         others = [Operation(2, kind, *NAME, SENDER) for kind in (Kind.READ, Kind.QUERY)]
         self.chains.sending([message, *others])
+        assert self.chains.active
         self.chains.arrived([message, *others])
         return message.hops
 

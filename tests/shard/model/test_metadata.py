@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from itertools import product
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -112,3 +113,10 @@ def test_page_settings_are_validated() -> None:
     for name, value in product(["page_spaces", "page_policy"], ["1", "[1]", '"not/valid"', "{", f'"{"a," * ORIGINS_MAX}a"']):
         with pytest.raises(InvalidSetting):
             parse(name, value)
+
+
+def test_a_space_with_owners_exports_only_to_spaces_that_share_one() -> None:
+    cache, owners = MetadataCache(b"system", Usage(), Compilations()), {"a": {"ann"}, "b": {"ann", "ben"}, "c": {"ben"}}
+    cache.absorb(ClusterMetadata(1, access=SimpleNamespace(owners=owners)))
+    readers = {space: "".join(other for other in "abcd" if cache.related(space, other)) for space in "abcd"}
+    assert readers == {"a": "ab", "b": "abc", "c": "bc", "d": "abcd"}

@@ -56,3 +56,11 @@ def test_unlisted_code_enters_at_the_nearest_safe_versions(monkeypatch: pytest.M
             assert found == [b"1a 3a", b"1b 2a 3a", b"2b 3a", b"3a", b""]
         else:
             assert found == [b"1a 3a", b"2a 3a", b"3a", b"", b""]
+
+
+def test_unlisted_code_ends_at_the_last_deployment_that_selects_its_key() -> None:
+    for plans in product(["ours", "others"], repeat=3):
+        space = Space(
+            "s", b"2", 3, "", 0, tuple(Deployment(b"%d" % at, 1, "", 0, PLANS[plan]) for at, plan in enumerate(plans))
+        )
+        assert space.entry_points("key", 0, 0)[-1:] == [b"%d" % at for at, plan in enumerate(plans) if plan == "ours"][-1:]
