@@ -12,7 +12,7 @@ from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.raft.configuration import TAG
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
-from cluster.shard.model.entries import CHAIN_MARK_BYTES, SPLIT_MARK, Entry, decode_entry, decode_row
+from cluster.shard.model.entries import CHAIN_MARK_BYTES, SPLIT_MARK, CommandKind, Entry, decode_entry, decode_row
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 
@@ -46,6 +46,8 @@ class AppliedCommands:
     def __init__(self) -> None:
         self.runs: dict[Command, Run] = {}
         self._links: dict[bytes, tuple[Command, bytes]] = {}
+        self._heals: dict[Command, bytes] = {}
+        """The mark of the majority's chain before each heal."""
 
     def learn(self, key: bytes, body: bytes, now_ms: float) -> None:
         """Record the command in a history row."""
@@ -53,6 +55,18 @@ class AppliedCommands:
         command = Command(row.log_index, row.now_ms, row.seed)
         self.runs.setdefault(command, Run(keys.history_position(key)[0], now_ms))
         self._links.setdefault(row.after, (command, row.before))
+        if all(each.kind == CommandKind.HEAL for each in row.commands):
+            self._heals[command] = row.before
+
+    def rejected_heals(self, checkpoint: DocumentCheckpoint) -> Iterator[Command]:
+        """Yield the heals that a replica with this checkpoint rejects, because its chain does not lead to the majority's."""
+        own = checkpoint.chain[:CHAIN_MARK_BYTES]
+        for heal, before in self._heals.items():
+            mark = before
+            while mark != own and mark in self._links:
+                _, mark = self._links[mark]
+            if mark != own:
+                yield heal
 
     def link(self, mark: bytes) -> tuple[Command, bytes] | None:
         """Return the command that leads to a mark of the chain, and the mark before it."""
@@ -75,7 +89,8 @@ class DocumentOnDisk:
     log: the commands in log entries.
     replayable: those of them that are stored with a checkpoint. A snapshot can be ahead of a split in the log that follows it.
     pending: the commands in log entries that a replica or retired copy can still turn into history rows. It cannot if it is
-    marked as damaged, or if a snapshot has brought a checkpoint that includes the command.
+    marked as damaged, if a snapshot has brought a checkpoint that includes the command, or if the command is a heal
+    and the replica was outvoted.
     checkpoints: its checkpoints, except those of unfinished snapshots and splits.
     """
 
@@ -110,11 +125,13 @@ class DiskContents:
         """Return the data of a document."""
         found, stored_under = DocumentOnDisk(), set()
         saved: dict[bytes, int] = {}
+        rejected: set[tuple[bytes, Command]] = set()
         for key in self._checkpoints.get(document, ()):
             if body := self._body(Family.RECORDS, key):
                 found.checkpoints.append(decode_record(body))
                 found.state.update(applied.leading_to(found.checkpoints[-1]))
                 saved[key[:_STORAGE_BYTES]] = found.checkpoints[-1].applied_through
+                rejected.update((key[:_STORAGE_BYTES], each) for each in applied.rejected_heals(found.checkpoints[-1]))
                 stored_under.add(key[:_STORAGE_BYTES])
         entries = self._entries.get(document, ())
         found.replayable = {command for storage, command in entries if storage in stored_under}
@@ -127,7 +144,8 @@ class DiskContents:
         stored_under |= {storage for storage, _ in entries if self._counts_moved or storage >= _FIRST_ASIDE}
         found.log = {command for storage, command in entries if storage in stored_under}
         usable = {storage for storage in stored_under if not self._is_damaged(storage)}
-        found.pending = {each for storage, each in entries if storage in usable and each.log_index > saved.get(storage, 0)}
+        accepted = set(entries) - rejected
+        found.pending = {each for storage, each in accepted if storage in usable and each.log_index > saved.get(storage, 0)}
         return found
 
     def checkpoints_of(self, shard: ShardId) -> list[tuple[DocumentId, bytes]]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -103,8 +104,9 @@ class Journals(Checker):
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if number := number_of(command):
-            replica = node.core.replicas[ShardId(shard)]
-            self._entries[number] = index, replica.raft.term_of(LogIndex(index)), replica.time_ms
+            with suppress(KeyError):  # a retired copy replays entries that no running replica has, and acknowledges none
+                replica = node.core.replicas[ShardId(shard)]
+                self._entries[number] = index, replica.raft.term_of(LogIndex(index)), replica.time_ms
             self._began_ms.setdefault(number, self.world.now_ms)
 
     def applied(self, node: SimulatedNode) -> None:

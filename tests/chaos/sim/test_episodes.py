@@ -64,6 +64,8 @@ IN_CI = (
     "baseless-log-ahead-of-unapplied-cession",
     "unreadable-log-awaits-snapshot",
     "restored-log-partly-shipped",
+    "uninformed-survivor",
+    "base-over-failed-replica",
 )
 """The episodes for which CI has time. The extended tier runs the others."""
 
