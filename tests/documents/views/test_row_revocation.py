@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from cluster.documents.views import visible_rows
+from cluster.ids import DocumentId
 from tests.documents.conftest import Stage
 
 SOURCE = """
@@ -60,3 +61,8 @@ def test_rows_are_hidden_even_if_their_changes_exceed_a_limit(
     for name in "ab":
         board.answer("put", name=name, open=False)
     assert list(board.view()["rows"]["rows"]) == ["c"]
+
+
+def test_a_loaded_document_evaluates_its_rows_before_any_change(board: Stage) -> None:
+    board.instance = board.program.load(DocumentId("stage", "one"), board.instance.dump())
+    assert list(board.view()["rows"]["rows"]) == ["a", "b", "c"]

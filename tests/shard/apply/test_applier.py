@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from cluster.documents.meter import METER
 from cluster.documents.runtime import Code, Invocation, Limits, Outcome
 from cluster.errors import ApplyHalted, OutcomeUnknown, Poisoned, StorageDamaged
+from cluster.foundation.session.operations import Cause
 from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.apply import endings, purges
@@ -18,13 +19,22 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model import digest
 from cluster.shard.model.cluster_metadata import IsolatedCommand
 from cluster.shard.model.digest import AppliedDigest
-from cluster.shard.model.entries import CHEAP_STEPS_MAX, ENTRY_STEPS_MAX, SEMANTICS, Entry, ExtendedEntry, encode_entry
+from cluster.shard.model.entries import (
+    CHEAP_STEPS_MAX,
+    ENTRY_STEPS_MAX,
+    SEMANTICS,
+    CommandKind,
+    Entry,
+    ExtendedEntry,
+    encode_entry,
+)
 from cluster.shard.model.lifetime import Lifetime
 from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.model.usage import MESSAGE_STEPS
+from cluster.shard.storage import refused_heals
 from tests.node.core.tally import TallyInstance, TallyLoader, TallyProgram, session_id
 from tests.node.core.world import Marker
-from tests.shard.apply.operations import A, erase, kept, offloaded
+from tests.shard.apply.operations import A, erase, heal_of, kept, offloaded
 from tests.shard.parts import SHARD, STREAM, Parts, with_tally
 
 
@@ -193,3 +203,18 @@ def test_a_fault_in_the_check_of_a_command_halts_until_the_command_is_isolated(m
         parts.apply(command)
     parts.metadata.absorb(replace(parts.metadata.current, version=2, isolated=(IsolatedCommand(SHARD, 3, 0, "", ""),)))
     assert (parts.apply(command)[0].failure.reason, parts.live("a").awaits_repair) == (Poisoned.reason, True)
+
+
+def test_only_the_response_to_a_delivery_names_its_entry_as_a_cause() -> None:
+    parts = with_tally()
+    commands = [parts.command(kind, "missing") for kind in (CommandKind.SEND, CommandKind.DELIVER, CommandKind.FORGET)]
+    replies = apply(parts, Entry(SEMANTICS, 1_000, bytes(32), commands, causes=[]), leads=True).replies[STREAM]
+    assert [reply.cause for reply in replies] == [None, Cause(0, 0, 2), None]
+
+
+def test_only_an_outvoted_replica_records_that_it_refused_a_heal() -> None:
+    majority, outvoted = with_tally(), Parts()
+    heal = heal_of(majority.live("a"), 2)
+    for parts, expected in [(majority, []), (outvoted, [refused_heals.RefusedHeal(A, 1, 2)])]:
+        parts.apply(heal, heal)
+        assert refused_heals.stored(parts.engine) == expected

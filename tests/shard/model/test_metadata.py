@@ -19,7 +19,7 @@ from cluster.shard.model.code.compilations import Compilations
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.entries import SEMANTICS
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.model.settings import ORIGINS_MAX, SettingsIndex, SpaceSettings, parse
+from cluster.shard.model.settings import ORIGINS_MAX, SETTINGS, SettingsIndex, SpaceSettings, parse
 from cluster.shard.model.usage import Balance, Usage
 
 NODES = tuple(RegisteredNode(f"n{state:d}", state, b"", "localhost", 1, 2, 3, f"h{state:d}") for state in MembershipState)
@@ -120,3 +120,9 @@ def test_a_space_with_owners_exports_only_to_spaces_that_share_one() -> None:
     cache.absorb(ClusterMetadata(1, access=SimpleNamespace(owners=owners)))
     readers = {space: "".join(other for other in "abcd" if cache.related(space, other)) for space in "abcd"}
     assert readers == {"a": "ab", "b": "abc", "c": "bc", "d": "abcd"}
+
+
+def test_every_numeric_default_is_a_legal_setting() -> None:
+    defaults = {name: int(each.usual) for name, each in SETTINGS.items() if each.usual.isdigit()}
+    assert {name: parse(name, str(value)) for name, value in defaults.items()} == defaults
+    assert (defaults["file_bytes_max"], defaults["files_bytes_max"]) == (25 << 20, 256 << 20), "as the manual states"
