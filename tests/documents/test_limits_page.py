@@ -19,6 +19,7 @@ from cluster.documents.state.values.scalars import INT_MAX
 from cluster.documents.views.arguments import ARGUMENTS_BYTES_MAX
 from cluster.documents.views.budget import FIELD_STEPS_MAX, FIELD_STEPS_PER_ROW, ROW_STEPS_MAX
 from cluster.documents.views.exports import COUNTED_BYTES_MAX, EXPORT_BYTES_MAX, EXPORT_STEPS_MAX
+from cluster.documents.views.terms import QUERY_TERMS_MAX
 from cluster.documents.wasm.packing import MODULE_BYTES_MAX
 from cluster.ids import KEY_BYTES_MAX, check_key
 
@@ -29,7 +30,7 @@ def test_the_page_has_the_limits_of_the_code() -> None:
     shown = [int(number.replace(",", "")) for number in re.findall(r"^\|[^|]+\| ([\d,]+) \|", SECTION, re.MULTILINE)]
     assert shown == [
         *(ROW_STEPS_MAX, FIELD_STEPS_MAX, FIELD_STEPS_PER_ROW, EXPORT_STEPS_MAX, EXPORT_BYTES_MAX, COUNTED_BYTES_MAX),
-        *(KEYS_STEPS_MAX, LINKS_MAX, AGGREGATES_MAX, MEASURES_MAX, ROUTES_MAX, MEMBERS_MAX),
+        *(QUERY_TERMS_MAX, KEYS_STEPS_MAX, LINKS_MAX, AGGREGATES_MAX, MEASURES_MAX, ROUTES_MAX, MEMBERS_MAX),
         *(PARAMETERS_MAX, ARGUMENTS_BYTES_MAX),
         *(ROW_STEPS, BLOB_BYTES_MAX, KEY_BYTES_MAX, INT_MAX.bit_length() + 1, DEPTH_MAX),
         *(BUNDLE_BYTES_MAX, FILES_MAX, FILE_BYTES_MAX, MODULE_BYTES_MAX),

@@ -19,7 +19,7 @@ SECOND = timedelta(seconds=1)
 @pytest.fixture
 def nothing_is_deployed_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     """As in a cluster. Simulations deploy the classes to which a document sends something."""
-    monkeypatch.setattr(SimulatedNode, "offer", lambda node, space, bundle: None)
+    monkeypatch.setattr(SimulatedNode, "offer", lambda *_: None)
 
 
 def purses(**options: Any) -> tuple[Simulation, Simulation]:
