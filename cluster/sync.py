@@ -43,6 +43,7 @@ from cluster.client import (
     WrongLoop,
     page_after,
     page_before,
+    words,
 )
 from cluster.client.blocking import (
     Blocking,
@@ -316,7 +317,7 @@ class Client(BlockingClient[asynchronous.Client]):
     ) -> Found:
         """Look up documents in an index, such as "Market.listed". Returns one page of results, in index order.
 
-        where: exact values for the leading fields of the index, by name.
+        where: exact values for the leading fields of the index, and the words or tags to search for, by field name.
         start, stop: the range of the first index field that `where` does not fix; `stop` is exclusive.
         reverse: whether to return the results in descending order.
         after: the `next` cursor of the previous page. All other arguments except `limit` must stay the same.
@@ -839,4 +840,5 @@ __all__ = [
     "connect",
     "page_after",
     "page_before",
+    "words",
 ]

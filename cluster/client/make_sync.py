@@ -66,6 +66,7 @@ from cluster.client import (
     WrongLoop,
     page_after,
     page_before,
+    words,
 )
 from cluster.client.blocking import (
     Blocking,
