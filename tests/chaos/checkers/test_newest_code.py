@@ -30,7 +30,7 @@ def read_old_view(running: str, compiled: str) -> None:
         known.heard(NodeId(name), code_hash(NEW))
     programs, unborn = SimpleNamespace(compilations=known), SimpleNamespace(alive=False, epoch=0)
     replica = SimpleNamespace(
-        programs=programs,
+        services=SimpleNamespace(programs=programs),
         cache=SimpleNamespace(owns=lambda *name: True, get=lambda *name: unborn),
         raft=SimpleNamespace(configuration=Configuration(tuple(dict(PLACES)), places=PLACES)),
     )
