@@ -117,14 +117,14 @@ class FindPurgedRequest(Struct, frozen=True):
     end: int = 0
 
 
-class FindPurgedResponse(Struct, frozen=True, omit_defaults=True):
+class FindPurgedResponse(Struct, frozen=True):
     """Whether the shard's leader knows of the deletion and stores no document of the space.
 
     unused: whether the space still exists, and the shard has none of its documents.
     """
 
     purged: bool = False
-    unused: bool = False
+    unused: bool | UnsetType = UNSET
 
 
 class FindMiddleRequest(Struct, frozen=True):

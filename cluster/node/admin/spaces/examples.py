@@ -27,6 +27,6 @@ async def is_unused(context: AdminContext, space: Space) -> bool:
     for shard in context.core.routing.map.shards:
         if shard.shard != SYSTEM_SHARD:
             request = FindPurgedRequest(shard.shard, space.name, shard.end)
-            if not (await context.leaders.call(FIND_PURGED, shard.shard, request)).unused:
+            if (await context.leaders.call(FIND_PURGED, shard.shard, request)).unused is not True:
                 return False
     return True
