@@ -60,12 +60,12 @@ class Socket:
                 if event.get("reply", {}).get("id") == number:
                     return event["reply"]
 
-    async def refusal(self) -> Any:
+    async def refusal(self, close_code: int = 4000) -> Any:
         """The error with which the session ends."""
         while True:
             message = await self.message()
             if "error" in message:
-                assert await self.receive() == (CLOSE, (4000).to_bytes(2)), "the close comes after its reason"
+                assert await self.receive() == (CLOSE, close_code.to_bytes(2)), "the close comes after its reason"
                 return message["error"]
 
     async def ended(self) -> None:

@@ -14,7 +14,7 @@ from typing import Final
 
 from websockets.datastructures import Headers
 from websockets.exceptions import PayloadTooBig
-from websockets.frames import Frame, Opcode, apply_mask  # type: ignore[attr-defined]
+from websockets.frames import CloseCode, Frame, Opcode, apply_mask  # type: ignore[attr-defined]
 from websockets.http11 import Request
 from websockets.protocol import State
 from websockets.server import ServerProtocol
@@ -68,6 +68,7 @@ class FrameParser:
     message_bytes_max: the size limit of one message.
     has_answers: whether the library has had input since the last call of `answers`. Only such input changes `held_bytes` or
     `is_closed`.
+    violation: the close code for a malformed frame (RFC 6455, section 7.4.1), or None if there has been none.
     """
 
     __slots__ = (
@@ -79,6 +80,7 @@ class FrameParser:
         "_protocol",
         "_stopped",
         "has_answers",
+        "violation",
     )
 
     def __init__(self, message_bytes_max: int) -> None:
@@ -92,6 +94,7 @@ class FrameParser:
         self._stopped = False
         """Whether the client has closed the connection or violated the protocol."""
         self.has_answers = False
+        self.violation: CloseCode | None = None
         self._protocol = ServerProtocol(state=State.OPEN, max_size=message_bytes_max, logger=_log)
 
     def __del__(self) -> None:
@@ -130,7 +133,8 @@ class FrameParser:
                 start, end = bounds
                 is_whole = data[at] == _WHOLE_TEXT and data[at + 1] & _MASKED and end <= size
                 if is_whole and end - start <= self._message_bytes_max and not self._fragmented:
-                    yield apply_mask(data[start:end], data[start - _MASK_BYTES : start])
+                    message = apply_mask(data[start:end], data[start - _MASK_BYTES : start])
+                    yield message if message.isascii() else self._validated(message)
                     at = end
                     continue
                 self._missing = end - at
@@ -148,11 +152,22 @@ class FrameParser:
         for each in protocol.events_received():
             assert isinstance(each, Frame), "the handshake is over"
             if (message := self._joined(each)) is not None:
-                yield message
+                yield self._validated(message)
         if isinstance(protocol.parser_exc, PayloadTooBig):
             raise TooLarge(f"a frame must be at most {self._message_bytes_max} bytes", limit="frame_bytes_max")
         if protocol.parser_exc is not None:
+            is_bad_text = isinstance(protocol.parser_exc, UnicodeDecodeError)
+            self.violation = CloseCode.INVALID_DATA if is_bad_text else CloseCode.PROTOCOL_ERROR
             raise InvalidRequest(f"invalid WebSocket frame: {protocol.parser_exc}")
+
+    def _validated(self, message: bytes) -> bytes:
+        """Return a message if it is valid UTF-8. The JSON decoder does not check the parts that it skips."""
+        try:
+            message.decode()
+        except UnicodeDecodeError as error:
+            self.violation = CloseCode.INVALID_DATA
+            raise InvalidRequest(f"cannot decode the frame: {error}") from None
+        return message
 
     def _joined(self, part: Frame) -> bytes | None:
         """Add a frame to the current message, and return the message if it is complete."""

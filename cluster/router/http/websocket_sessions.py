@@ -60,7 +60,7 @@ PATH: Final = "/-/session"
 """No space can be named `-`, so this path does not shadow a document."""
 SUBPROTOCOL: Final = "moot.v1"
 FAILED: Final = 4000
-"""The close code after an error. GOING is the close code after a GoAway."""
+"""The close code after any error but a malformed frame. GOING is the close code after a GoAway."""
 GOING: Final = 1001
 RETURNING: Final = 4001
 """The close code with which a client abandons a broken socket and announces that it will resume. Any other code is final."""
@@ -579,7 +579,7 @@ class WebSocketConnection:
     def fail(self, failure: Failure, *, returning: bool = False) -> None:
         """Send the client an error and close the socket. With `returning`, the session stays resumable."""
         self._write(Opcode.TEXT, b'{"error":%b}' % frames.encode_error(failure))
-        self._close(FAILED.to_bytes(2, "big"), returning=returning)
+        self._close((self._incoming.violation or FAILED).to_bytes(2, "big"), returning=returning)
 
     def _close(self, code: bytes, *, returning: bool = False) -> None:
         if self._over:

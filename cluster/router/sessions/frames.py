@@ -8,7 +8,7 @@ A page uses one WebSocket for all documents, at `/-/session` on the client port,
     {"token": "..."}      renews the token before it expires; the reply is `opened`, with the new `token_expires_ms`
     {}                    a liveness probe; the reply is {}
     {"opened": {...}}, {"events": [...]}, {"goaway": {...}}                                                from the node
-    {"error": {...}}      the reason why the connection ends, followed by close code 4000
+    {"error": {...}}      the reason why the connection ends, followed by close code 4000 (1002 or 1007 for a malformed frame)
 
 `metadata` corresponds to gRPC's request metadata; in a secure cluster it carries `authorization`. Without it, a page acts as
 `anyone` in spaces that allow anonymous access. A frame is at most 1,088 KiB and is never compressed. A session has at most 128

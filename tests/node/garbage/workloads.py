@@ -133,7 +133,7 @@ async def web_viewers(site: Site) -> None:
             assert (await browser.get("/none/none/none")).status == 404
         async with socket(port, first=hello()) as page:
             page.frame(b"{}", masked=False)
-            await page.refusal()
+            await page.refusal(1002)
 
 
 async def evictions(site: Site) -> None:

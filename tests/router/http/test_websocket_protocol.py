@@ -22,13 +22,15 @@ def test_frames_match_those_of_the_library(size: int) -> None:
 
 
 BYTES_MAX = 300
+NESTED_FRAME = b"\xe1\x81\x82" + bytes(4) + b"{}"
+"""Valid UTF-8 that is also a masked text frame, from its second byte on."""
 
 
 def masked(opcode, payload, *, fin=True):
     return Frame(opcode, payload, fin).serialize(mask=True)
 
 
-_texts = st.sampled_from([b"", b"{}", b"a" * 125, b"b" * 126, b"c" * BYTES_MAX, masked(Opcode.TEXT, b"a frame in a frame")])
+_texts = st.sampled_from([b"", b"{}", b"a" * 125, b"b" * 126, b"c" * BYTES_MAX, NESTED_FRAME])
 _valid = st.one_of(
     _texts.map(lambda text: masked(Opcode.TEXT, text)),
     _texts.map(

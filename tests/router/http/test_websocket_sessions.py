@@ -89,7 +89,6 @@ async def test_a_closed_tab_leaves_nothing_behind(caller: Caller) -> None:
     [
         (b"garbage", "cannot decode"),
         (b"[]", "cannot decode"),
-        (b"\xff", "cannot decode"),
         (b'{"operations":' + b"[" * TOO_DEEP + b"]" * TOO_DEEP + b"}", "too deep"),
         (b'{"x":' + b"[" * TOO_DEEP + b"]" * TOO_DEEP + b"}", "too deep"),
         (b'{"operations":{}}', "cannot decode"),
@@ -121,18 +120,29 @@ async def test_a_frame_of_very_many_operations_is_not_read_to_its_end(caller: Ca
         assert "`sends`" in (await page.refusal())["message"]
 
 
-async def test_websocket_protocol_violations_get_a_reason(caller: Caller) -> None:
-    for payload, options in [
-        (b"{}", {"opcode": BINARY}),
-        (b"{}", {"opcode": 0}),  # a continuation of nothing
-        (b"{}", {"opcode": 3}),
-        (b"{}", {"first": 0xC0}),  # compressed
-        (b"{}", {"masked": False}),
-        (b"x" * 126, {"opcode": PING}),
+async def test_websocket_protocol_violations_get_a_reason_and_a_close_code(caller: Caller) -> None:
+    for payload, options, code in [
+        (b"{}", {"opcode": BINARY}, 4000),  # well-formed, but not supported
+        (b"{}", {"opcode": 0}, 1002),  # a continuation of nothing
+        (b"{}", {"opcode": 3}, 1002),
+        (b"{}", {"first": 0xC0}, 1002),  # compressed
+        (b"{}", {"masked": False}, 1002),
+        (b"x" * 126, {"opcode": PING}, 1002),
+        ((999).to_bytes(2), {"opcode": CLOSE}, 1002),
+        ((1000).to_bytes(2) + b"\xff", {"opcode": CLOSE}, 1007),
+        (b"\xff", {}, 1007),
+        (b'{"unknown":"\xff"}', {}, 1007),
     ]:
         async with session(caller.port) as page:
             page.frame(payload, **options)
-            assert (await page.refusal())["reason"] == "INVALID_REQUEST", options
+            assert (await page.refusal(code))["reason"] == "INVALID_REQUEST", options
+
+
+async def test_a_fragmented_message_must_be_valid_utf8(caller: Caller) -> None:
+    async with session(caller.port) as page:
+        page.frame(b'{"unknown":"\xc3', TEXT, first=0)
+        page.frame(b'"}', 0)
+        assert "utf-8" in (await page.refusal(1007))["message"]
 
 
 def test_a_burst_of_very_many_frames_is_not_read_to_the_end() -> None:
