@@ -14,8 +14,8 @@ def needs(*programs: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(bool(missing), reason=f"not installed: {', '.join(missing)}; .ci/run installs them")
 
 
-async def run(*command: str) -> str:
+async def run(*command: str, timeout_s: float = 60) -> str:
     """Run a program to its end; returns what it printed."""
-    done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stderr
+    done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, timeout=timeout_s, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
