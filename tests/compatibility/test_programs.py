@@ -32,7 +32,7 @@ HELPERS = ("conftest.py", "upsets.py")
 """The helpers of tests/examples. They call internal functions, so every release's tests get the current ones."""
 EXCLUDED = {
     "test_tictactoe.py and (.c] or .js] or .py])": (
-        "0.2 0.3 0.4 0.5",
+        "0.2 0.3 0.4 0.5 0.6",
         "runs the ports in tests/documents/wasm, not the example",
     ),
     "test_the_reply_grows_piece_by_piece": ("0.1 0.2", "reads the internal `DocumentInstance.asked`"),

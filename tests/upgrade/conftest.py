@@ -12,7 +12,7 @@ from tests.upgrade.release import Release, packed, unpacked
 
 @pytest.fixture(scope="session", params=packed(), ids=lambda release: release.version)
 def release(request: pytest.FixtureRequest) -> Release:
-    """Each release from which a cluster can be upgraded."""
+    """Each release."""
     found: Release = request.param
     return found
 

@@ -22,6 +22,8 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import cluster
+
 ROOT: Final = Path(__file__).parents[2]
 RELEASES: Final = Path(__file__).parent / "releases"
 NOT_NEEDED: Final = (
@@ -51,9 +53,14 @@ def packed() -> list[Release]:
     return [Release(*path.name.removesuffix(".tar.bz2").rsplit("-", 1), path) for path in archives]
 
 
+def earlier_releases() -> list[Release]:
+    """The releases from which a cluster upgrades to the current code, which may itself be a release."""
+    return [release for release in packed() if release.version != cluster.__version__]
+
+
 def peer_releases() -> list[Release]:
-    """The releases whose nodes can run in one cluster with the current code."""
-    return packed()[-2:]
+    """The earlier releases whose nodes can run in one cluster with the current code."""
+    return earlier_releases()[-2:]
 
 
 def released(commit: str, omitted: Sequence[str] = NOT_NEEDED) -> bytes:

@@ -12,7 +12,7 @@ from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
 from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster
-from tests.upgrade.release import packed
+from tests.upgrade.release import earlier_releases
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +24,7 @@ class Note(Document, version={}):
 PIN = f'# moot: edition = "{NEWEST}"\n'
 
 
-@pytest.mark.parametrize("release", share(packed()[::-1], 2), indirect=True, ids=lambda release: release.version)
+@pytest.mark.parametrize("release", share(earlier_releases()[::-1], 2), indirect=True, ids=lambda release: release.version)
 async def test_spaces_get_an_edition_that_the_cluster_has_and_keep_it(tmp_path, release, code, monkeypatch):
     live = MixedCluster(tmp_path / "cluster", 1, shards=1)
     live.code, live.patch = code, monkeypatch

@@ -12,11 +12,11 @@ from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERS
 from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, same_record
 from tests.upgrade.record import samples_of
-from tests.upgrade.release import Release, packed, peer_releases
+from tests.upgrade.release import Release, earlier_releases, peer_releases
 
 pytestmark = pytest.mark.slow
 
-OLDER = [release for release in packed() if release not in peer_releases()]
+OLDER = [release for release in earlier_releases() if release not in peer_releases()]
 
 
 @pytest.mark.parametrize("release", share(OLDER, 1), indirect=True, ids=lambda release: release.version)
