@@ -153,6 +153,8 @@ def _manual(checkout: _Checkout) -> Files:
         for page in sorted(checkout.folder.glob(pattern)):
             if page.name != "refusals.md":  # its samples show what deployment rejects
                 for name, content in _page(checkout, page):
+                    if name == "typescript/workers.ts" and name in found:  # several pages have one
+                        name = f"typescript/{page.stem}.workers.ts"
                     assert found.setdefault(name, content) == content, f"two samples are named {name}"
     return found
 
