@@ -47,12 +47,18 @@ def test_most_messages_are_compared_to_their_end() -> None:
 @pytest.mark.parametrize("bug", PLANTED)
 def test_a_planted_bug_fails_a_seed_that_passes_without_it(bug: str) -> None:
     suite, check, *replacement = PLANTED[bug]
-    remaining = list(range(100, 140))
+
+    def is_detected(seed: int) -> bool:
+        try:
+            SUITES[suite](seed)
+        except Violation as violation:  # in some seeds, another check fails first
+            return str(violation).partition(":")[0] in check.split("|")
+        return False
+
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(*replacement)
-        with pytest.raises(Violation, match=f"^({check}):"):  # noqa: PT012
-            while remaining:
-                SUITES[suite](seed := remaining.pop())
+        seed = next(filter(is_detected, reversed(range(100, 140))), None)
+    assert seed is not None
     gc.collect()  # unloads the program that was compiled with the bug
     SUITES[suite](seed)
 
