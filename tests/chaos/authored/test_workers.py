@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 import time
 from collections.abc import Callable
@@ -75,10 +76,11 @@ class Sale(Chaos[Shop]):
     def __init__(self) -> None:
         global provider
         self.provider = provider = Provider()
+        self.prices = itertools.count(5)  # the card is refused for the first, and then for every fifth
 
     @rule(weight=5)
     async def buy(self, me: Actor) -> None:
-        await me.buy(cents=me.random.randint(1, 9))
+        await me.buy(cents=next(self.prices))
 
     @rule
     async def send_off(self, me: Actor) -> None:
