@@ -32,8 +32,9 @@ NOT_EMULATED = re.compile(
     r"""<(builtin_function_or_method|function|method)>   # the text of a method that Moot replaces
     | \ with\ .*(typing\.|\ \|\ ) | ^program:.*typing\.     # annotations as values
     | \bmro\b                                             # the bases of a class
-    | Decimal.*(double|lambda|list|str\.upper|dict\.keys).*TypeError  # the steps of an operation on a decimal and a function
-    | (double|lambda|list|str\.upper|dict\.keys).*Decimal.*TypeError
+    # only the steps of an operation on a decimal and a function, which includes the constructors that Moot replaces
+    | ^(?=.*Decimal) (?=.*\b(double|lambda|str\.upper|dict\.keys|int|float|list|tuple|set|frozenset)\b)
+      .*:\ (?P<error>raises\ TypeError.*)\ in\ \d+\ versus\ (?P=error)\ in\ \d+$
     | ^format.*(\\[uU]|\.0\d).*Decimal                    # unusual format specifications for a decimal
     | \\U00010d40                                         # a digit of Unicode 16
     | \.(pop|move_to_end)\(Pair                           # a named tuple as the argument of a KeyError
