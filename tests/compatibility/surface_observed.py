@@ -169,6 +169,7 @@ PLAIN: Final = """
     support bundle support.zip
     config show --node-id n1 --data-dir data
     new project
+    npm-package client
     dev notes.py --check
     kill 3
     restart 3

@@ -75,11 +75,12 @@ def run_tests_of_examples(programs: Programs, root: Path, markers: str) -> None:
 
 
 def check_deployment(programs: Programs, path: Path) -> None:
-    """Check that deployment accepts a document, and that the pin reaches it."""
+    """Check that deployment accepts a document, and that the pin reaches it unless it has its own."""
     done = called("dev", str(path), "--check", cwd=path.parent)
     assert done.code == 0, f"{path}: {done.err}"
     if programs.pinned:
-        assert EDITIONS[from_path(path).format] == programs.edition
+        own = path.is_file() and re.search(r'^# moot: edition = "(.+)"', path.read_text(), re.MULTILINE)
+        assert EDITIONS[from_path(path).format] == (own[1] if own else programs.edition)
 
 
 def npm_install(project: Path) -> None:
