@@ -33,7 +33,7 @@ pytest.register_assert_rewrite(
     "tests.simulate.lifetimes",
 )
 
-COMPUTE = ("tests/documents/portability/", "tests/chaos/")
+COMPUTE = ("tests/compatibility/", "tests/documents/portability/", "tests/chaos/")
 """The folders with the longest files among those that keep a core busy."""
 _WAIT = ("smoke", "end_to_end", "manual", "cli", "tools", "harness", "node", "simulate", "upgrade", "foreign")
 WAIT = tuple(f"tests/{name}" for name in _WAIT)
