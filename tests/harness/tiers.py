@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 TIERS = ("fast", "slow", "extended")
+EXTENDED_TIMEOUT_S = 1800
+"""The default timeout of an extended test. The longest take eight minutes beside the other workers."""
 SLOW_DIRECTORIES = (
     "tests/chaos/bench",
     "tests/chaos/live",
@@ -70,6 +72,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if item.path in slow_files or item.get_closest_marker("extended"):
             item.add_marker("slow")
+        if item.get_closest_marker("extended") and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(EXTENDED_TIMEOUT_S))
         slow = item.get_closest_marker("slow") is not None
         item.stash[_HIDDEN] = hidden = slow and item.path in hiding_files
         slow_tier = "extended" if item.get_closest_marker("extended") else "slow"

@@ -77,7 +77,6 @@ async def open_pages(live, folder):
             await script.wait()
 
 
-@pytest.mark.timeout(900)
 async def test_no_edit_or_reply_is_lost_in_an_upgrade_with_a_rollback(tmp_path, monkeypatch):
     async def deploy(version):
         for space, source in SOURCES.items():
