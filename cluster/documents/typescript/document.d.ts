@@ -456,7 +456,8 @@ export interface Part<K extends string> {
 // Aggregates
 
 /**
- * A measure of an aggregate. K is its kind, B the exported fields that it uses, and O the measure applied to each group.
+ * A measure of an aggregate. K is its kind, B the exported fields that it uses, and O the measure applied to each group, or the
+ * field that the rows of an index omit.
  * @hidden
  */
 export interface Measure<K extends string, B extends string = never, O = unknown> {
@@ -490,10 +491,10 @@ export declare const measure: {
    * caller to their own documents. `words` and `tags` name fields of strings that queries can search. Rows omit the
    * `words` field, unless it is a sort field.
    */
-  index<const B extends string = never, const O extends string = never, const S extends string = never>(
+  index<const B extends string = never, const O extends string = never, const S extends string = never, const T extends string = never>(
     by: readonly B[],
-    options?: { of?: O; words?: S; tags?: S },
-  ): Measure<"index", NoInfer<B | O | S>>;
+    options?: { of?: O; words?: S; tags?: T },
+  ): Measure<"index", NoInfer<B | O | S | T>, NoInfer<Exclude<S, B>>>;
 };
 /** @hidden */
 export interface Aggregate<W, M> {

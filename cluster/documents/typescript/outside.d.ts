@@ -59,7 +59,9 @@ type Result<W, E> = E extends Measure<infer K, infer B, infer O>
 export type Measured<A> = A extends Aggregate<infer W, infer M>
   ? { readonly [K in keyof M as M[K] extends Measure<"index", any> ? never : K]: Result<W, M[K]> }
   : never;
-/** The rows of an aggregate's indexes. */
-export type Listed<A> = A extends Aggregate<infer W, any> ? { document: string; value: W }[] : never;
+type Omitted<E> = E extends Measure<"index", any, infer F> ? Extract<F, string> : never;
+type Row<W, F extends keyof W> = [F] extends [never] ? W : Omit<W, F> & Partial<Pick<W, F>>;
+/** The rows of an aggregate's indexes. A field that one of them omits is optional. */
+export type Listed<A> = A extends Aggregate<infer W, infer M> ? { document: string; value: Row<W, Omitted<M[keyof M]> & keyof W> }[] : never;
 /** The aggregates of a document, by name. */
 export type AggregatesOf<M> = { [K in keyof M as M[K] extends Aggregate<any, any> ? K : never]: M[K] };

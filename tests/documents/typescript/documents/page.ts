@@ -1,8 +1,9 @@
 /** A page has its types from the files of the documents. */
 import { connect, type Listed, type Live, type Measured } from "moot-client";
+import { anyone, measure } from "moot-client/document";
 import type * as auctions from "./auction";
 import type * as clubs from "./club";
-import type { Wealth } from "./purse";
+import { purse, type Wealth, worth } from "./purse";
 
 const auction: Live<typeof auctions> = connect().document("auction/vase");
 auction.subscribe((view) => {
@@ -59,6 +60,13 @@ connect().query<Measured<typeof Wealth>>("purse", "Wealth").watch((all) => {
   all.coins.trim();
 });
 connect().query<Listed<typeof Wealth>>("purse", "Wealth/listed").watch((rows) => rows.map(({ value }) => value.count.toFixed()));
+const Searched = purse.aggregate(worth, { gate: anyone, measures: { all: measure.index(["count"], { words: "giver" }) } });
+const Sorted = purse.aggregate(worth, { gate: anyone, measures: { all: measure.index(["giver"], { words: "giver" }) } });
+declare const searched: Listed<typeof Searched>[number], sorted: Listed<typeof Sorted>[number];
+searched.value.count.toFixed();
+sorted.value.giver.trim();
+// @ts-expect-error: rows omit the searched text, unless it is a sort field
+searched.value.giver.trim();
 
 const { principal } = connect();
 club.subscribe((view) => view?.members[principal]?.talk?.votes[principal]);
