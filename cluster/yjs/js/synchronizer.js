@@ -6,7 +6,7 @@
 
 import * as Y from "yjs";
 import { Task } from "./task.js";
-import { applyValid, base64Of, continues, deletesOnlyFormats, hasRow, MESSAGE_BYTES_MAX, missingFrom, takeBatch, updatesAfter } from "./updates.js";
+import { applyValid, base64Of, continues, hasRow, MESSAGE_BYTES_MAX, missingFrom, takeBatch, updatesAfter } from "./updates.js";
 
 /** The running synchronizers of each handle. */
 const running = new WeakMap();
@@ -34,9 +34,6 @@ export class Synchronizer {
   #inFlight = 0;
   #acknowledged = []; // { position, row } of the updates that no view has reached yet
   #hasEdits; // whether `doc` has had changes of its own since it was last saved
-  #cleanups = []; // removals of redundant formatting that wait for an edit
-  #defersCleanups = false;
-  #isCleanup = false;
 
   #left; // the content of `doc` when the provider was destroyed
   #logged; // the latest error message that was logged since then
@@ -52,7 +49,6 @@ export class Synchronizer {
     this.#hasEdits = doc.store.clients.size > 0;
     if (!running.has(remote)) running.set(remote, new Set());
     this.#siblings = running.get(remote).add(this);
-    doc.on("afterTransaction", this.#classify);
     doc.on("update", this.#edited);
     // A view that is already there waits, so that the caller can add listeners first.
     this.#unsubscribe = remote.subscribe(() => queueMicrotask(() => this.#advance()));
@@ -84,7 +80,6 @@ export class Synchronizer {
   }
 
   #release() {
-    this.#doc?.off("afterTransaction", this.#classify);
     this.#doc?.off("update", this.#edited);
     this.#doc = undefined;
   }
@@ -125,14 +120,8 @@ export class Synchronizer {
 
   // Local edits
 
-  /** Yjs removes redundant formatting after remote updates. Storing that on its own would turn opening a document into an edit. */
-  #classify = (transaction) => {
-    this.#isCleanup = this.#defersCleanups && transaction.origin === null && deletesOnlyFormats(transaction);
-  };
-
   #edited = (update, origin) => {
     if (origin === this.#origin) return;
-    if (this.#isCleanup) return void this.#cleanups.push(update);
     this.#hasEdits = true;
     if (this.#loaded) this.#queue.push(update); // the first comparison finds earlier edits
     this.#sending.start();
@@ -190,13 +179,7 @@ export class Synchronizer {
       updates.push(...this.#earlier.filter((sibling) => !sibling.#replaced).map((sibling) => sibling.#left));
       this.#compare(updates);
     }
-    if (!this.#doc) return;
-    this.#defersCleanups = !isCompared || !view.editable;
-    try {
-      applyValid(this.#doc, updates, this.#origin);
-    } finally {
-      this.#defersCleanups = false;
-    }
+    if (this.#doc) applyValid(this.#doc, updates, this.#origin);
   }
 
   async #download(updates) {
@@ -210,7 +193,7 @@ export class Synchronizer {
   /** Queues what only the Y.Doc has: edits made before the first view, for example offline, or lost by a restore. */
   #compare(stored) {
     const isEmpty = this.#doc?.store.clients.size === 0;
-    this.#queue = isEmpty ? [] : missingFrom([...stored, ...this.#cleanups], this.#left ?? Y.encodeStateAsUpdate(this.#doc));
+    this.#queue = isEmpty ? [] : missingFrom(stored, this.#left ?? Y.encodeStateAsUpdate(this.#doc));
     this.#acknowledged = [];
     this.#comparedAt = this.#loaded.last;
     this.#sending.start();
@@ -237,7 +220,7 @@ export class Synchronizer {
   }
 
   async #push() {
-    const remote = this.#remote, update = Y.mergeUpdates([...this.#cleanups.splice(0), ...takeBatch(this.#queue)]);
+    const remote = this.#remote, update = Y.mergeUpdates(takeBatch(this.#queue));
     const isFile = update.length > MESSAGE_BYTES_MAX, row = isFile ? { size: update.length } : { data: base64Of(update) };
     this.#inFlight++;
     try {

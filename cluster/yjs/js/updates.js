@@ -38,11 +38,12 @@ export function hasRow(view, { data, size }) {
   return false;
 }
 
-/** Whether a transaction inserts nothing, and deletes nothing but formatting marks. Call it before Yjs collects deleted content. */
-export function deletesOnlyFormats(transaction) {
-  let isSo = [...transaction.afterState].every(([client, clock]) => transaction.beforeState.get(client) === clock);
-  if (isSo) Y.iterateDeletedStructs(transaction, transaction.deleteSet, (item) => (isSo &&= item.content instanceof Y.ContentFormat));
-  return isSo;
+/**
+ * Stops Yjs from deleting the formatting marks that look redundant after a remote transaction. That would be an edit that no user
+ * made, and it changes the content if a concurrent insertion lands between the marks. Yjs 13 has no public option for this.
+ */
+function keepFormats(transaction) {
+  transaction._needFormattingCleanup = false;
 }
 
 /** Applies updates, given as bytes or base64, in one transaction. Nodes store whatever an editor sends, so some may be invalid. */
@@ -58,6 +59,7 @@ export function applyValid(doc, updates, origin) {
       }
     }
   };
+  doc.once("afterTransaction", keepFormats);
   Y.transact(doc, applyAll, origin, false);
 }
 
@@ -66,6 +68,7 @@ export function missingFrom(stored, content) {
   const copy = new Y.Doc(), missing = [];
   applyValid(copy, stored);
   copy.on("update", (update) => missing.push(update));
+  copy.once("afterTransaction", keepFormats);
   Y.applyUpdate(copy, content);
   copy.destroy();
   return missing;

@@ -53,6 +53,7 @@ class Editor {
     this.history = new Y.UndoManager(undoable, { captureTimeout: 0, trackedOrigins: new Set([this]) });
     doc.on("update", (update, origin) => {
       const { oracle, steps } = this.session;
+      if (origin === null && this instanceof MootEditor) this.session.fail(`${this.name} made an edit that its user did not enter`);
       if (origin === null) oracle.recordCleanup(update);
       if (origin === this || origin === this.history) this.entered.push(oracle.record(update, `an edit of ${this.name} in step ${steps.length}`));
     });

@@ -3,6 +3,7 @@
 // - The note has every edit that was reported as saved, or that a destroyed MootProvider held, unless a restore undid it.
 // - Once all editors are connected and may edit, the note has every edit that they have.
 // - The note and those editors then have the content of a plain Y.Doc that received the note's edits.
+// - With a MootProvider, receiving an update never causes an edit.
 // - A long log that doubles is compacted.
 // - A provider that syncs through a new watch has every edit that was saved before it was created.
 // - An edit without permission is not stored, and a user who is locked out sees an error.

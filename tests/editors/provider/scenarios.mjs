@@ -282,6 +282,22 @@ scenario("opening a note with redundant formatting stores nothing", async (room)
   await until(() => bob.saved && !rita.doc.getText().toDelta()[0].attributes);
 });
 
+scenario("a format applies to a late edit, although its text was deleted", async (room) => {
+  const remote = room.remote("ann"), [writer, deleter] = [new Y.Doc(), new Y.Doc()], textIn = (doc) => doc.getXmlFragment().firstChild;
+  const store = () => remote.send("push", { data: base64(Y.encodeStateAsUpdate(writer)) });
+  writer.getXmlFragment().push([new Y.XmlText("old")]);
+  Y.applyUpdate(deleter, Y.encodeStateAsUpdate(writer));
+  textIn(deleter).delete(0, 3);
+  textIn(writer).format(0, 3, { bold: true });
+  await store();
+  const pages = [await room.join("rita"), await room.join("bob"), await room.join("ann", deleter)];
+  await until(() => pages.every(({ saved, doc }) => saved && textIn(doc).length === 0));
+  textIn(writer).insert(1, "new");
+  await store();
+  await until(() => pages.every(({ doc }) => textIn(doc).length > 0));
+  for (const { doc } of pages) assert.deepEqual(textIn(doc).toDelta(), [{ insert: "new", attributes: { bold: true } }]);
+});
+
 /** Ann's push is in flight while the note loses its predecessor, and Bob's edit takes the lost update's number. */
 async function loseAnUpdate(room, rewind) {
   const remote = room.remote("ann"), ann = room.provider(remote), rita = await room.join("rita");
