@@ -23,6 +23,7 @@ from tests.compatibility.programs import PROJECT, archive, collect, versions
 from tests.compatibility.programs_to_run import ALL, Programs, case
 from tests.documents.typescript.project import needs_node, with_packages
 from tests.documents.wasm.example import require_compiler
+from tests.editors.chat.project import chat_project
 from tests.tools.devserver.browser import CHROMIUM
 from tests.upgrade.release import ROOT, files, packed
 
@@ -44,6 +45,11 @@ EXCLUDED = {
 TEMPLATES = [(programs, name) for programs in ALL for name in programs.names("templates")]
 NPM_TEMPLATES = [(programs, name) for programs, name in TEMPLATES if "package.json" in programs.names(f"templates/{name}")]
 WITH_TYPESCRIPT = [programs for programs in ALL if programs.names("manual/typescript")]
+EDITOR_PAGES = ("codemirror.ts", "tiptap.ts")
+"""The manual's samples that need an editor's packages."""
+WITH_EDITORS = [each for each in ALL if each.pinned and set(EDITOR_PAGES) & set(each.names("manual/typescript"))]
+WORKERS = "*workers.ts"
+"""The manual's workers, which call code that the reader supplies."""
 COMPILED = {"counter-javascript": ".js", "counter-python-wasm": ".py"}
 """The templates that come without a module, with the suffix of their source."""
 
@@ -175,9 +181,11 @@ def test_npm_template_passes_its_tests(programs: Programs, template: str, client
         upgrade_client(project)
     npm_install(project)
     npm(project, "run", "build", "--if-present")
-    npm(project, "test")
     if (project / "pyproject.toml").exists():
+        npm(project, "test", "--if-present")
         run_pytest(project)
+    else:
+        npm(project, "test")
 
 
 @needs_node
@@ -189,12 +197,24 @@ def test_typescript_manual_passes_its_tests(programs: Programs, tmp_path: Path) 
     project = root / "templates/counter-typescript"
     for path in project.glob(f"{PROJECT}.*"):
         path.unlink()
-    shutil.copytree(root / "manual/typescript", project, dirs_exist_ok=True)
+    shutil.copytree(
+        root / "manual/typescript", project, ignore=shutil.ignore_patterns(*EDITOR_PAGES, WORKERS), dirs_exist_ok=True
+    )
     package = project / "package.json"
     package.write_text(package.read_text().replace(f"{PROJECT}.ts", "auction.ts"))
     upgrade_client(project)
     npm_install(project)
     npm(project, "test")
+
+
+@needs_node
+@pytest.mark.extended
+@pytest.mark.parametrize("programs", WITH_EDITORS, ids=str)
+def test_editor_pages_of_the_manual_type_check(programs: Programs, tmp_path: Path) -> None:
+    project = chat_project(programs.unpack(tmp_path))
+    pages = [f"manual/typescript/{name}" for name in programs.names("manual/typescript") if name in EDITOR_PAGES]
+    options = "--noEmit --strict --skipLibCheck --target es2023 --module preserve"
+    run(project, "node", "node_modules/typescript/bin/tsc", *options.split(), *pages)
 
 
 def test_every_release_has_an_archive() -> None:
