@@ -12,7 +12,7 @@ from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.raft.configuration import TAG
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
-from cluster.shard.model.entries import CHAIN_MARK_BYTES, SPLIT_MARK, CommandKind, Entry, decode_entry, decode_row
+from cluster.shard.model.entries import CHAIN_MARK_BYTES, SPLIT_MARK, CommandKind, Entry, decode_entry, decode_row, row_index
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 
@@ -140,7 +140,10 @@ class DiskContents:
                 row = decode_row(body[keys.HISTORY_COUNT_BYTES :])
                 found.history.add(Command(row.log_index, row.now_ms, row.seed))
                 stored_under.add(key[:_STORAGE_BYTES])
-        # A retired copy may have been set aside before it applied the entry that creates the document.
+        # A retired copy may have been set aside before it applied the entry that creates the document. If it has applied later
+        # entries, a split has moved the document away.
+        for storage in {storage for storage, _ in entries if storage >= _FIRST_ASIDE} - stored_under:
+            saved[storage] = self._last_applied(storage)
         stored_under |= {storage for storage, _ in entries if self._counts_moved or storage >= _FIRST_ASIDE}
         found.log = {command for storage, command in entries if storage in stored_under}
         usable = {storage for storage in stored_under if not self._is_damaged(storage)}
@@ -191,6 +194,11 @@ class DiskContents:
                 for each in entry.commands:
                     found.setdefault(DocumentId(each.space, each.key), []).append((key[:_STORAGE_BYTES], command))
         return found
+
+    def _last_applied(self, storage: bytes) -> int:
+        """Return the index of the latest entry that has a history row under an ID, or 0."""
+        bodies = (self._body(Family.HISTORY, key) for key in self._disk.keys(Family.HISTORY) if key.startswith(storage))
+        return max((row_index(body[keys.HISTORY_COUNT_BYTES :]) for body in bodies if body), default=0)
 
     def _is_damaged(self, storage: bytes) -> bool:
         return bool(self._body(Family.META, keys.shard_meta(ShardId(int.from_bytes(storage)), keys.SHARD_DAMAGED)))
