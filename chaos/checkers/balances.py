@@ -70,7 +70,7 @@ class Balances(WorkloadChecker):
         self._refused_ms: dict[CommandKey, float] = {}
         """For each command: when its last rejected attempt was sent."""
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
+    def replica_ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """Add a command's cost to the expected total of the node that proposed it."""
         if command.space != SPACE:
             return

@@ -38,7 +38,7 @@ class CompiledCode(WorkloadChecker):
     def booted(self, node: SimulatedNode) -> None:
         self._processes.append((node.name, node.core.programs.compilations))
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
+    def replica_ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space == OLD_CODE_SPACE:
             return  # nodes evict code that has left its timeline, possibly before a slow replica runs the upgrade
         if command.kind == CommandKind.UPGRADE or (command.kind == CommandKind.CREATE and command.code_hash == self._code):

@@ -42,7 +42,7 @@ class Files(Checker):
         self.needed = world.scenario.uploads
         self._seen: set[tuple[int, int, int]] = set()
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
+    def replica_ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """Check that a majority has a command's files.
 
         Only the first execution is checked: it immediately follows the commit.

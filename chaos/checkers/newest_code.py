@@ -65,7 +65,7 @@ class NewestCode(WorkloadChecker):
         version = self._codes.index(space.code_hash) if space is not None and space.code_hash in self._codes else 0
         self._starts[node.name] = self.world.now_ms, version
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
+    def replica_ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space != SPACE or command.kind not in (CommandKind.CREATE, CommandKind.UPGRADE):
             return
         live = node.core.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]

@@ -44,7 +44,10 @@ class Observer:
         """Called once for each committed entry."""
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
-        """Called before a replica runs a command."""
+        """Called before a replica or a retired copy runs a command."""
+
+    def replica_ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
+        """Like `ran`, but only if the node's replica of the shard runs the command, so that the observer can inspect it."""
 
     def applied(self, node: SimulatedNode) -> None:
         """Called after a node has applied committed entries, before it sends the results."""

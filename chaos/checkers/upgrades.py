@@ -70,7 +70,7 @@ class Upgrades(WorkloadChecker):
         """Deployments that are not acknowledged yet."""
         return ["a version is not deployed yet"] if self._waiting else []
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
+    def replica_ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space != SPACE or command.kind not in (CommandKind.SEND, CommandKind.UPGRADE):
             return
         live = node.core.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]

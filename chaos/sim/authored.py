@@ -335,7 +335,7 @@ class AuthoredTestDriver(Observer):
 
     # -- observer events ---------------------------------------------------------------------------------------------
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
+    def replica_ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space == self.name[0]:
             live = node.core.replicas[shard].cache.peek(*self.name)  # type: ignore[index]
             self._check(live)

@@ -234,7 +234,7 @@ class Divergences(Checker):
         for place in range(NOTES_AFTER_THAW):
             self.world.after(PAUSE_MS * place, "call", self._note, key, "nothing")
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
+    def replica_ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """Before a command runs: note a wrong value that its handler will see, and check a thaw."""
         if command.space != SPACE or self.world.scenario.authored is not None:
             return

@@ -568,6 +568,8 @@ class World:
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         for observer in self.observers[Observer.ran]:
             observer.ran(node, shard, index, offset, command)
+        for observer in () if node.replays_retired_copy else self.observers[Observer.replica_ran]:
+            observer.replica_ran(node, shard, index, offset, command)
 
     def committed(self, shard: ShardId, index: int, commands: list[LogCommand]) -> None:
         """Notify observers of a committed entry. Called once for each entry."""

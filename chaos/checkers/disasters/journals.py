@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -102,11 +101,10 @@ class Journals(Checker):
 
     # -- replicas ----------------------------------------------------------------------------------------------------
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
+    def replica_ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if number := number_of(command):
-            with suppress(KeyError):  # a retired copy replays entries that no running replica has, and acknowledges none
-                replica = node.core.replicas[ShardId(shard)]
-                self._entries[number] = index, replica.raft.term_of(LogIndex(index)), replica.time_ms
+            replica = node.core.replicas[ShardId(shard)]
+            self._entries[number] = index, replica.raft.term_of(LogIndex(index)), replica.time_ms
             self._began_ms.setdefault(number, self.world.now_ms)
 
     def applied(self, node: SimulatedNode) -> None:

@@ -27,10 +27,10 @@ def refuse_and_run(sent_ms: float, *, runs_first: bool) -> None:
     world: Any = SimpleNamespace(scenario=SimpleNamespace(authored=None), now_ms=RAN_MS, marks=Counter(), consensus=consensus)
     checker, refusal = Balances(world), Reply(1, failure=failure_of(BalanceExhausted("used up")))
     if runs_first:
-        checker.ran(MagicMock(), SHARD, INDEX, 0, COMMAND)
+        checker.replica_ran(MagicMock(), SHARD, INDEX, 0, COMMAND)
     checker.record_reply(refusal, (SPACE, COMMAND.key, COMMAND.session, COMMAND.sequence), sent_ms)
     if not runs_first:
-        checker.ran(MagicMock(), SHARD, INDEX, 0, COMMAND)
+        checker.replica_ran(MagicMock(), SHARD, INDEX, 0, COMMAND)
 
 
 @pytest.mark.parametrize("runs_first", [False, True])
