@@ -47,7 +47,9 @@ def read_old_view(running: str, compiled: str) -> None:
     checker = NewestCode(world, [OLD, NEW])
     for node in nodes.values():
         checker.booted(node)
-    checker.replica_ran(nodes["a"], 1, 1, 0, LogCommand(CommandKind.CREATE, SPACE, "k", "", b"{}", "c0@sim", b"", 0, 0, code_hash(OLD)))
+    checker.replica_ran(
+        nodes["a"], 1, 1, 0, LogCommand(CommandKind.CREATE, SPACE, "k", "", b"{}", "c0@sim", b"", 0, 0, code_hash(OLD))
+    )
     call = Call(1, "c0", Kind.READ, (SPACE, "k"), "", b"", Consistency.LINEARIZABLE, False, 0.0, NOWHERE, NOWHERE)
     checker.asked(call)
     call.reply = Reply(1, 1, 1)
