@@ -43,6 +43,7 @@ async def play(live, scenarios, pages, workers):
     assert printed == [f"ok {name}" for name in scenarios]
 
 
+@pytest.mark.timeout(300)
 async def test_every_tab_shows_each_reply_exactly(project, tmp_path):
     async with LiveCluster(tmp_path, shards=1, http=True) as live:
         await live.deploy("chats", DOCUMENT)
@@ -50,6 +51,7 @@ async def test_every_tab_shows_each_reply_exactly(project, tmp_path):
 
 
 @pytest.mark.extended
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize("older", ["page", "worker", "base"])
 async def test_each_part_of_0_5_0_works_with_the_current_others(project, tmp_path, tmp_path_factory, older):
     released = files(next(each for each in packed() if each.version == "0.5.0").archive.read_bytes())
