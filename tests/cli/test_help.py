@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from rich.text import Text
 from typer.main import get_command
 from typer.testing import CliRunner
 
@@ -117,6 +118,13 @@ def test_every_command_takes_json(path: tuple[str, ...]) -> None:
 def test_every_option_is_explained(path: tuple[str, ...]) -> None:
     for parameter in command_of(path).params:
         assert getattr(parameter, "help", None), parameter.name
+
+
+def test_no_help_text_is_mistaken_for_markup() -> None:
+    """Rich silently removes a word in square brackets, as in `moot[yjs]`, unless it is escaped."""
+    for command in (ROOT, *map(command_of, ALL)):
+        for each in (command, *command.params):
+            assert Text.from_markup(each.help).plain == each.help.replace(r"\[", "[")
 
 
 @pytest.mark.slow

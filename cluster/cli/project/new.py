@@ -58,7 +58,7 @@ def new(
     The new directory contains the code, passing tests and a README. TypeScript projects also include a web page. The web
     template pairs a Python document with a TypeScript page that Vite serves and builds. The party template is a game for
     guests in rooms, with a TypeScript document, React, Vite and Vitest. The notes template is a shared rich-text editor
-    with an AI assistant. It needs `moot[yjs]`, and all languages except Python need `moot[wasm]`.
+    with an AI assistant. It needs Moot's `yjs` extra, and all languages except Python need its `wasm` extra.
 
     Exit codes: 0 created. 2 invalid name, or a non-empty directory with this name exists; nothing changed.
 
