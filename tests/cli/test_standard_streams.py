@@ -40,11 +40,8 @@ def test_printed_lines_reach_a_pipe_at_once() -> None:
 
 
 def test_sockets_do_not_reuse_closed_standard_descriptors() -> None:
-    def closed() -> None:
-        os.close(0)
-        os.close(2)
-
-    shown = ran("sys.stderr.write('unseen'); print(socket.socket().fileno() > 2, sys.stdin.read() == '')", preexec_fn=closed)
+    code = PREPARED + "sys.stderr.write('unseen'); print(socket.socket().fileno() > 2, sys.stdin.read() == '')"
+    shown = subprocess.run(["sh", "-c", 'exec "$0" -c "$1" <&- 2>&-', sys.executable, code], stdout=subprocess.PIPE, timeout=60)
     assert (shown.returncode, shown.stdout) == (0, b"True True\n")
 
 

@@ -137,6 +137,11 @@ def test_nothing_imports_a_test_module() -> None:
     assert [name_of(path) for path in PYTHON if imports.search(path.read_text())] == []
 
 
+def test_no_subprocess_has_a_preexec_function() -> None:
+    """It makes the child run gRPC's fork handlers, whose threads can abort it when `subprocess` closes their descriptors."""
+    assert [name_of(path) for path in PYTHON if re.search(r"preexec_fn\s*=", path.read_text())] == []
+
+
 def test_no_test_sleeps_without_a_condition() -> None:
     """A sleep that is not inside a loop hopes; wait for a predicate with a bound instead."""
     found: list[str] = []
