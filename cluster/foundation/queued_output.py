@@ -1,7 +1,8 @@
 """Standard output and standard error for services: a write never blocks or fails, even if nobody reads the stream.
 
-Each stream has a bounded queue and a thread that writes it out. Lines that do not fit or cannot be written are dropped, and
-their number is logged once the stream works again. Output that bypasses `sys.stdout` and `sys.stderr` is not queued.
+Each destination has a bounded queue and a thread that writes it out, so lines keep their order if both streams go to one
+terminal, pipe or file. Lines that do not fit or cannot be written are dropped, and their number is logged once the stream works
+again. Output that bypasses `sys.stdout` and `sys.stderr` is not queued.
 """
 
 from __future__ import annotations
@@ -22,48 +23,37 @@ from cluster.foundation.logs import log_event
 
 QUEUED_BYTES_MAX: Final = 1 << 20
 FLUSH_S: Final = 2.0
-"""How long an exiting process waits for the reader of each stream."""
+"""How long an exiting process waits for the reader of each destination."""
 _log = logging.getLogger(__name__)
-_installed: list[QueuedWriter] = []
+_queues: dict[tuple[int, int], OutputQueue] = {}
+"""The queue of each destination, by its device and inode."""
 
 
-class QueuedWriter(io.RawIOBase):
-    """A binary stream that writes to a file descriptor from a background thread. It does not own the descriptor."""
+class OutputQueue:
+    """A bounded queue of writes, which a background thread performs in order."""
 
-    def __init__(self, descriptor: int, name: str, bytes_max: int = QUEUED_BYTES_MAX) -> None:
-        self.name = name
-        self._descriptor = descriptor
+    def __init__(self, name: str, bytes_max: int = QUEUED_BYTES_MAX) -> None:
+        self._name = name
         self._bytes_max = bytes_max
         self._pid = os.getpid()
         self._changed = threading.Condition()
-        self._queue: deque[bytes] = deque()
+        self._queue: deque[tuple[int, bytes]] = deque()
         self._queued_bytes = 0
         self._dropped_lines = 0
         threading.Thread(target=self._run, name=f"write {name}", daemon=True).start()
 
-    def writable(self) -> bool:
-        return True
-
-    def fileno(self) -> int:
-        return self._descriptor
-
-    def isatty(self) -> bool:
-        return os.isatty(self._descriptor)
-
-    def write(self, buffer: Any) -> int:
+    def put(self, descriptor: int, data: bytes) -> None:
         """Queue the data, or drop it if the queue is full. The last write that is queued may exceed the bound."""
-        data = bytes(buffer)
         if os.getpid() != self._pid:  # a forked child does not inherit the thread
-            self._write_out(data)
-            return len(data)
+            self._write_out(descriptor, data)
+            return
         with self._changed:
             if self._queued_bytes >= self._bytes_max:
                 self._dropped_lines += data.count(b"\n")
             else:
-                self._queue.append(data)
+                self._queue.append((descriptor, data))
                 self._queued_bytes += len(data)
                 self._changed.notify_all()
-        return len(data)
 
     def wait(self, timeout_s: float) -> bool:
         """Wait until the queue is empty. Returns False on a timeout."""
@@ -76,8 +66,8 @@ class QueuedWriter(io.RawIOBase):
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._queue)
-                data = self._queue[0]
-            unwritten = self._write_out(data)
+                descriptor, data = self._queue[0]
+            unwritten = self._write_out(descriptor, data)
             with self._changed:
                 self._dropped_lines += unwritten.count(b"\n")
                 lines = self._dropped_lines if len(self._queue) == 1 and not unwritten else 0
@@ -86,22 +76,45 @@ class QueuedWriter(io.RawIOBase):
             if lines:  # before the queue is empty, so that `wait` covers this line too
                 _log.error(
                     "dropped %(lines)d lines because %(stream)s was blocked or could not be written",
-                    log_event("output_dropped", lines=lines, stream=self.name),
+                    log_event("output_dropped", lines=lines, stream=self._name),
                 )
             with self._changed:
                 self._queue.popleft()
                 self._changed.notify_all()
 
-    def _write_out(self, data: bytes) -> bytes:
+    def _write_out(self, descriptor: int, data: bytes) -> bytes:
         """Write data, however long that takes. Returns the part that an error prevented from being written."""
         while data:
             try:
-                data = data[os.write(self._descriptor, data) :]
+                data = data[os.write(descriptor, data) :]
             except BlockingIOError:  # the parent process made the descriptor non-blocking
-                select.select([], [self._descriptor], [])
+                select.select([], [descriptor], [])
             except OSError:
                 break
         return data
+
+
+class QueuedWriter(io.RawIOBase):
+    """A binary stream that writes to a file descriptor through a queue. It does not own the descriptor."""
+
+    def __init__(self, descriptor: int, name: str, queue: OutputQueue) -> None:
+        self.name = name
+        self._descriptor = descriptor
+        self._queue = queue
+
+    def writable(self) -> bool:
+        return True
+
+    def fileno(self) -> int:
+        return self._descriptor
+
+    def isatty(self) -> bool:
+        return os.isatty(self._descriptor)
+
+    def write(self, buffer: Any) -> int:
+        data = bytes(buffer)
+        self._queue.put(self._descriptor, data)
+        return len(data)
 
 
 def install() -> None:
@@ -109,9 +122,11 @@ def install() -> None:
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
         if stream is getattr(sys, f"__{name}__"):
-            writer: Any = QueuedWriter(stream.fileno(), name)
+            file = os.fstat(stream.fileno())
+            if (destination := (file.st_dev, file.st_ino)) not in _queues:
+                _queues[destination] = OutputQueue(name)
+            writer: Any = QueuedWriter(stream.fileno(), name, _queues[destination])
             setattr(sys, name, io.TextIOWrapper(writer, stream.encoding, stream.errors, line_buffering=True))
-            _installed.append(writer)
 
 
 def for_crashes(descriptor: int) -> int:
@@ -125,5 +140,5 @@ def for_crashes(descriptor: int) -> int:
 @atexit.register
 def flush() -> None:
     """Wait a limited time for the queued lines to be written. Call this before `os._exit` or `os.execv`."""
-    for writer in _installed:
-        writer.wait(FLUSH_S)
+    for queue in _queues.values():
+        queue.wait(FLUSH_S)

@@ -131,3 +131,15 @@ def test_a_service_works_and_exits_even_if_its_log_is_not_read(reader: str) -> N
 def test_the_last_lines_of_a_service_and_of_its_forks_are_written() -> None:
     work = "import os; os.wait() if os.fork() else (print('fork'), os._exit(0)); [print(line) for line in range(9999)]"
     assert ran(QUEUED.format(60) + work).stdout.decode().split() == ["fork", *map(str, range(9999))]
+
+
+def test_lines_keep_their_order_if_both_streams_have_one_destination() -> None:
+    work = "[print(line, file=(sys.stdout, sys.stderr)[line % 2]) for line in range(9999)]"
+    assert ran(QUEUED.format(60) + work, stderr=subprocess.STDOUT).stdout.decode().split() == [*map(str, range(9999))]
+
+
+def test_a_stalled_stream_does_not_delay_one_with_another_destination() -> None:
+    work = "[print('x' * 999, file=sys.stderr) for _ in range(3000)]; print('on')"
+    command = [sys.executable, "-c", PREPARED + QUEUED.format(60) + work]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as service:
+        assert service.stdout.readline() == b"on\n"

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from cluster.foundation.queued_output import QueuedWriter, for_crashes
+from cluster.foundation.queued_output import OutputQueue, for_crashes
 
 WITHIN_S = 60
 
@@ -24,16 +24,16 @@ def test_lines_beyond_the_bound_are_dropped_and_counted_while_the_reader_is_stal
         while True:
             filled += os.write(writing, bytes(4096))
     os.set_blocking(writing, blocking)
-    writer = QueuedWriter(writing, "stderr", bytes_max=40)
+    queue = OutputQueue("stderr", bytes_max=40)
     lines = [b"%03d\n" % number for number in range(100)]
     for line in lines:
-        writer.write(line)
-    assert not writer.wait(0)
+        queue.put(writing, line)
+    assert not queue.wait(0)
     with open(reading, "rb") as pipe:
         pipe.read(filled)
-        assert writer.wait(WITHIN_S)
-        writer.write(b"again\n")
-        assert writer.wait(WITHIN_S)
+        assert queue.wait(WITHIN_S)
+        queue.put(writing, b"again\n")
+        assert queue.wait(WITHIN_S)
         os.close(writing)
         assert pipe.readlines() == [*lines[:10], b"again\n"]
     assert dropped(caplog) == [90]
@@ -41,13 +41,13 @@ def test_lines_beyond_the_bound_are_dropped_and_counted_while_the_reader_is_stal
 
 def test_lines_that_cannot_be_written_are_counted_once_the_stream_works_again(caplog, tmp_path):
     with open(os.devnull, "rb") as broken, open(tmp_path / "log", "wb") as working:
-        writer = QueuedWriter(broken.fileno(), "stderr")
-        writer.write(b"one\ntwo\n")
-        assert writer.wait(WITHIN_S)
+        queue = OutputQueue("stderr")
+        queue.put(broken.fileno(), b"one\ntwo\n")
+        assert queue.wait(WITHIN_S)
         assert dropped(caplog) == []
         os.dup2(working.fileno(), broken.fileno())
-        writer.write(b"three\n")
-        assert writer.wait(WITHIN_S)
+        queue.put(broken.fileno(), b"three\n")
+        assert queue.wait(WITHIN_S)
     assert ((tmp_path / "log").read_text(), dropped(caplog)) == ("three\n", [2])
 
 
