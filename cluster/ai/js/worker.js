@@ -58,15 +58,14 @@ export async function replyWith({ document, signal }, generate, { tools } = {}) 
   const produced = produce().finally(() => (isDone = true));
   produced.catch(() => {}); // awaited below, unless the reply is stopped first
   try {
-    let waiting = [], skipped = [], sentBytes = 0, silentMs = 0;
+    let waiting = [], skipped = [], sentBytes = 0, renewedAt = performance.now();
     while (!isDone || arrived.length + waiting.length > 0) {
       const isSaving = sentBytes > PREVIEW_BYTES_MAX, intervalMs = isSaving && !isDone ? SAVING_BATCH_MS : BATCH_MS;
       await new Promise((resolve) => setTimeout(resolve, intervalMs));
       if (signal.aborted) return false; // the lease will expire, and another attempt will begin
       waiting = compact(waiting.concat(arrived.splice(0)));
-      silentMs += intervalMs;
-      if (waiting.length === 0 && silentMs < HEARTBEAT_MS) continue;
-      silentMs = 0;
+      if (waiting.length === 0 && performance.now() - renewedAt < HEARTBEAT_MS) continue;
+      renewedAt = performance.now();
       const batch = takeBatch(waiting), longer = storedForm(stored.concat(batch));
       const shown = isSaving ? batch.filter((chunk) => !isPreview(chunk) && !replacesData(chunk, stored)) : batch;
       if (Math.max(bytesOf(shown), bytesOf(longer)) > MESSAGE_BYTES_MAX) return await abandon(TOO_LONG);

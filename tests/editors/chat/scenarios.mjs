@@ -120,6 +120,13 @@ const scenarios = {
     assert.deepEqual([calls.length, call(bob).state], [2, "approval-requested"]);
   },
 
+  async overload() {
+    const ann = open("ann@acme");
+    await ann.chat.sendMessage({ text: "overload" });
+    assert.deepEqual([ann.errors, calls.length], [[], 1]);
+    await complete(ann);
+  },
+
   async refusal() {
     const ann = open("ann@acme"), bob = open("bob@acme");
     ann.chat.sendMessage({ text: "long" });

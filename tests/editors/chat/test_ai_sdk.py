@@ -47,7 +47,7 @@ async def play(live, scenarios, pages, workers):
 async def test_every_tab_shows_each_reply_exactly(project, tmp_path):
     async with LiveCluster(tmp_path, shards=1, http=True) as live:
         await live.deploy("chats", DOCUMENT)
-        await play(live, [*SCENARIOS, "outdated", "refusal", "leader", "worker"], project, project)
+        await play(live, [*SCENARIOS, "outdated", "overload", "refusal", "leader", "worker"], project, project)
 
 
 @pytest.mark.extended
