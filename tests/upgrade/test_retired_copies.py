@@ -1,4 +1,4 @@
-"""Tests for retired copies in a cluster with nodes of release 0.4.0."""
+"""Tests for retired copies in a cluster that an earlier release has created."""
 
 from __future__ import annotations
 
@@ -8,18 +8,16 @@ from chaos.live.processes import until
 from cluster.foundation.command_errors import Exit
 from cluster.node.core.replicas.custody import KEPT_MS
 from tests.end_to_end.clusters import moot_tells, run_moot
+from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster
-from tests.upgrade.release import packed
+from tests.upgrade.release import packed, peer_releases
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.parametrize("release", [each for each in packed() if each.version == "0.4.0"], indirect=True, ids=["0.4.0"]),
-]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
 async def live(tmp_path, code, monkeypatch):
-    """Four nodes of release 0.4.0. Shard 0 is on n1, n2 and n3, and shard 1 on n1, n3 and n4."""
+    """Four nodes of the release. Shard 0 is on n1, n2 and n3, and shard 1 on n1, n3 and n4."""
     found = MixedCluster(tmp_path / "cluster", 3, shards=1, settings={"placement": "off"})
     found.code, found.patch = code, monkeypatch
     async with found:
@@ -41,6 +39,7 @@ def start(live, node, code):
     live.local.start(node)
 
 
+@pytest.mark.parametrize("release", share(peer_releases(), 1), indirect=True, ids=lambda release: release.version)
 async def test_a_node_is_decommissioned_once_witnesses_of_both_releases_cover_its_copies(live):
     n1, n2, _, _ = live.nodes
     for node in (n1, n2):
@@ -58,8 +57,9 @@ async def test_a_node_is_decommissioned_once_witnesses_of_both_releases_cover_it
     assert (await run_moot(live, "node", "decommission", "n1", "--timeout", "60")).json["standing"] == "removed"
 
 
+@pytest.mark.parametrize("release", [each for each in packed() if each.version == "0.4.0"], indirect=True, ids=["0.4.0"])
 async def test_a_reserve_of_the_release_is_a_retired_copy_that_can_be_kept_and_given_up(live, code):
-    n1, _, n3, n4 = live.nodes
+    n1, n2, n3, n4 = live.nodes
     await live.stop(n1)
     await move(live, 1, "n1", "n2")
     await live.kill(n3)
@@ -67,8 +67,11 @@ async def test_a_reserve_of_the_release_is_a_retired_copy_that_can_be_kept_and_g
     start(live, n1, code)
     await moot_tells(live, "status", that=lambda told: told.get("reserves") == {"n1": [1]})
 
-    async def restarted_copy():
-        await live.kill(n1)
+    await live.kill(n1)
+    await live.kill(n2)
+    start(live, n2, None)
+
+    async def copy_after_start():
         start(live, n1, None)
 
         async def labelled():
@@ -77,10 +80,11 @@ async def test_a_reserve_of_the_release_is_a_retired_copy_that_can_be_kept_and_g
         (copy,) = await until(labelled, "n1 has read its copy")
         return copy
 
-    first = await restarted_copy()
+    first = await copy_after_start()
     assert (first.shard_id, first.uncovered) == (1, False)
     assert (await run_moot(live, "shards", "retired", "keep", "1", "--node", "n1", "--for", "30d")).code == Exit.DONE
-    assert (await restarted_copy()).expires_ms > first.expires_ms + KEPT_MS
+    await live.kill(n1)
+    assert (await copy_after_start()).expires_ms > first.expires_ms + KEPT_MS
 
     assert (await run_moot(live, "shards", "retired", "give-up", "1", "--node", "n1", "--yes")).code == Exit.DONE
     assert not (await live.ask(n1, "GetStatus")).shards_reserved

@@ -2,41 +2,33 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
-from collections.abc import AsyncIterator
-from contextlib import suppress
 from functools import partial
 from itertools import product
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 import cluster
 from chaos.live.load import SPACE, Load
-from chaos.live.processes import WITHIN_S, until
-from cluster.errors import PermissionDenied, TooLarge, Unauthenticated
+from chaos.live.processes import until
+from cluster.errors import PermissionDenied, Unauthenticated
 from cluster.tools.local.local_cluster import LocalNode
 from tests.end_to_end.clusters import soon
 from tests.upgrade.operated_cluster import KEY, OperatedCluster, operated_cluster
+from tests.upgrade.release import peer_releases
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
-EARLIER = "0.4.0"
+EARLIER = peer_releases()[0].version
 PAGE_USERS = {"ben@acme": "n1", "cem@acme": "r1"}
 """The users for whom the delegate requests tokens, and the servers that issue them."""
-LARGE = "x" * 1000
-"""A presence value that only the current release accepts."""
 ROOM = """
-from cluster import Document, Presence, Record, anyone, field
-
-class Note(Record):
-    text: str
+from cluster import Document, anyone, field
 
 class Room(Document, on_missing="create"):
     gate = anyone
-    notes: Presence[Note] = field.public()
+    topic: str = field.public("")
 """
 
 
@@ -82,7 +74,6 @@ async def check_mixed(live: OperatedCluster, load: Load) -> None:
     for user, name in PAGE_USERS.items():
         live.tokens[user] = await until(partial(issue, live.local.find(name), user), f"{name} knows the delegate")
     await check_page_tokens(live)
-    await check_presence(live, new, old)
     for leader in (new, old):
         await live.lead(leader)
         await live.kill(leader)
@@ -106,10 +97,10 @@ async def check_earlier_router(live: OperatedCluster) -> None:
 
 
 async def check_page_tokens(live: OperatedCluster) -> None:
-    """A delegate's token works only for its space, and only at upgraded servers. One from a router works only at routers."""
+    """A delegate's token works only for its space. One from a router works only at routers."""
     assert "delegate" in await live.moot("access", "list")
     for (user, issuer), server in product(PAGE_USERS.items(), live.local.servers):
-        if server.node_id in live.upgraded and (server.is_router or not live.local.find(issuer).is_router):
+        if server.is_router or not live.local.find(issuer).is_router:
             async with live.client(server, principal=user) as page:
                 await page.read("room", KEY)
                 with pytest.raises(PermissionDenied):
@@ -119,29 +110,3 @@ async def check_page_tokens(live: OperatedCluster) -> None:
         else:
             with pytest.raises(Unauthenticated):
                 await live.client(server, principal=user).__aenter__()
-
-
-async def check_presence(live: OperatedCluster, new: LocalNode, old: LocalNode) -> None:
-    """A large presence value needs an upgraded router and an upgraded leader. Without them, the watch continues."""
-    routers = live.local.routers
-    for number, change in enumerate((partial(live.lead, old), partial(live.stop, routers[0]))):
-        await live.lead(new)
-        async with live.client(*routers) as client, client.watch("room", f"presence-{number}") as watch:
-            watch.present({"text": LARGE})
-            await shows(watch, LARGE)
-            await change()
-            with suppress(TooLarge):  # a router reports that it drops the value, but a new leader does not
-                await shows(watch)
-            watch.present({"text": LARGE + "x"})
-            with pytest.raises(TooLarge):
-                await shows(watch, LARGE + "x")
-            watch.present({"text": "small"})
-            await shows(watch, "small")
-    await live.start(routers[0])
-
-
-async def shows(watch: AsyncIterator[Any], *texts: str) -> None:
-    """Wait until the view has exactly these presence values."""
-    async with asyncio.timeout(WITHIN_S):
-        while tuple(note["text"] for note in (await anext(watch)).view["notes"].values()) != texts:
-            pass
