@@ -24,6 +24,7 @@ from cluster.cli.target_options import DEFAULT_FOLDER, Target
 from cluster.client.context_file import Context, check_address
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Token, certificate_of, from_command
+from cluster.client.trust import Trust
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.command_errors import Unreachable, WrongUsage
 from cluster.tools.local.connections import NamedCluster, by_name, principal_of, way_of_local, way_of_node
@@ -42,7 +43,7 @@ def way_to(target: Target) -> NamedCluster:
         return way_of_node(Path(os.path.expanduser(target.node_data)), listed, target.ca)
     variable = os.environ.get("MOOT_CONTEXT", "") if listed or target.folder == DEFAULT_FOLDER else ""
     if target.context or variable:
-        return _way_of_context(Contexts.of_user(os.environ).find(target.context or variable), listed)
+        return _way_of_context(Contexts.of_user(os.environ).find(target.context or variable), listed, target.ca)
     if listed:
         return _way_of_options(listed, target)
     saved = Contexts.of_user(os.environ)
@@ -50,17 +51,17 @@ def way_to(target: Target) -> NamedCluster:
         return way_of_local(LocalCluster.open(target.folder))
     except NoCluster as error:
         if target.folder == DEFAULT_FOLDER and saved.used:
-            return _way_of_context(saved.load(saved.used), ())
+            return _way_of_context(saved.load(saved.used), (), target.ca)
         raise Unreachable(error.message, f"{error.next_step}; or a node: --address host:port") from None
 
 
-def _way_of_context(context: Context, listed: Sequence[str]) -> NamedCluster:
+def _way_of_context(context: Context, listed: Sequence[str], ca: str) -> NamedCluster:
     if not context.secure:
         return NamedCluster(
             listed or context.addresses, lambda who: {"principal": who or context.principal or principal_of("")}
         )
     token = from_command(context.token_command) if context.token_command else context.token
-    return NamedCluster(listed or context.addresses, _by_token(token, context.ca))
+    return NamedCluster(listed or context.addresses, _by_token(token, certificate_of(ca) if ca else context.trust))
 
 
 def _way_of_options(listed: Sequence[str], target: Target) -> NamedCluster:
@@ -71,7 +72,7 @@ def _way_of_options(listed: Sequence[str], target: Target) -> NamedCluster:
     return NamedCluster(listed, _by_token(from_command(target.token_command), certificate_of(target.ca) if target.ca else ""))
 
 
-def _by_token(token: Token, ca: str) -> Callable[[str], Mapping[str, Any]]:
+def _by_token(token: Token, ca: str | Trust) -> Callable[[str], Mapping[str, Any]]:
     def proof(who: str) -> Mapping[str, Any]:
         if who:
             raise WrongUsage(

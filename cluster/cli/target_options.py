@@ -50,7 +50,9 @@ Addresses = Annotated[
 ]
 """The form of --address that follows the command, which also reads the environment variable."""
 Folder = Annotated[Path, option("--data", "Directory of the local cluster.", envvar="MOOT_CLUSTER", metavar="DIR")]
-Authority = Annotated[str, option("--ca", "CA certificate of the cluster, for --address.", metavar="FILE")]
+Authority = Annotated[
+    str, option("--ca", "CA certificate of the cluster, for --address or in place of a context's.", metavar="FILE")
+]
 TokenCommand = Annotated[str, option("--token-command", "Command that prints a token, for --address.", metavar="COMMAND")]
 
 

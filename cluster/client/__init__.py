@@ -17,6 +17,7 @@ connection/          connections to gateways: streams, pooling, failure detectio
 failures.py          converts protocol errors to exceptions
 conversion.py        converts JSON to the types of a generated client
 credentials.py       client authentication and TLS configuration
+trust.py             the certificate authorities that verify gateways
 traces.py            propagates OpenTelemetry trace context
 context_file.py      the context file: a cluster's addresses and the client's credentials
 contexts.py          a user's saved contexts

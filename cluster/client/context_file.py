@@ -24,6 +24,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.client.trust import Trust
 from cluster.errors import ConfigurationInvalid, InvalidName
 from cluster.foundation.text_files import InvalidToml, plain_pem, toml_of
 from cluster.ids import Principal
@@ -45,7 +46,7 @@ class Context:
     """The addresses and credentials for connecting to one cluster. The constructor raises ContextInvalid for invalid values.
 
     addresses: the gateway addresses, as `host:port`.
-    ca: the CA certificate (PEM) that verifies the gateways; empty to use the system's trust store.
+    ca: the CA certificates (PEM) that verify the gateways; see `Trust`.
     token: the client's bearer token.
     token_command: a command that prints a token, as an alternative to `token`.
     principal: the client's identity in a plain cluster. It cannot be combined with a token or a CA certificate.
@@ -78,6 +79,11 @@ class Context:
     def secure(self) -> bool:
         """Whether connections use TLS."""
         return bool(self.ca or self.token or self.token_command)
+
+    @property
+    def trust(self) -> Trust:
+        """The CAs that verify the gateways."""
+        return Trust(self.ca, from_context=True)
 
     def encode(self) -> str:
         """Serialize the context as TOML."""

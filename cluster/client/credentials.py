@@ -31,6 +31,7 @@ from typing import Final
 import msgspec
 
 from cluster.client.context_file import Context, ContextInvalid, check_certificate, check_no_url
+from cluster.client.trust import Trust, tls_context
 from cluster.errors import PASSING, Applied, PermissionDenied, TokenExpired, Unauthenticated, Unavailable
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.guests import GUEST_TOKEN, guest_of
@@ -41,8 +42,6 @@ logger = logging.getLogger(__name__)
 TOKEN_TIMEOUT_S: Final = 30.0
 """Long enough for a user to confirm an interactive login."""
 RENEW_BEFORE_S: Final = 5.0
-CLUSTER_AUTHORITY: Final = ((("commonName", "Moot cluster"),),)
-"""The subject of every cluster's own CA certificate; see `cluster.foundation.security.certificates`."""
 AUTHORITIES_REMEMBERED_MAX: Final = 64
 
 Token = str | Callable[[], str | Awaitable[str]]
@@ -55,7 +54,7 @@ class Credentials:
 
     principal: the identity to claim in a plain cluster.
     token: the token, or token source, for a secure cluster.
-    ca: the CA certificate (PEM) that verifies the gateways; empty to use the system's trust store.
+    ca: the CAs that verify the gateways; a string stands for `Trust(ca)`.
     server_name: the host name to verify certificates against, if it differs from the host in the address.
 
     Connections use TLS if `token` or `ca` is set. Exactly one of `principal` and `token` must be given, and the principal must
@@ -67,7 +66,7 @@ class Credentials:
         *,
         principal: str = "",
         token: Token | None = None,
-        ca: str = "",
+        ca: str | Trust = "",
         server_name: str = "",
         clock_s: Callable[[], float] = time.time,
     ) -> None:
@@ -75,9 +74,9 @@ class Credentials:
             raise ContextInvalid("cannot use both a token and a principal: omit the principal", field="principal")
         if token is None and not principal:
             raise ContextInvalid("a client requires a token, or a principal for a plain cluster", field="token")
-        self.ca = ca
+        self.trust = ca if isinstance(ca, Trust) else Trust(ca)
         self.server_name = server_name
-        self.secure = bool(ca) or token is not None
+        self.secure = bool(self.ca) or token is not None
         self._token = token
         self._clock_s = clock_s
         self._getting = asyncio.Lock()
@@ -90,6 +89,11 @@ class Credentials:
             self._metadata = _named(principal)
         elif isinstance(token, str):
             self._metadata = _shown(token)
+
+    @property
+    def ca(self) -> str:
+        """The configured CA certificates (PEM), if any."""
+        return self.trust.ca
 
     def of_user(self, principal: str, token: Token | None) -> Credentials:
         """Return credentials for another user of the same cluster. Raises ContextInvalid if they do not suit the cluster's
@@ -105,7 +109,7 @@ class Credentials:
             if isinstance(token, str) and not principal and not self.secure and (guest := _guest_of(token)):
                 return Credentials(principal=guest)
             raise ContextInvalid("a plain cluster does not accept tokens: use acting_as(principal)", field="principal")
-        return Credentials(principal=principal, token=token, ca=self.ca, server_name=self.server_name, clock_s=self._clock_s)
+        return Credentials(principal=principal, token=token, ca=self.trust, server_name=self.server_name, clock_s=self._clock_s)
 
     def as_plain_guest(self) -> Credentials | None:
         """Return the credentials of the same guest for a plain cluster.
@@ -117,7 +121,7 @@ class Credentials:
 
     def tls(self) -> ssl.SSLContext | None:
         """Return the TLS context, or None for plaintext connections."""
-        return _trusting(self.ca) if self.secure else None
+        return _trusting(self.trust) if self.secure else None
 
     async def metadata(self) -> Metadata:
         """Return the metadata to send with each call. Raises Unavailable if no token is currently available."""
@@ -203,7 +207,7 @@ class DelegatedCredentials(Credentials):
     def __init__(self, own: Credentials, user: str) -> None:
         self._own = own
         self._named = _named(user)
-        self.ca, self.server_name, self.secure = own.ca, own.server_name, own.secure
+        self.trust, self.server_name, self.secure = own.trust, own.server_name, own.secure
 
     async def metadata(self) -> Metadata:
         """See Credentials.metadata."""
@@ -232,7 +236,7 @@ def credentials_of(
     addresses: tuple[str, ...],
     principal: str,
     token: Token | None,
-    ca: str | os.PathLike[str] | None,
+    ca: str | os.PathLike[str] | Trust | None,
     context: Context | None,
     server_name: str = "",
 ) -> tuple[tuple[str, ...], Credentials]:
@@ -242,10 +246,10 @@ def credentials_of(
     """
     for address in addresses:
         check_no_url(address)
-    authority = "" if ca is None else certificate_of(ca)
+    trust = ca if isinstance(ca, Trust) else Trust(certificate_of(ca) if ca else "")
     if context is not None:
         addresses = addresses or context.addresses
-        authority = authority or context.ca
+        trust = trust if trust.ca else context.trust
         if token is None and context.token_command:
             token = from_command(context.token_command)
         elif token is None and context.token:
@@ -256,7 +260,7 @@ def credentials_of(
         raise ContextInvalid(
             "a client requires a gateway address or a context: `moot up` writes .moot/context.toml", field="addresses"
         )
-    return addresses, Credentials(principal=principal, token=token, ca=authority, server_name=server_name)
+    return addresses, Credentials(principal=principal, token=token, ca=trust, server_name=server_name)
 
 
 def certificate_of(ca: str | os.PathLike[str]) -> str:
@@ -297,30 +301,9 @@ def from_command(command: str) -> Callable[[], str]:
 
 
 @functools.lru_cache(maxsize=AUTHORITIES_REMEMBERED_MAX)
-def _trusting(ca: str) -> ssl.SSLContext:
+def _trusting(trust: Trust) -> ssl.SSLContext:
     """Return a cached TLS context. Clients share it, because a context with the system's trust store takes a megabyte."""
-    return tls_context(ca)
-
-
-def tls_context(ca: str | None, *, names: bool = True) -> ssl.SSLContext:
-    """Create a client TLS context.
-
-    ca: the CA certificate; empty to use the system's trust store, or None to accept any certificate.
-    names: whether to verify the server's host name.
-    """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.set_alpn_protocols(["h2"])
-    context.check_hostname = names and ca is not None
-    if ca is None:
-        context.verify_mode = ssl.CERT_NONE
-    elif ca:
-        context.load_verify_locations(cadata=plain_pem(ca))
-        if all(each["subject"] == CLUSTER_AUTHORITY for each in context.get_ca_certs()):
-            # All cluster keys use this curve. With OpenSSL's default list, a handshake costs both sides four times as much.
-            context.set_ecdh_curve("prime256v1")
-    else:
-        context.load_default_certs()
-    return context
+    return tls_context(trust)
 
 
 class Claims(msgspec.Struct, frozen=True):

@@ -641,7 +641,7 @@ class NodeConfig:
     client_names: tuple[str, ...] = _setting(
         None,
         "Additional host names and IP addresses at which clients reach this node. In a secure cluster, they are added to the "
-        "node's TLS certificate.",
+        "TLS certificate that the cluster issues.",
         default=(),
     )
     http_origins: tuple[str, ...] = _setting(
@@ -652,8 +652,8 @@ class NodeConfig:
     )
     client_certificate: str = _setting(
         _OPTIONAL_PATH,
-        "A file with the TLS certificate chain (PEM) that the node presents to clients, in place of the certificate that the "
-        "cluster issues. The node reloads the file when the file changes.",
+        "A file with the TLS certificate chain (PEM) that the node presents to clients that request one of its names. Other "
+        "clients get the certificate that the cluster issues. The node reloads the file when the file changes.",
         default="",
     )
     client_key: str = _setting(_OPTIONAL_PATH, "A file with the private key (PEM) for `client_certificate`.", default="")

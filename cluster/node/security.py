@@ -31,6 +31,7 @@ from cluster.foundation.security.host_certificates import HostCertificates
 from cluster.foundation.security.issuers import IssuerTokenVerifier
 from cluster.foundation.security.router_credential import encode_token_keys, valid_until_s
 from cluster.foundation.security.secrets import Secrets, SecretsDirectory
+from cluster.foundation.security.site_certificate import SiteCertificate
 from cluster.foundation.security.tls import gateway_context, show
 from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
 from cluster.foundation.text_files import plain_pem
@@ -44,7 +45,6 @@ from cluster.router.auth.audit import refused_peer
 from cluster.router.auth.token_identity import TokenIdentity
 
 RENEWAL_CHECK_S: Final = 60.0
-LOCAL_NAME: Final = "localhost"
 _log = logging.getLogger(__name__)
 
 
@@ -55,8 +55,7 @@ class NodeSecurity:
 
     access: returns the access configuration from this node's cluster metadata.
     decide: commits a change to the access configuration.
-    certificate: the externally issued certificate that is presented to clients, or None if the cluster's CA issues that
-    certificate.
+    certificate: the externally issued certificate for clients, if one is configured.
     removed: returns the names of removed authorities.
     make_durable: persists this node's cluster metadata.
     key: the fingerprint of this node's key.
@@ -118,7 +117,7 @@ class NodeSecurity:
         )
         self._certificate = certificate
         self.tls = self._own_tls if certificate is None else certificate.context_beside(self._own_tls)
-        self.admin = Security(self._signer, b"", secrets=self)
+        self.admin = Security(self._signer, b"", secrets=self, site_roots=lambda: certificate.roots if certificate else "")
         self._use(secrets)
 
     def _gateway_certificate(self, secrets: Secrets, hosts: Iterable[str]) -> Certificate:
@@ -159,7 +158,7 @@ class NodeSecurity:
         self._verifier.replace_keys(secrets.token_keys())
         self.identity.revalidate_streams()
         self.admin.authority_fingerprint = self.authority
-        self.admin.client_authority = secrets.authority.certificate_pem.decode() if self._certificate is None else ""
+        self.admin.client_authority = secrets.authority.certificate_pem.decode()
 
     def router_until_s(self, shown: CertificateIdentity) -> float:
         """Return the Unix time until which a certificate admits a router, or 0 if it does not."""
@@ -246,7 +245,6 @@ class NodeSecurity:
 class ClientCertificate:
     """An externally issued TLS certificate for the gateway, loaded from the files `client_certificate` and `client_key`.
 
-    context: the gateway's TLS context.
     expires_s: the certificate's expiry time, in Unix seconds.
 
     Raises ConfigurationInvalid if the files cannot be loaded.
@@ -263,38 +261,44 @@ class ClientCertificate:
                 f"PEM format: {error}",
                 field="client_certificate",
             ) from None
-        # Each renewal gets a new context, because an existing context keeps its old certificate if the key type differs.
-        self.context = self._read()
-        self.context.sni_callback = self._choose
-        self._own: ssl.SSLContext | None = None
+
+    @property
+    def roots(self) -> str:
+        """See `SiteCertificate`."""
+        return self._newest.roots
 
     def context_beside(self, own: ssl.SSLContext) -> ssl.SSLContext:
-        """Return the TLS context, configured to present the cluster-issued certificate to clients that request `localhost`.
+        """Return the gateway's TLS context, which presents this certificate for its names and leaves all others to `own`."""
 
-        A client that uses a node's secrets (`moot --node-data`) knows the cluster's CA, but not the node's public names.
-        """
-        self._own = own
-        return self.context
+        def choose(connection: ssl.SSLObject, name: str | None, _: ssl.SSLContext) -> None:
+            if self._newest.serves(name):
+                connection.context = self._newest.context
+                return
+            connection.context = own
+            if own.sni_callback is not None:  # OpenSSL calls only the first context's callback
+                own.sni_callback(connection, name or "", own)
 
-    def _choose(self, connection: ssl.SSLObject, name: str | None, context: ssl.SSLContext) -> None:
-        connection.context = self._own if name == LOCAL_NAME and self._own is not None else self._newest
+        # Each renewal gets a new context, because an existing context keeps its old certificate if the key type differs.
+        first = self._newest.context
+        first.sni_callback = choose
+        return first
 
     def _now(self) -> list[tuple[int, int]]:
         return [(found.st_mtime_ns, found.st_size) for found in (each.stat() for each in self._files)]
 
-    def _read(self) -> ssl.SSLContext:
+    def _read(self) -> SiteCertificate:
         certificate, key = (plain_pem(each.read_bytes()).encode() for each in self._files)
         for file, pem, label in zip(self._files, (certificate, key), ("CERTIFICATE", "PRIVATE KEY"), strict=True):
             if f"{label}-----".encode() not in pem:  # OpenSSL would not say which file is wrong
                 raise ValueError(f"{file} contains no {label.lower()}")
-        context = gateway_context(Certificate(certificate, key))
+        site = SiteCertificate(Certificate(certificate, key))
         self.expires_s = expires_s(certificate)
         if self.expires_s < time.time():
             _log.error(
                 "the certificate in %(path)s has expired, so clients will reject this node; renew it",
                 log_event("client_certificate_expired", path=self._files[0]),
             )
-        return context
+        return site
 
     def renew(self) -> None:
         """Reload the files if they have changed. The old certificate stays in use while the new one is invalid."""

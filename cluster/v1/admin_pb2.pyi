@@ -8167,7 +8167,9 @@ class CreateTokenResponse(_message.Message):
     expires_at_ms: _builtins.int
     """The expiration time, in Unix milliseconds."""
     authority: _builtins.str
-    """The CA certificate (PEM) with which clients verify the gateways. Empty if the gateways have certificates from a public CA."""
+    """The CA certificates (PEM) with which clients verify the gateways: the cluster's own, followed by the root of the node's
+    `client_certificate` if the node knows it.
+    """
     @_builtins.property
     def gateway_addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The addresses for client connections, as `host:port`, starting with the serving node."""

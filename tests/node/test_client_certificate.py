@@ -15,8 +15,11 @@ from cryptography.hazmat.primitives.serialization import BestAvailableEncryption
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.security.certificates import VALID_FROM, VALID_UNTIL, CertificateAuthority
+from cluster.foundation.security.host_certificates import HostCertificates
 from cluster.foundation.security.tls import gateway_context
 from cluster.node.security import ClientCertificate
+
+OWN = CertificateAuthority.create().sign_gateway("c1", "n1", ["localhost"])
 
 
 def write(config: NodeConfig, key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey, *, until: datetime = VALID_UNTIL) -> bytes:
@@ -29,7 +32,7 @@ def write(config: NodeConfig, key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKe
     return certificate.public_bytes(Encoding.DER)
 
 
-def seen_by_a_client(context: ssl.SSLContext, name: str | None = None) -> bytes | None:
+def seen_by_a_client(context: ssl.SSLContext, name: str | None = "moot.example") -> bytes | None:
     """The certificate that a new connection gets. name: the one that the client asks for."""
     anybody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     anybody.check_hostname = False
@@ -54,11 +57,12 @@ def configuration(tmp_path: Path) -> NodeConfig:
 def test_new_connections_get_a_renewed_certificate_also_with_another_type_of_key(config: NodeConfig) -> None:
     first = write(config, rsa.generate_private_key(65537, 2048))
     certificate = ClientCertificate(config)
-    assert seen_by_a_client(certificate.context) == first
+    context = certificate.context_beside(gateway_context(OWN))
+    assert seen_by_a_client(context) == first
     second = write(config, ec.generate_private_key(ec.SECP256R1()))
-    assert seen_by_a_client(certificate.context) == first
+    assert seen_by_a_client(context) == first
     certificate.renew()
-    assert seen_by_a_client(certificate.context) == second
+    assert seen_by_a_client(context) == second
 
 
 def test_an_expired_certificate_is_named(config: NodeConfig, caplog: pytest.LogCaptureFixture) -> None:
@@ -73,13 +77,35 @@ def test_an_expired_certificate_is_named(config: NodeConfig, caplog: pytest.LogC
     assert "has expired" in caplog.text
 
 
-def test_the_cluster_signs_the_certificate_for_localhost_itself(config: NodeConfig) -> None:
-    """So whoever has the secrets of the node gets in without knowing its public name and authority."""
-    public = write(config, ec.generate_private_key(ec.SECP256R1()))
-    own = CertificateAuthority.create().sign_gateway("c1", "n1", ["localhost"])
-    context = ClientCertificate(config).context_beside(gateway_context(own))
-    assert seen_by_a_client(context, "localhost") == ssl.PEM_cert_to_DER_cert(own.certificate.decode())
-    assert seen_by_a_client(context, "moot.example") == seen_by_a_client(context) == public
+@pytest.mark.parametrize(
+    ("listed", "of_site", "of_cluster"),
+    [
+        (["App.example"], ["app.example", "APP.example", "app.example."], [None, "n1.example", "x.app.example"]),
+        (["*.app.example"], ["x.app.example"], [None, "app.example", "x.y.app.example", "xapp.example"]),
+        (["app.example", "localhost", "192.0.2.1"], ["app.example", None], ["localhost", "n1.example"]),
+    ],
+)
+def test_clients_get_the_certificate_only_for_its_current_names(config, listed, of_site, of_cluster) -> None:
+    write(config, ec.generate_private_key(ec.SECP256R1()))
+    certificate = ClientCertificate(config)
+    context = certificate.context_beside(gateway_context(OWN))
+    site = CertificateAuthority.create().sign_gateway("c2", "moot.example", listed)
+    Path(config.client_certificate).write_bytes(site.certificate)
+    Path(config.client_key).write_bytes(site.key)
+    certificate.renew()
+
+    for expected, names in ((site, of_site), (OWN, [*of_cluster, "moot.example"])):
+        for name in names:
+            assert seen_by_a_client(context, name) == ssl.PEM_cert_to_DER_cert(expected.certificate.decode()), name
+
+
+def test_host_names_of_spaces_keep_their_certificates(config: NodeConfig) -> None:
+    site = write(config, ec.generate_private_key(ec.SECP256R1()))
+    own, issued = gateway_context(OWN), CertificateAuthority.create().sign_gateway("c1", "n1", ["chat.example"])
+    context = ClientCertificate(config).context_beside(own)
+    HostCertificates(own, lambda _: issued).serve(["chat.example", "moot.example"])
+    assert seen_by_a_client(context, "chat.example") == ssl.PEM_cert_to_DER_cert(issued.certificate.decode())
+    assert seen_by_a_client(context, "moot.example") == site
 
 
 def test_a_renewed_certificate_that_cannot_be_used_is_named_and_the_old_one_stays(
@@ -87,13 +113,14 @@ def test_a_renewed_certificate_that_cannot_be_used_is_named_and_the_old_one_stay
 ) -> None:
     first = write(config, ec.generate_private_key(ec.SECP256R1()))
     certificate = ClientCertificate(config)
+    context = certificate.context_beside(gateway_context(OWN))
     Path(config.client_certificate).write_text("half a file")
     certificate.renew()
-    assert seen_by_a_client(certificate.context) == first
+    assert seen_by_a_client(context) == first
     assert "still using the old one" in caplog.text
     second = write(config, ec.generate_private_key(ec.SECP256R1()))
     certificate.renew()
-    assert seen_by_a_client(certificate.context) == second
+    assert seen_by_a_client(context) == second
 
 
 def test_a_certificate_that_cannot_be_used_keeps_the_node_from_starting(config: NodeConfig) -> None:

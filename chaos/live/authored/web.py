@@ -26,7 +26,6 @@ from cluster.documents.http.requests import decoded as request_of
 from cluster.errors import Applied, OutcomeUnknown
 from cluster.foundation.session.failures import error_of
 from cluster.foundation.session.operations import Failure
-from cluster.foundation.text_files import plain_pem
 from cluster.ids import DocumentId
 
 AGAIN_S: Final = 0.1
@@ -78,7 +77,7 @@ class HttpClient:
             connection.connect()
             if self._credentials.secure:
                 name = self._credentials.server_name or connection.host
-                trusted = ssl.create_default_context(cadata=plain_pem(self._credentials.ca) or None)
+                trusted = ssl.create_default_context(cadata=self._credentials.trust.bundle() or None)
                 connection.sock = trusted.wrap_socket(connection.sock, server_hostname=name)
                 headers = {**headers, "host": name}
             query = f"?{urlencode(request.query)}" if request.query else ""

@@ -266,7 +266,7 @@ async def _access(way: NamedCluster, principal: str) -> dict[str, Any]:
     options = {
         "url": [f"{'https' if credentials.secure else 'http'}://{address}" for address in way.addresses],
         "token": token,
-        "ca": credentials.ca,
+        "ca": credentials.secure and credentials.trust.bundle(),
         "serverName": credentials.server_name,
         "actingAs": may_delegate and await _subject(token) not in ("", principal) and principal,
     }

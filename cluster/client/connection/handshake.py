@@ -13,8 +13,9 @@ import ssl
 from typing import Any, Final
 
 from cluster.client.connection.proxies import proxy_for
-from cluster.client.credentials import Credentials, tls_context
+from cluster.client.credentials import Credentials
 from cluster.client.failures import error_of_rpc
+from cluster.client.trust import tls_context
 from cluster.errors import Applied, ClusterError, RejectedError, Unavailable
 from cluster.foundation.http2.client.channel import Http2Channel
 from cluster.foundation.http2.client.dialling import UNIX, split_address
@@ -72,7 +73,7 @@ async def _trouble_with(address: str, credentials: Credentials, error: object) -
             return None
         return _failed("plain_text", address, f"{address} requires TLS: configure the cluster's CA certificate and a token")
     if error is None:
-        error = await _shake(address, credentials.server_name, tls_context(credentials.ca))
+        error = await _shake(address, credentials.server_name, tls_context(credentials.trust))
     if isinstance(error, ssl.SSLCertVerificationError):
         return await _untrusted(address, credentials, error)
     if isinstance(error, ssl.SSLError) and error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
@@ -91,7 +92,7 @@ async def _untrusted(address: str, credentials: Credentials, error: ssl.SSLCertV
         )
     if error.verify_code in _WRONG_NAME:
         host = credentials.server_name or split_address(address)[0]
-        certificate = await _shake(address, host, tls_context(credentials.ca, names=False))
+        certificate = await _shake(address, host, tls_context(credentials.trust, names=False))
         names = (
             []
             if isinstance(certificate, OSError)
@@ -105,7 +106,10 @@ async def _untrusted(address: str, credentials: Credentials, error: ssl.SSLCertV
             "node's client_names setting",
         )
     if credentials.ca:
-        problem = "was not signed by the configured CA, which may belong to another cluster or have been rotated"
+        problem = (
+            "was not signed by the configured CA, which may belong to another cluster or have been rotated; if the node has a "
+            "client_certificate for this address, trust that certificate's CA"
+        )
     else:
         problem = "was signed by an unknown CA: configure the client with the cluster's CA certificate"
     return _failed("authority", address, f"the certificate of {address} {problem}")

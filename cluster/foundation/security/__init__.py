@@ -8,6 +8,7 @@ secrets.py            the secrets that all nodes share, and the directory in whi
 certificates.py       issuing node and gateway certificates, and reading the identity in one
 tls.py                TLS contexts for the peer port and for clients
 host_certificates.py  certificates for the host names of spaces
+site_certificate.py   an externally issued certificate, and which clients get it
 invitation.py         the join token for a new node
 router_credential.py  the reusable credential of routers
 tokens.py             signing and verifying user tokens

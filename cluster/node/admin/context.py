@@ -72,13 +72,15 @@ class Security:
     """The state that a node of a secure cluster needs to issue tokens and invitations. It changes when secrets are rotated.
 
     authority_fingerprint: the SHA-256 hash of the cluster's CA certificate.
-    client_authority: the CA certificate (PEM) with which clients verify gateways; empty if gateways use a public CA.
+    client_authority: the cluster's CA certificate (PEM), with which clients verify gateways.
+    site_roots: returns the root certificates (PEM) of `client_certificate`, if they are known.
     secrets: None in tests that do not rotate secrets.
     """
 
     signer: TokenSigner
     authority_fingerprint: bytes
     client_authority: str = ""
+    site_roots: Callable[[], str] = lambda: ""
     secrets: RotatableSecrets | None = None
 
 
