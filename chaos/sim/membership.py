@@ -28,10 +28,13 @@ from cluster.node.admin.secrets import replace_secrets
 from cluster.node.core import node_metadata
 from cluster.node.leader_transfer import keep_drained, transfer_all
 from cluster.node.membership.bootstrap import as_initial_nodes, ask_until_answered, configured_node
-from cluster.node.membership.join_client import JoinResponse, check_answer, introduction_of
+from cluster.node.membership.join_client import JoinResponse, check_accepted, check_answer, introduction_of, make_probe
 from cluster.node.membership.join_server import JoinServer
 from cluster.node.membership.membership import Membership
+from cluster.node.membership.split_brain import SplitBrainDetector
 from cluster.node.system_document import SystemDocumentClient
+from cluster.node.transport.introduction import IntroductionResponse
+from cluster.node.transport.peer_wire import Introduction, NameClaim
 from cluster.shard.map.nodes import Nodes
 from cluster.shard.messages.ready import ReadyBuilder
 
@@ -100,9 +103,13 @@ class SimulatedMembership:
             access=NodeAccess(node.name, key_of(node.name)) if secrets is not None else None,
             secrets=secrets,
         )
-        self.join_server = JoinServer(CLUSTER, core, system_document, lambda: node.wall_ms, secrets=secrets)
+        self._split_brain = SplitBrainDetector(CLUSTER, core, [], self._probe, node.die)
+        self.join_server = JoinServer(
+            CLUSTER, core, system_document, lambda: node.wall_ms, secrets=secrets, check_claim=self._split_brain.check_claim
+        )
         self._followed_version = -1
         self.loop.begin(members.keep_registered(node.wake, lambda own: system_document.send("node", own)))
+        self.loop.begin(self._split_brain.probe_silent_members())
         self.loop.begin(remove_empty_nodes(core, system_document, members.node_statuses, self._has_copies))
         self.loop.begin(keep_drained(node, lambda: members.drained, lambda: members.nodes_not_to_lead, lambda: node.clock_ms))
 
@@ -194,8 +201,13 @@ class SimulatedMembership:
             self._node.close_stream(stream)
 
     async def _introduce(self, host: str, port: int) -> JoinResponse:
-        store = self.core.liveness.store_id
-        return await introduce(self._node, NodeId(host), self._config, CLUSTER, store, self.secrets)
+        store, claim = self.core.liveness.store_id, self._split_brain.find_claim(host, port)
+        return await introduce(self._node, NodeId(host), self._config, CLUSTER, store, self.secrets, claim)
+
+    async def _probe(self, host: str, port: int) -> None:
+        introduction = introduction_of(self._config, CLUSTER, self.core.liveness.store_id, self._node.wall_ms)
+        probe = make_probe(introduction, self._split_brain.find_claim(host, port))
+        check_accepted(*await _send(self._node, NodeId(host), probe, self.secrets), host)
 
 
 async def introduce(
@@ -205,17 +217,25 @@ async def introduce(
     cluster_id: bytes,
     store: bytes,
     secrets: SimulatedSecrets | None = None,
+    claim: NameClaim | None = None,
 ) -> JoinResponse:
     """Send a node's join request to a member over the simulated network. secrets: the secrets that the node has.
 
     Raises like `cluster.node.membership.join_client.introduce_to`.
     """
+    introduction = msgspec.structs.replace(introduction_of(config, cluster_id, store, node.wall_ms), claim=claim)
+    return check_answer(*await _send(node, member, introduction, secrets), member, cluster_id)
+
+
+async def _send(
+    node: SimulatedNode, member: NodeId, introduction: Introduction, secrets: SimulatedSecrets | None
+) -> tuple[IntroductionResponse, float]:
+    """Deliver an introduction, and return the response with its latency in milliseconds. Raises Unavailable."""
     world, other, began_ms = node.world, node.world.nodes[member], node.world.now_ms
     if not world.network.reaches(node.name, member) or other.membership is None or not other.answers:
         await asyncio.sleep(POLL_S)
         raise Unavailable(f"{member} does not answer")
-    life = other.lives
-    introduction, proof = introduction_of(config, cluster_id, store, node.wall_ms), None
+    life, proof = other.lives, None
     if secrets is not None and other.membership.secrets is not None:
         introduction = msgspec.structs.replace(introduction, key=key_of(secrets.node).hex(), secrets=secrets.number)
         proof = secrets.proof(CLUSTER.hex(), other.membership.secrets)
@@ -228,7 +248,7 @@ async def introduce(
             or not world.network.reaches(node.name, member)
         ):
             raise Unavailable(f"{member} did not answer")
-    return check_answer(answering.result(), world.now_ms - began_ms, member, cluster_id)
+    return answering.result(), world.now_ms - began_ms
 
 
 async def join(

@@ -130,8 +130,9 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
     ),
     "node": Group(
         "Operating",
-        "Start, invite, drain, decommission or fence a node.",
+        "Initialize, start, invite, drain, decommission or fence a node.",
         {
+            ".node.init": "init",
             ".node.start": "start",
             ".node.invite": "invite",
             ".node.maintenance": "maintenance",

@@ -695,6 +695,7 @@ class WrongCluster(OperatorError):
     """The peer or the data directory belongs to a different cluster.
 
     found: the ID of the other cluster. If the directory belongs to a different node, it is that node's name instead.
+    contested: a node that both clusters list, if the newer cluster must stop because of it.
     """
 
 

@@ -32,7 +32,7 @@ REWORDED: Final = {
     },
     "IdentityFenced": {
         "this data directory is node {} of the cluster: start it under that name, or with an empty directory": (
-            "this data directory belongs to node {}: start the node under that name, or use an empty directory"
+            "this data directory belongs to node {}: start the node under that name, or use another directory"
         ),
         "another data directory is node {} of the cluster: an empty disk is a new node; start it under a new name, and "
         "take the old one away with `moot node decommission {}`": (
@@ -143,8 +143,8 @@ REWORDED: Final = {
         ),
         "this data directory was node {}, which was removed from the cluster for good; start with an empty data "
         "directory, under a new name": (
-            "this data directory belonged to node {}, which was permanently removed from the cluster; start with an empty "
-            "data directory and a new name"
+            "this data directory belonged to node {}, which was permanently removed from the cluster; start under a new "
+            "name in another directory"
         ),
         "node {} was stolen, and is not trusted any more": "node {} was reported as compromised and is no longer trusted",
     },

@@ -359,7 +359,7 @@ class NodeConfig:
         Choice(("off", "on", "secure")),
         "Whether the node bootstraps a new single-node cluster if `data_dir` is empty. With `secure`, the new cluster is "
         "always secure. With `on`, it is secure if other machines can reach the node and `insecure` is `off`, or if "
-        "`secrets_file` is set. Otherwise it is a plain cluster.",
+        "`secrets_file` is set. Otherwise it is a plain cluster. In production, run `moot node init` once instead.",
         change=NEW_CLUSTER,
         default="off",
     )

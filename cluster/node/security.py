@@ -140,6 +140,11 @@ class NodeSecurity:
         """
         return self._shown_unaware if self._is_unaware() else self._shown
 
+    @property
+    def shown_to_any_cluster(self) -> JoinCredentials:
+        """The credentials that accept every node with the current secrets, whatever its cluster ID and key."""
+        return self._shown_unaware
+
     def _use(self, secrets: Secrets) -> None:
         """Switch to these secrets. Connections stay open, except for client streams whose tokens are no longer valid.
 

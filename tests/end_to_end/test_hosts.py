@@ -43,7 +43,8 @@ def test_the_commands_of_the_manual_make_a_secure_cluster(machines: Hosts, tmp_p
     def run(host: str, line: str) -> str:
         return machines.run(host, copied(line), tmp_path, home)
 
-    machines.start("n1", copied("moot node start --node-id n1 --data-dir n1 --host 10.0.0.1 --init"), tmp_path, home)
+    run("n1", "moot node init --node-id n1 --data-dir n1 --host 10.0.0.1")
+    machines.start("n1", copied("moot node start --node-id n1 --data-dir n1 --host 10.0.0.1"), tmp_path, home)
     wait_until_it_serves(tmp_path / "n1.log")
     for number in (2, 3, 4):
         printed = run("n1", "moot --node-data n1 node invite")

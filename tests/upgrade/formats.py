@@ -157,6 +157,10 @@ _SINCE_6: Mapping[str, str] = {
     "Work.lost": "0.6.0: 0 from an older leader, so a worker retries at once; an older gateway ignores it",
     "Work.interrupted": "0.6.0: likewise",
 }
+_SINCE_7: Mapping[str, str] = {
+    "Introduction.claim": "0.7.0: older releases ignore it, and do not detect a second cluster",
+    "Introduction.probe": "0.7.0: older releases see a request to start, which changes nothing",
+}
 ADDED: Mapping[str, Mapping[str, str]] = {
     "0.1.0": {
         "ClusterMetadata.access": (
@@ -233,11 +237,13 @@ ADDED: Mapping[str, Mapping[str, str]] = {
         **_SINCE_4,
         **_SINCE_5,
         **_SINCE_6,
+        **_SINCE_7,
     },
-    "0.2.0": {**_SINCE_3, **_SINCE_4, **_SINCE_5, **_SINCE_6},
-    "0.3.0": {**_SINCE_4, **_SINCE_5, **_SINCE_6},
-    "0.4.0": {**_SINCE_5, **_SINCE_6},
-    "0.5.0": _SINCE_6,
+    "0.2.0": {**_SINCE_3, **_SINCE_4, **_SINCE_5, **_SINCE_6, **_SINCE_7},
+    "0.3.0": {**_SINCE_4, **_SINCE_5, **_SINCE_6, **_SINCE_7},
+    "0.4.0": {**_SINCE_5, **_SINCE_6, **_SINCE_7},
+    "0.5.0": {**_SINCE_6, **_SINCE_7},
+    "0.6.0": _SINCE_7,
 }
 """What a release does not know: the release that it needs, and how the old one does without. Names: `Type.field`, which must be
 the last one of an array; `Type`, as a member of a union; `Enum.MEMBER`; the name of a format. `*` stands for any text."""

@@ -1,5 +1,6 @@
 """`moot node`: the commands that start and administer nodes.
 
+init.py         `moot node init`
 start.py        `moot node start`
 process.py      the process of a node or supervisor: event loop, signals, exit codes
 target.py       the node or host that a command acts on

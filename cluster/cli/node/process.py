@@ -81,6 +81,19 @@ def run_supervisor(configuration: NodeConfig, *, tied: bool, removed_code: int) 
         return removed_code if code == REMOVED else code
 
 
+def initialize_node(configuration: NodeConfig) -> tuple[bytes, bool]:
+    """Create a cluster for a node, or for a machine's first process. Returns the cluster's ID, and whether it is secure."""
+    from cluster.node.membership.bootstrap import check_initializable, initialize
+    from cluster.tools.supervisor.cores import usable_cores
+    from cluster.tools.supervisor.layout import lay_out
+
+    os.umask(ONLY_OWNER)
+    with _start_failures(configuration):
+        check_initializable(configuration)
+        is_single = configuration.processes == "off"
+        return initialize(configuration if is_single else lay_out(configuration, usable_cores(), (), ())[1])
+
+
 def _become_service(configuration: NodeConfig, *, shares_log: bool) -> None:
     os.umask(ONLY_OWNER)  # for RocksDB's files, and for an archive in a local directory
     outlive_hangups()

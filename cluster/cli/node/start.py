@@ -26,7 +26,9 @@ def start(
             metavar="HOST:PEER_PORT",
         ),
     ] = None,
-    init: Annotated[bool, typer.Option("--init", help="Bootstrap a new single-node cluster.")] = False,
+    init: Annotated[
+        bool, typer.Option("--init", help="Create a single-node cluster whenever the data directory is empty.")
+    ] = False,
     secure: Annotated[
         bool, typer.Option("--secure", help="With --init, create a secure cluster even if only this machine can reach it.")
     ] = False,
@@ -58,12 +60,13 @@ def start(
 ) -> None:
     """Run a node in the foreground until SIGTERM or SIGINT.
 
-    On the first start, with an empty data directory, specify the node's cluster in exactly one of these ways:
+    A directory from `moot node init` already has a cluster. For an empty one, specify the cluster in exactly one of these ways:
 
     - --join: join a running cluster. The node tries the given nodes until one responds. It starts without replicas and receives
       some through rebalancing. A secure cluster requires an --invitation or the same secrets_file.
     - initial_nodes in moot.toml, identical on all nodes: bootstrap a new cluster of these nodes.
-    - --init: bootstrap a new single-node cluster. It is a secure cluster if other machines can reach the node.
+    - --init: run `moot node init` and start in one step. Use it only for disposable clusters, because the same command creates
+      a second cluster after the loss of a disk.
 
     Later starts need none of these, because the data directory records the cluster and its nodes. A node's address may change
     between starts. A node whose data directory was wiped is a new node and needs a new name.

@@ -33,7 +33,7 @@ def create() -> None:
     """Generate and print the secrets for a new cluster.
 
     Save the output in a file that only the nodes can read, and set `secrets_file` to it on every node. A cluster bootstrapped
-    with `moot node start --init` generates its own secrets, and distributes them through `moot node invite`.
+    with `moot node init` generates its own secrets, and distributes them through `moot node invite`.
 
     Exit codes: 0 success.
 

@@ -123,6 +123,7 @@ class AdminContext:
     leaders: calls the leader of a shard.
     handler_failures: the recent failures on this node, oldest first.
     is_store_missing: returns whether the open store has disappeared from the data directory.
+    rejected_hosts: returns the hosts that keep connecting to the peer port without authenticating.
     peer_refusals: returns the peers for which either side rejects the connection, with the reasons.
     versions, router_versions: return the protocol version of each connected member, and of each connected router.
     node_metrics: see `cluster.node.telemetry.metrics`.
@@ -155,6 +156,7 @@ class AdminContext:
     handler_failures: Reversible[HandlerFailure]
     ask_batch: Callable[[list[Operation], float], Awaitable[list[Reply]]] = no_replies
     is_store_missing: Callable[[], bool] = bool
+    rejected_hosts: Callable[[], list[str]] = list
     peer_refusals: Callable[[], Mapping[NodeId, str]] = dict
     versions: Callable[[], Mapping[NodeId, int]] = dict
     router_versions: Callable[[], Mapping[NodeId, int]] = dict

@@ -116,6 +116,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
             for each in lagging[:LAGGING_SHOWN_MAX]
         ],
         "peer_problems": [{"node_id": node, "why": why} for node, why in problems],
+        "rejected_hosts": context.rejected_hosts() if is_observer else [],
         "documents_ahead_ms": ahead_ms,
         "documents_right_in_ms": right_in_ms,
         "archive": _archive_progress(core, context.settings if is_operator else NO_ENTRIES),

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from cluster.errors import IdentityFenced
 from cluster.foundation.access import NodeAccess
-from cluster.foundation.config import NodeConfig, is_wildcard
+from cluster.foundation.config import NodeConfig, is_wildcard, split_address
 from cluster.gossip.messages import Load
 from cluster.ids import NodeId
 from cluster.node.assembly.storage import Storage
@@ -21,6 +22,7 @@ from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.bootstrap import configured_node, save_peers
 from cluster.node.membership.clone_detection import process_id
 from cluster.node.membership.cluster_file import ClusterFile
+from cluster.node.membership.data_directory import mark_fenced
 from cluster.node.membership.gossip import NodeGossip
 from cluster.node.membership.join_client import Introduce
 from cluster.node.membership.join_server import (
@@ -29,6 +31,7 @@ from cluster.node.membership.join_server import (
 )
 from cluster.node.membership.membership import Membership
 from cluster.node.membership.router_server import ROUTERS_MAX, RouterServer
+from cluster.node.membership.split_brain import SplitBrainDetector
 from cluster.node.monitoring.clock_skew import ClockSkewMonitor
 from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.node.system_document import SystemDocumentClient
@@ -81,6 +84,7 @@ class Network:
     system_document: SystemDocumentClient
     join_server: JoinServer
     router_server: RouterServer
+    split_brain: SplitBrainDetector
 
 
 def build_network(
@@ -97,12 +101,14 @@ def build_network(
     on_heartbeats: Callable[[], None],
     on_stall: Callable[[float], None],
     introduce: Introduce,
+    send_probe: Callable[[str, int], Awaitable[object]],
     load: Callable[[], Load],
     fail: Callable[[BaseException], None],
 ) -> Network:
     """Wire the core to its peers. The caller starts the transport and gossip.
 
     on_metadata, on_heartbeats, on_stall: see `NodeLoop`.
+    send_probe: see `SplitBrainDetector`.
     load: returns this node's load, for gossip.
     fail: stops the node with a fatal error.
     """
@@ -175,6 +181,12 @@ def build_network(
     routers_max = min(ROUTERS_MAX, inbound_max // len(Lane) // 2)  # half of the connections are reserved for members
     router_server = RouterServer(core, transport, security, routers_max)
     loop.on_turn.append(router_server.release_departed)
+
+    def fence(error: IdentityFenced) -> None:
+        mark_fenced(Path(config.data_dir), error)
+        fail(error)
+
+    split_brain = SplitBrainDetector(storage.cluster_id, core, list(map(split_address, config.join)), send_probe, fence)
     join_server = JoinServer(
         storage.cluster_id,
         core,
@@ -183,6 +195,7 @@ def build_network(
         secrets=security,
         has_address=not is_wildcard(config.advertised_host),
         routers=router_server,
+        check_claim=split_brain.check_claim,
     )
     return Network(
         transport=transport,
@@ -198,4 +211,5 @@ def build_network(
         system_document=system_document,
         join_server=join_server,
         router_server=router_server,
+        split_brain=split_brain,
     )

@@ -1,6 +1,7 @@
 """Cluster membership: how a node finds and joins its cluster, and tracks the other members.
 
 bootstrap.py          decides at startup whether to create, join or resume a cluster
+start_check.py        asks the peers whether this node may start
 initial_version.py    raises the log version of a new cluster
 hosts.py              infers from their addresses which nodes share a host
 credentials.py        loads or obtains the credentials of a node in a secure cluster
@@ -13,6 +14,8 @@ join_server.py        handles introductions from other nodes, and registers them
 router_server.py      attaches routers to this node
 membership.py         connects to the registered nodes, and keeps this node's registration current
 clone_detection.py    prevents two copies of a data directory from running as the same node
+split_brain.py        detects that two clusters list the same node
+name_claims.py        decides which side then stops
 address_overrides.py  tracks new node addresses that are not registered yet
 gossip.py             connects the gossip protocol to the rest of the node
 """

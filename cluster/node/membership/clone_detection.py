@@ -47,7 +47,7 @@ async def check_not_running(core: NodeCore, node: NodeId) -> None:
 def _running(node: NodeId) -> IdentityFenced:
     return IdentityFenced(
         f"node {node} is already running, and this data directory is a copy of its directory; to add this machine as another "
-        "node, start it under a new name with an empty directory",
+        "node, start it under a new name in another directory",
         node=node,
     )
 
@@ -56,7 +56,7 @@ def replaced(node: NodeId, peer: NodeId) -> IdentityFenced:
     """Return the fatal error for a process that `peer` rejects because another process has its name."""
     return IdentityFenced(
         f"{peer} knows another process as node {node}, so this data directory was copied, restored from an older state or "
-        f"emptied; if {node} is not running elsewhere, start it again; otherwise start this node under a new name with an "
-        "empty directory",
+        f"emptied; if {node} is not running elsewhere, start it again; otherwise start this node under a new name in "
+        "another directory",
         node=node,
     )

@@ -17,6 +17,7 @@ from cluster.foundation.config import InitialNode
 from cluster.foundation.durable_files import replace_file
 
 CLUSTER_FILE = "CLUSTER"
+CLUSTER_ID_BYTES = 16
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """The credentials with which a node of a secure cluster authenticates. A new node gets the secrets from one of:
 
     secrets_file   a file shared by all nodes of a new cluster, or given to a node that joins or rejoins
-    --init         generates new secrets, if other machines can reach the node or --secure is given
+    init           generates new secrets, if other machines can reach the node or --secure is given
     invitation     the cluster sends the secrets after it has registered the node
 
 After a rotation, nodes distribute the new secrets to each other; see `shared_secrets`.

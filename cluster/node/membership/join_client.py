@@ -19,7 +19,7 @@ from cluster.foundation.session.failures import error_of
 from cluster.node.core.deploy.metadata import read_metadata
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.transport.introduction import IntroductionResponse, IsNode, introduce, is_any_node
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Introduction
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Introduction, NameClaim
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 
 SLOW_ANSWER_MS = 500.0
@@ -70,19 +70,33 @@ async def introduce_to(
     *,
     shown: JoinCredentials | None = None,
     starting: bool = False,
+    claim: NameClaim | None = None,
 ) -> JoinResponse:
     """Introduce this node to another one. Raises Unavailable if that node cannot respond now, or its error if it rejects.
 
     shown: the credentials to present, or None in a plain cluster.
-    starting: see `Introduction`.
+    starting, claim: see `Introduction`.
     """
     introduction = introduction_of(config, cluster_id, store, wall_ms())
-    introduction = msgspec.structs.replace(introduction, starting=starting)
+    introduction = msgspec.structs.replace(introduction, starting=starting, claim=claim)
     if shown is not None:
         introduction = msgspec.structs.replace(introduction, key=shown.key, invitation=shown.invitation, secrets=shown.secrets)
     tls, is_node = (shown.tls, shown.is_node) if shown is not None else (None, is_any_node)
     answer, took_ms = await introduce(host, port, introduction, tls, is_node)
     return check_answer(answer, took_ms, f"{host}:{port}", cluster_id)
+
+
+async def probe(host: str, port: int, introduction: Introduction, shown: JoinCredentials | None) -> None:
+    """Send the result of `make_probe` to a node of any cluster that has the same secrets. Raises like `introduce_to`.
+
+    shown: credentials that trust only the current CA, or None in a plain cluster.
+    """
+    check_accepted(*await introduce(host, port, introduction, shown.tls if shown is not None else None), f"{host}:{port}")
+
+
+def make_probe(introduction: Introduction, claim: NameClaim | None) -> Introduction:
+    """Return a variant of an introduction that registers nothing and fetches nothing."""
+    return msgspec.structs.replace(introduction, starting=True, claim=claim, probe=True)
 
 
 def introduction_of(config: NodeConfig, cluster_id: bytes, store: bytes, now_ms: int) -> Introduction:

@@ -17,14 +17,13 @@ from cluster.foundation.config import PEER_PORT_DEFAULT
 from cluster.foundation.durable_files import replace_file, sync_directory
 from cluster.ids import NodeId
 from cluster.node.core import node_metadata
-from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
+from cluster.node.membership.cluster_file import CLUSTER_ID_BYTES, ClusterFile, store_cluster_file
 from cluster.node.membership.data_directory import RESTORING_FILE, open_directory
 from cluster.node.restore.catalog.catalog import Archive
 from cluster.node.restore.restore import Plan, Restore
 from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.shard.storage.rocks import RocksSettings
 
-CLUSTER_ID_BYTES = 16
 UNKNOWN_PLACE = ("0.0.0.0", PEER_PORT_DEFAULT, PEER_PORT_DEFAULT + 1, PEER_PORT_DEFAULT - 1)
 """A placeholder for the node's address. The node registers its real address when it starts."""
 

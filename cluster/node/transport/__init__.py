@@ -13,6 +13,7 @@ tcp_local.py       the state that all connections share
 tcp_packets.py     the kernel's packet counters for a connection
 delayed_links.py   delay injection for chaos tests on a staging cluster
 authentication.py  peer authentication in a secure cluster
+rejected_hosts.py  the hosts that keep failing to authenticate
 tcp_tls.py         TLS for peer connections
 introduction.py    the join request and its response
 gossip.py          the sockets and timer that drive the gossip state machine

@@ -88,6 +88,10 @@ class TcpPeerTransport:
         """The reason for each peer that cannot connect because it is incompatible with this node."""
         return {node: link.refusal for node, link in self._member_links() if link.refusal}
 
+    def list_rejected_hosts(self) -> list[str]:
+        """Return the hosts that keep connecting without authenticating as members of this cluster."""
+        return self._local.rejected_hosts.list_persistent(asyncio.get_running_loop().time())
+
     def require_version(self, version: int) -> None:
         """Reject peers that do not support this protocol version, including those already connected."""
         self._local.version_min = max(version, self._local.version_min)

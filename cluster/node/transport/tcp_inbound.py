@@ -173,6 +173,7 @@ class Inbound(asyncio.Protocol):
         "_closed",
         "_decoder",
         "_deliver",
+        "_host",
         "_introducing",
         "_lane",
         "_local",
@@ -191,6 +192,7 @@ class Inbound(asyncio.Protocol):
         self._decoder = FrameDecoder(HELLO_BYTES_MAX)
         self._deliver: Callable[[NodeId, Lane, bytes], None] = owner.local.events.on_frame
         self._node: NodeId | None = None
+        self._host = ""
         self._lane = Lane.LIVENESS
         self._transport: asyncio.Transport | TlsTransport | None = None
         self._tls: TlsTransport | None = None
@@ -209,6 +211,7 @@ class Inbound(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        self._host = (transport.get_extra_info("peername") or ("",))[0]
         tune(transport.get_extra_info("socket"))
         if not self._local.running:
             self.abort()
@@ -333,11 +336,12 @@ class Inbound(asyncio.Protocol):
         address = self._transport.get_extra_info("peername") if self._transport is not None else None
         who = repr(who[:NAME_LOGGED_MAX])[1:-1] or self._node or "unknown peer"  # escape untrusted input
         reason = f"{refusal.value}: {why}" if why else refusal.value
-        host = str(address and address[0])
-        is_news = refusal is not Refusal.NOT_ATTACHED and self._local.is_news("accepted", who, host, reason)
+        if refusal in (Refusal.UNPROVEN, Refusal.WRONG_CLUSTER):
+            self._local.rejected_hosts.record(self._host, asyncio.get_running_loop().time())
+        is_news = refusal is not Refusal.NOT_ATTACHED and self._local.is_news("accepted", who, self._host, reason)
         level = logging.WARNING if is_news else logging.DEBUG
         if level == logging.WARNING and self._local.proof is not None and refusal in (Refusal.UNPROVEN, Refusal.WRONG_KEY):
-            self._local.proof.refused(who, host, refusal.name)
+            self._local.proof.refused(who, self._host, refusal.name)
         _log.log(
             level,
             "closed the connection from %(peer)s at %(address)s: %(reason)s",
@@ -354,6 +358,8 @@ class Inbound(asyncio.Protocol):
             self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        if not self._closed and self.is_silent and self._tls is not None and self._transport is self._tls:
+            self._local.rejected_hosts.record(self._host, asyncio.get_running_loop().time())  # it distrusts this node
         self._end()
 
     def _end(self) -> None:

@@ -14,6 +14,7 @@ from cluster.ids import NodeId
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.transport.peer import LaneBounds, PeerCounters, PeerEvents
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello
+from cluster.node.transport.rejected_hosts import RejectedHosts
 
 if TYPE_CHECKING:
     from cluster.node.transport.authentication import PeerAuthenticator
@@ -69,6 +70,7 @@ class LocalEnd:
     process: str = ""
     processes: dict[NodeId, str] = field(default_factory=dict)
     delayed_links: DelayedLinks | None = None
+    rejected_hosts: RejectedHosts = field(default_factory=RejectedHosts)
     _logged: dict[tuple[str, ...], float] = field(default_factory=dict)
     _unflushed: list[Flushable] = field(default_factory=list)
     _dials: itertools.count[int] = field(default_factory=lambda: itertools.count(1))

@@ -75,13 +75,13 @@ NEXT_STEPS: Final = {
     "STORAGE_FULL": "free up disk space on that node, then retry",
     "OUTCOME_UNKNOWN": "read the current state before you retry",
     "DIRECTORY_IN_USE": "another process is using this directory: stop it first",
-    "WRONG_CLUSTER": "give the node an empty data_dir, or the one that belongs to this cluster",
+    "WRONG_CLUSTER": "correct node_id, data_dir, join or initial_nodes; keep existing data, which may be the only copy",
     "IDENTITY_FENCED": (
-        "start the node under a new name, in an empty directory; if the node with the old name is permanently lost, remove "
-        "it: moot node decommission"
+        "keep existing data, which may be the only copy; start the node under a new name, in another directory, with --join; "
+        "if the node with the old name is permanently lost, remove it: moot node decommission"
     ),
     "NODE_REMOVED": (
-        "start the node under a new name, in an empty directory, with --join; if a recovery removed the node, keep its old "
+        "start the node under a new name, in another directory, with --join; if a recovery removed the node, keep its old "
         "data_dir, which may have the last copy of some commands"
     ),
     "INVITATION_INVALID": "create a new invitation on any node of the cluster: moot node invite",

@@ -57,6 +57,7 @@ def findings(model: ClusterModel, now_ms: int) -> list[Finding]:
         *_redundancy(model),
         *_stored_data(model),
         *_secrets(data),
+        *_report_rejected_hosts(model),
         *_time(data),
         *archive_findings(data["archive"]),
         *_expiries(data["expiries"], now_ms),
@@ -119,6 +120,18 @@ def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:
 
 
 # -- security --------------------------------------------------------------------------------------------------------
+
+
+def _report_rejected_hosts(model: ClusterModel) -> Iterator[Finding]:
+    # A node that created a second cluster is alone in it. In a larger cluster, an error would let any host block maintenance.
+    severity = "error" if len(model.nodes) == 1 else "warning"
+    for node, hosts in model.data.get("rejected_hosts", {}).items():
+        text = f"{node}: peer connections from {', '.join(hosts)} keep failing to authenticate as members of this cluster"
+        next_step = (
+            f"if {node} belonged to their cluster before it lost its disk, stop it, and join that cluster under a new name; "
+            "otherwise stop those processes, or correct their settings"
+        )
+        yield finding(severity, "peers", text, next_step)
 
 
 def _secrets(data: dict[str, Any]) -> Iterator[Finding]:

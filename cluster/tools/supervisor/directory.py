@@ -87,7 +87,7 @@ class MachineDirectory:
         if self.used and not self.members():
             raise StorageDamaged(
                 f"the data directories of all processes are missing from {self.path}; restore them, or start under a new name "
-                "with an empty data_dir",
+                "with another data_dir",
                 path=str(self.path),
             )
         owners = {Path(each.data_dir): each.node_id for each in processes.values()}

@@ -7,12 +7,14 @@ import contextlib
 import errno
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.security.invitation import Invitation
-from cluster.node.membership import bootstrap as bootstrap_module
+from cluster.node.admin import secrets as admin
+from cluster.node.membership import start_check
 from cluster.node.membership.bootstrap import Bootstrap, bootstrap
 from cluster.node.node import Node
 from cluster.node.security import NodeSecurity
@@ -46,7 +48,7 @@ async def a_cluster(folder: Path, **settings: Any) -> AsyncIterator[tuple[Node, 
     await node.start()
     try:
         await comes(lambda: bool(node.core.metadata.current.nodes) and bool(known(node, "n1").directory))
-        with patch.object(bootstrap_module, "CHECK_S", 20.0):  # it answers, also if this process stands still for a moment
+        with patch.object(start_check, "CHECK_S", 20.0):  # it answers, also if this process stands still for a moment
             yield node, f"127.0.0.1:{ports[1]}"
     finally:
         await node.stop()
@@ -84,6 +86,16 @@ async def invite(node: Node, expires_ms: int = FAR_MS, made_with: bytes = b"") -
 def secrets_of(node: Node) -> NodeSecurity:
     assert node._security is not None
     return node._security
+
+
+def context_of(node: Node) -> Any:
+    return SimpleNamespace(
+        core=node.core, security=secrets_of(node).admin, system_document=node.network.system_document, nodes=list
+    )
+
+
+async def rotate(node: Node, *, stolen: bool) -> int:
+    return await admin.replace_secrets(context_of(node), 1_000, {"stolen": stolen, "reason": ""})
 
 
 def no_room(*_: object, **__: object) -> None:

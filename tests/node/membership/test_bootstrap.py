@@ -29,8 +29,7 @@ from cluster.foundation.config import InitialNode, NodeConfig
 from cluster.foundation.session.failures import error_of
 from cluster.ids import NodeId
 from cluster.node.core import node_metadata
-from cluster.node.membership import bootstrap as bootstrap_module
-from cluster.node.membership import join_client
+from cluster.node.membership import join_client, start_check
 from cluster.node.membership.bootstrap import bootstrap, cluster_id_of, save_peers
 from cluster.node.membership.cluster_file import CLUSTER_FILE, ClusterFile, load_cluster_file
 from cluster.node.membership.data_directory import IDENTITY_FILE, STORE, claim, identity_for_joining, load_directory_identity
@@ -54,7 +53,7 @@ async def standing(node: Node, name: str, *wanted: MembershipState) -> None:
 
 
 async def test_an_empty_directory_without_a_bootstrap_option_explains_what_to_do(tmp_path: Path) -> None:
-    with pytest.raises(ConfigurationInvalid, match=r"--join HOST:PEER_PORT.*--init"):
+    with pytest.raises(ConfigurationInvalid, match=r"--join HOST:PEER_PORT.*moot node init"):
         await bootstrap(configured(tmp_path / "d"))
     assert not (tmp_path / "d" / STORE).exists()
 
@@ -218,7 +217,7 @@ async def test_a_wiped_initial_node_is_refused_before_it_stores_anything(tmp_pat
     settings: dict[str, Any] = {"initial_nodes": listed, "replication_factor": 1, **STEADY}
     n1, n2 = (Node(configured(tmp_path / name, name, own, **settings)) for name, own in ports.items())
     async with contextlib.AsyncExitStack() as running:
-        running.enter_context(patch.object(bootstrap_module, "CHECK_S", 20.0))
+        running.enter_context(patch.object(start_check, "CHECK_S", 20.0))
         for node in (n1, n2):
             await node.start()
             running.push_async_callback(node.stop)

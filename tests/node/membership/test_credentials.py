@@ -39,11 +39,11 @@ from cluster.foundation.security.tokens import TokenSigner
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 from cluster.node.admin.access import create_invitation
-from cluster.node.membership.bootstrap import most_agreed
 from cluster.node.membership.credentials import load_credentials, newest_credentials, read_invitation
 from cluster.node.membership.data_directory import SECRETS
 from cluster.node.membership.join_client import JoinCredentials, JoinResponse, introduce_to
 from cluster.node.membership.join_server import wall_ms
+from cluster.node.membership.start_check import most_agreed
 from cluster.node.node import Node
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.tools.local.ports import choose_ports

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,19 +18,9 @@ from cluster.node.membership import bootstrap
 from cluster.node.membership.credentials import newest_credentials
 from cluster.node.node import Node
 from cluster.tools.local.ports import choose_ports
-from tests.node.membership.founding import a_cluster, boot, comes, configured, invite, no_room, secrets_of
+from tests.node.membership.founding import a_cluster, boot, comes, configured, context_of, invite, no_room, rotate, secrets_of
 
 pytestmark = pytest.mark.slow
-
-
-def context_of(node: Node) -> Any:
-    return SimpleNamespace(
-        core=node.core, security=secrets_of(node).admin, system_document=node.network.system_document, nodes=list
-    )
-
-
-async def rotate(node: Node, *, stolen: bool) -> int:
-    return await admin.replace_secrets(context_of(node), 1_000, {"stolen": stolen, "reason": ""})
 
 
 async def test_the_rotation_is_durable_before_the_new_secrets_are(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -117,7 +117,7 @@ class Fenced(Struct, frozen=True, array_like=True, tag=3):
         return (
             f"node {node} was declared permanently lost, according to {teller}, and its shards were recovered without it; "
             "data that only this node has is no longer in the cluster: keep its data directory if you may need that data, "
-            "and start the node with an empty directory under a new name"
+            "and start the node under a new name in another directory"
         )
 
 

@@ -1,0 +1,56 @@
+"""Combines the ways to start a node. Nodes that can authenticate each other never go on serving as two clusters."""
+
+import asyncio
+import re
+
+import pytest
+
+from cluster.cli.output import failure_of
+from tests.node.membership.founding import comes
+from tests.node.membership.starts import ORIGINS, Machines, generate_plan
+from tests.seeds import share
+
+pytestmark = pytest.mark.slow
+
+SAMPLE_S = 0.1
+SAMPLES = 300
+CLEAN_SAMPLES = 15
+"""The invariant must hold for several election timeouts in a row, in which a second cluster would become ready."""
+
+
+async def assert_one_cluster(machines, plan):
+    clean = 0
+    for _ in range(SAMPLES):
+        clean = 0 if machines.find_splits() else clean + 1
+        if clean == CLEAN_SAMPLES:
+            return
+        await asyncio.sleep(SAMPLE_S)
+    pytest.fail(f"{machines.find_splits()} serve as two clusters after {plan}")
+
+
+@pytest.mark.parametrize("seed", share(range(120), 9))
+async def test_nodes_never_go_on_serving_as_two_clusters(tmp_path, seed):
+    plan = generate_plan(seed)
+    async with Machines(tmp_path, plan.security) as machines:
+        await machines.create(plan.origin)
+        await machines.stop(*ORIGINS[plan.origin])
+        for start in plan.starts:
+            if start.directory == "foreign":
+                await machines.create_foreign(start.name)
+
+        survivors = set()
+        for start in plan.starts:
+            await machines.start(start)
+            await machines.settle(start.name)
+            if start.directory == "own" and start.name in machines.running:
+                survivors.add(start.name)
+        await assert_one_cluster(machines, plan)
+
+        if len(survivors) > 1:
+            await comes(lambda: survivors <= {*machines.ready, *machines.errors})
+            assert survivors.isdisjoint(machines.errors), f"a majority of the existing cluster keeps serving after {plan}"
+        for start in plan.starts:
+            if start.directory != "empty" and (error := machines.errors.get(start.name)):
+                advice = f"{error.message} {failure_of(error).next_step}"
+                assert not re.search("an empty|wipe", advice), f"{start.name} may have the only copy after {plan}"
+                assert (tmp_path / start.directory / start.name / "store" / "CURRENT").exists()
