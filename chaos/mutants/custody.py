@@ -28,7 +28,6 @@ from cluster.raft.log import Log
 from cluster.shard.apply.applier import Applier
 from cluster.shard.apply.task import Task
 from cluster.shard.files.state import Files
-from cluster.shard.map.map import Shard
 from cluster.shard.messages.copies import Label
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
@@ -89,7 +88,7 @@ def _covered_if(patch: Patch, is_enough: Callable[[Custody, list[set[NodeId]]], 
     real = Custody.is_covered
 
     def is_covered(keeper: Custody, labels: Iterable[Label], *, is_blocking: bool) -> bool:
-        covering = [keeper._witnesses.covering(*part) for part in keeper._witnesses.parts(labels)]
+        covering = [keeper._witnesses.covering(part) for _, part in keeper._witnesses.parts(labels)]
         return is_enough(keeper, covering) or real(keeper, labels, is_blocking=is_blocking)
 
     patch.set(Custody, "is_covered", is_covered)
@@ -124,8 +123,9 @@ def one_covered_range_enough(patch: Patch) -> None:
 
 @mutant("any running replica on the same node replaces a retired copy, whatever it holds", RECOVERIES)
 def own_replica_always_covers(patch: Patch) -> None:
-    def covering(asked: Witnesses, shard: Shard, label: Label) -> set[NodeId]:
-        return set(real(asked, shard, label)) | ({asked._context.node} if shard.shard in asked._context.replicas else set())
+    def covering(asked: Witnesses, label: Label) -> set[NodeId]:
+        ((shard, _),) = asked.parts([label])
+        return set(real(asked, label)) | ({asked._context.node} if shard.shard in asked._context.replicas else set())
 
     real = patch.set(Witnesses, "covering", covering)
 
@@ -218,7 +218,7 @@ def thaw_deletes_checkpoint(patch: Patch) -> None:
     _with("write stall_history write move lose_node wait wait wait wait", expiring=True),
 )
 def expires_while_degraded(patch: Patch) -> None:
-    patch.set(Witnesses, "responding", lambda asked, shard, label: {NodeId(f"n{each}") for each in range(9)})
+    patch.set(Witnesses, "responding", lambda asked, label: {NodeId(f"n{each}") for each in range(9)})
 
 
 @mutant("a copy expires as soon as its range is healthy", STALLED_HISTORY)

@@ -21,6 +21,7 @@ class Note(Document, version={}):
     gate = anyone
     text: str = field.public("")
 """
+UNPINNED = "0.5"
 PIN = f'# moot: edition = "{NEWEST}"\n'
 
 
@@ -29,7 +30,8 @@ async def test_spaces_get_an_edition_that_the_cluster_has_and_keep_it(tmp_path, 
     live = MixedCluster(tmp_path / "cluster", 1, shards=1)
     live.code, live.patch = code, monkeypatch
     (node,) = live.nodes
-    earlier = release.version.removesuffix(".0")
+    its_newest = release.version.removesuffix(".0")
+    earlier = min(its_newest, UNPINNED)
 
     async def moot(*words):
         return await asyncio.to_thread(called, "space", *words, "--json", "--address", live.addresses[0], cwd=tmp_path)
@@ -52,8 +54,9 @@ async def test_spaces_get_an_edition_that_the_cluster_has_and_keep_it(tmp_path, 
     async with live:
         assert (await deploy("old", NOTE.format(1), "--check")).json["edition"] == earlier
         assert await edition_after("old", NOTE.format(1)) == earlier
-        too_new = await deploy("old", PIN + NOTE.format(2))
-        assert (too_new.code, f"pins edition {NEWEST}" in too_new.json["error"]["message"]) == (Exit.REFUSED, True)
+        if its_newest != NEWEST:
+            too_new = await deploy("old", PIN + NOTE.format(2))
+            assert (too_new.code, f"pins edition {NEWEST}" in too_new.json["error"]["message"]) == (Exit.REFUSED, True)
 
         await live.stop(node)
         live.code = None
@@ -64,8 +67,8 @@ async def test_spaces_get_an_edition_that_the_cluster_has_and_keep_it(tmp_path, 
         assert await edition_of_files("old", NOTE.format(3)) == earlier
         checked = await moot("check", "old")
         assert (checked.code, checked.json["from"], checked.json["to"]) == (Exit.DONE, earlier, NEWEST)
-        assert await edition_after("new", NOTE.format(1)) == "0.5"
-        assert await edition_of_files("newer", NOTE.format(1)) == "0.5"
+        assert await edition_after("new", NOTE.format(1)) == UNPINNED
+        assert await edition_of_files("newer", NOTE.format(1)) == UNPINNED
 
         (tmp_path / "pyproject.toml").write_text(f'[tool.moot]\nedition = "{NEWEST}"\n')
         assert await edition_after("old", NOTE.format(3)) == NEWEST, "only the pin has changed"

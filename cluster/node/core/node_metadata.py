@@ -373,7 +373,7 @@ def forget_aside(batch: Batch, one: RelocatedCopyRecord) -> None:
 
 
 def _aside_key(one: RelocatedCopyRecord) -> bytes:
-    """Return the key of a copy's metadata. Release 0.4 sees only the copy in the place that it knows."""
+    """Return the key of a copy's metadata. The copy in a shard's first place has the key that release 0.4 stored."""
     if one.place == keys.aside(one.shard):
         return _ASIDE + one.shard.to_bytes(4, "big")
     return _FURTHER_ASIDE + one.place.to_bytes(4, "big")

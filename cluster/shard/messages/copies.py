@@ -34,8 +34,8 @@ class Label(Struct, frozen=True, array_like=True):
 class CopyQuery(Struct, frozen=True, array_like=True, tag=84):
     """A query to a voter about its copy of a shard.
 
-    end: the end of the shard's hash range, according to the sender's shard map.
-    label: the data that the sender would like to destroy. Release 0.4 neither sends nor reads it.
+    replica, end: the voter and the end of the shard's hash range, according to the sender's shard map. Unused.
+    label: the data that the sender would like to destroy. A query without one gets no response.
     """
 
     shard: ShardId
@@ -47,7 +47,7 @@ class CopyQuery(Struct, frozen=True, array_like=True, tag=84):
 class CopyReply(Struct, frozen=True, array_like=True, tag=85):
     """The response to a `CopyQuery`. A replica sends none while it is damaged or still expects data.
 
-    has_history: whether it has the whole command history. If not, it has asked its peers for the rest in vain.
+    has_history: whether it has the whole command history. Unused.
     covers: whether it has everything that the query's label describes.
     """
 
@@ -58,8 +58,6 @@ class CopyReply(Struct, frozen=True, array_like=True, tag=85):
 
 class RetiredHistoryPull(Struct, frozen=True, array_like=True, tag=86):
     """A replica's request for the history rows of the entries in (first, last] from the retired copy that has `label`.
-
-    It only ever responds to a query with a label, so no node of release 0.4 receives it.
 
     after: the stored name after which the rows start.
     committed: the replica's commit position, if the copy should first apply the entries that this proves to be committed.

@@ -85,7 +85,7 @@ class FilesQuery(Struct, frozen=True, array_like=True, tag=65):
 class FilesReply(Struct, frozen=True, array_like=True, tag=66):
     """A node's confirmation that it has all files that a shard's documents reference. It is sent once the files are durable.
 
-    healthy_at: the last entry that its replica has applied, or 0 if a fault prevents it from leading. None from release 0.4.
+    healthy_at: the last entry that its replica has applied, or 0 if a fault prevents it from leading.
     """
 
     shard: ShardId

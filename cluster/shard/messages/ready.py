@@ -222,7 +222,7 @@ class ArchivedItem(Struct, frozen=True, array_like=True, tag=52):
 
     With no shards, the message only identifies the sender's archive.
 
-    archive: the ID of the sender's archive. Empty while it is unknown, and from releases before 0.4.
+    archive: the ID of the sender's archive. Empty while it is unknown.
     """
 
     shards: list[tuple[ShardId, ArchiveProgress]]

@@ -8,7 +8,7 @@ A document may also keep one message in flight for as long as its clients supply
 one is acknowledged. To keep such a chain short, each ordinary command of a document takes `ORDINARY_HOPS` off the next long
 chain that passes through that document.
 
-Invariant: no decision depends on this data. An eviction, a new leader or a node of release 0.4 only restarts a count.
+Invariant: no decision depends on this data. An eviction or a new leader only restarts a count.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ from cluster.raft.lineage import TIMELINE_MAX
 from cluster.shard.model.decoders import of_json
 
 PUBLIC: Final = "*"
-"""The suffix of an aggregate's name that selects its public feed. Leaders before 0.5 find no such aggregate, and fail."""
+"""The suffix of an aggregate's name that selects its public feed."""
 
 ChangeKey = tuple[int, str, bool]
 """The log index of a document's last change, its key, and whether it contributes to the aggregate or is masked."""

@@ -146,7 +146,7 @@ def aside(shard: ShardId) -> ShardId:
 
 
 def free_aside(shard: ShardId, used: Container[ShardId]) -> ShardId:
-    """Return an unused storage ID for a retired copy. It is `aside(shard)` if possible, the only one that release 0.4 reads."""
+    """Return an unused storage ID for a retired copy. It is `aside(shard)` if possible."""
     further = map(ShardId, range(SHARD_MAX - 1, _ASIDE, -1))
     return next(place for place in chain([aside(shard)], further) if place not in used)
 

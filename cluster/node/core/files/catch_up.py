@@ -55,7 +55,7 @@ class FileCatchUpTracker:
     def _has_confirmed(self, replica: ShardReplica, node: NodeId, index: LogIndex, now_ms: float) -> bool:
         name = (replica.id, node)
         at_ms, reply = self._replies.get(name, (-math.inf, FilesReply(replica.id)))
-        if now_ms - at_ms < KNOWN_MS and (reply.healthy_at is None or reply.healthy_at >= index):
+        if now_ms - at_ms < KNOWN_MS and reply.healthy_at is not None and reply.healthy_at >= index:
             self._asked_ms.pop(name, None)
             return True
         self._replies.pop(name, None)

@@ -63,7 +63,6 @@ def _too_large(item: AnswerItem, size: int) -> AnswerItem:
     """Replace a response that fits no frame with a final error. A dropped frame would be requested again without end."""
     message = f"the response has {size} bytes, but nodes exchange at most {FRAME_BYTES_MAX}; request less data"
     failure = failure_of(TooLarge(message, limit="answer_bytes_max"))
-    # Release 0.4 ignores the failure in a watch group's delta. The unknown start position makes it reopen the watches.
     deltas = [Delta(delta.watch, 0, -1, delta.epoch, delta.index, failure=failure) for delta in item.deltas]
     return AnswerItem(item.stream, deltas, [Reply(reply.id, failure=failure) for reply in item.replies])
 

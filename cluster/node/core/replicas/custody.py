@@ -38,7 +38,7 @@ from cluster.shard.messages.copies import Label
 
 RECOVERED = "it was removed by a recovery"
 REMOVED = "it was removed from its shard"
-"""Reasons for `ReplicaRecord.why`. Release 0.4 compares them after a rollback."""
+"""Reasons for `ReplicaRecord.why`."""
 KEPT_MS = 7 * 24 * 3_600_000
 SAVE_EVERY_MS = 600_000
 """How often the healthy time of a copy is stored. A restart loses the rest, which only delays the copy's expiry."""
@@ -105,7 +105,7 @@ class Custody:
         wanted = self._replication_factor
         if is_blocking:
             wanted = wanted // 2 + 1
-        covering = [self._witnesses.covering(*part) for part in self._witnesses.parts(labels)]
+        covering = [self._witnesses.covering(part) for _, part in self._witnesses.parts(labels)]
         return all(self._context.node in nodes or len(nodes) >= wanted for nodes in covering)
 
     def begin_round(self, now_ms: float) -> None:
@@ -115,7 +115,7 @@ class Custody:
         remaining: list[Label] = []
         for place, record in self._aside.retired():
             labels = self._labels(place, record)
-            responding = [self._witnesses.responding(*part) for part in self._witnesses.parts(labels)]
+            responding = [self._witnesses.responding(part) for _, part in self._witnesses.parts(labels)]
             if is_healthy := all(len(nodes) >= self._replication_factor for nodes in responding):
                 self._unsaved_ms[place] += passed_ms
             if not self._collect(place, record, is_given_up=is_healthy and self._left_ms(place, record) <= 0):

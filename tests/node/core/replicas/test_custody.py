@@ -103,7 +103,6 @@ def test_a_node_keeps_any_number_of_copies_of_a_shard_across_restarts(monkeypatc
         move(world, None, node.name)
         restart(node)
     places = list(node_metadata.aside(node.engine))
-    assert keys.aside(SHARD) in places, "release 0.4 finds the first copy after a rollback"
     assert sorted(commands(node, place) for place in places) == [2, 3, 4, 5]
     monkeypatch.undo()
     world.run_until(lambda: not copies(node), 5_000)

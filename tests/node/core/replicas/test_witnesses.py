@@ -3,7 +3,6 @@
 from unittest.mock import Mock
 
 import pytest
-from msgspec.structs import replace
 
 from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.replicas.custody import Custody
@@ -11,28 +10,23 @@ from cluster.node.core.replicas.witnesses import Witnesses
 from cluster.raft.messages import Configuration
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import MapState, Placement, Shard, ShardMap
-from cluster.shard.map.recoveries import IDS_SKIPPED
 from cluster.shard.messages.copies import CopyQuery, CopyReply, Label
 from cluster.shard.recovery.surveys import NO_GAP
 
 LABEL = Label(100, HASH_SPACE, 100, line=0, index=5, term=2, history_through=5, history_gap=NO_GAP, is_intact=True)
 """The label of shard 2. A recovery has reverted the map, so shard 1 now owns its first hashes, and shard 3 the others."""
-RESPONSES = {
-    "Y": lambda query: CopyReply(query, has_history=True, covers=True),
-    "N": lambda query: CopyReply(query, has_history=True, covers=False),
-    "O": lambda query: CopyReply(replace(query, label=None), has_history=True),
-    "G": lambda query: CopyReply(replace(query, label=None), has_history=False),
-}
-"""A voter covers the label (Y) or does not (N). A voter of release 0.4 has the whole history (O) or a gap (G)."""
 
 
 class Node:
-    """A node with one retired copy and no replica. Each string has a letter for each voter of a shard, or "-" for silence."""
+    """A node with one retired copy and no replica.
 
-    def __init__(self, lower, upper="YYY", *, label=LABEL, first_id=1, is_full=False, is_moving=False):
+    Each string has a letter for each voter of a shard, which covers the label (Y), does not (N), or is silent (-).
+    """
+
+    def __init__(self, lower, upper="YYY", *, is_full=False, is_moving=False):
         self.letters = {1: lower, 3: upper}
         voters = {
-            shard: tuple(Placement(first_id + number, f"n{number}") for number in range(len(letters)))
+            shard: tuple(Placement(1 + number, f"n{number}") for number in range(len(letters)))
             for shard, letters in self.letters.items()
         }
         shards = Shard(0, 0, 0, 1, voters[1]), Shard(1, 0, 200, 1, voters[1]), Shard(3, 200, HASH_SPACE, 1, voters[3])
@@ -40,7 +34,7 @@ class Node:
         context.routing.map = ShardMap(MapState(1, 9, shards))
         context.metadata.current.placement.replication_factor = 3
         record = ReplicaRecord(
-            Shard(2, 100, HASH_SPACE, 1, ()), 0, 5, Configuration(()), 2, lost=5, reserve=True, labels=(label,)
+            Shard(2, 100, HASH_SPACE, 1, ()), 0, 5, Configuration(()), 2, lost=5, reserve=True, labels=(LABEL,)
         )
         self.aside = Mock(retired=lambda: [(2, record)], is_moving=lambda shard: is_moving, lacks_room=is_full)
         self.witnesses = Witnesses(context, Mock(), Mock(), Mock())
@@ -50,7 +44,7 @@ class Node:
     def destroys_after_a_round(self):
         for (node, query), _ in self.context.turn.send_now.call_args_list:
             if (letter := self.letters[query.shard][int(node[1])]) != "-":
-                self.witnesses.on_reply(node, RESPONSES[letter](query), 0)
+                self.witnesses.on_reply(node, CopyReply(query, has_history=True, covers=letter == "Y"), 0)
         self.context.turn.reset_mock()
         self.custody.begin_round(0)
         return self.aside.destroy.called
@@ -68,13 +62,6 @@ CASES = {
     "a minority despite that full disk": (("YN-",), {"is_full": True, "is_moving": True}, False),
     "a full disk alone": (("YY-",), {"is_full": True}, False),
     "a replacement alone": (("YY-",), {"is_moving": True}, False),
-    "voters of release 0.4": (("OOO",), {}, True),
-    "voters of both releases": (("YOO",), {}, True),
-    "an older voter with a gap": (("OOG",), {}, False),
-    "older voters beside a silent one": (("OOO-",), {}, False),
-    "older voters beside a lagging one": (("OOON",), {}, False),
-    "older voters of a recovered shard": (("OOO",), {"first_id": IDS_SKIPPED}, False),
-    "older voters and a label from a later timeline": (("OOO",), {"label": replace(LABEL, line=7)}, False),
 }
 
 
@@ -94,12 +81,12 @@ def test_responses_of_different_rounds_do_not_add_up():
 
 @pytest.mark.parametrize("has_leader", [False, True])
 def test_a_replica_is_a_witness_again_after_an_abandoned_recovery(has_leader, monkeypatch):
-    for name in ("is_unsettled", "is_faulty"):
-        monkeypatch.setattr(f"{Witnesses.__module__}.{name}", lambda replica: False)
+    for name in ("is_unsettled", "is_faulty", "has_entries", "covers"):
+        monkeypatch.setattr(f"{Witnesses.__module__}.{name}", lambda *args, **options: False)
     replica = Mock(replica=1, cache=Mock(interval=(0, HASH_SPACE)), stored=Mock(expects_history=False))
     replica.raft.leader = 1 if has_leader else None
     context = Mock(replicas={1: replica})
     witnesses = Witnesses(context, Mock(), Mock(narrowing={}), Mock())
     witnesses.is_ending = lambda shard, timeline: True
-    witnesses.on_query("n1", CopyQuery(1, 1, HASH_SPACE), 0)
+    witnesses.on_query("n1", CopyQuery(1, 1, HASH_SPACE, LABEL), 0)
     assert context.turn.send_when_durable.called == has_leader
