@@ -264,7 +264,7 @@ class NodeConfig:
         _ADDRESS,
         "The address on which the node listens for peers (the other nodes). The default accepts only peers on the same "
         "machine, because a plain cluster does not authenticate peers. To accept peers on other machines, set a network "
-        "address.",
+        "address, 0.0.0.0 for all IPv4 addresses, or :: for all IPv6 and IPv4 addresses.",
         default="127.0.0.1",
     )
     client_host: str = _setting(

@@ -13,5 +13,6 @@ messages.py        the gRPC wire protocol: length-prefixed messages, headers, ti
 status.py          gRPC status codes
 link.py            the adapter between a connection and an asyncio transport
 listening.py       closing a listener without leaking a connection that was just accepted
+dual_stack.py      listeners that accept both IPv6 and IPv4
 chunked_writes.py  a transport that writes to the sockets of unauthenticated clients in small chunks
 """

@@ -18,7 +18,8 @@ class Http2Limits:
     frame_bytes_max: the payload of one received frame.
     header_block_bytes_max: one compressed header block, across all its frames.
     continuations_max: the CONTINUATION frames of one header block.
-    header_list_bytes_max: the decoded headers of one request, as RFC 9113 section 6.5.2 counts them.
+    header_list_bytes_max: the decoded headers of one request, as RFC 9113 section 6.5.2 counts them. It fits the largest
+        token and 8 KiB of other headers.
     stream_window_bytes: the initial flow-control window of a stream.
     unread_bytes_max: received data that the application has not read, across all streams. The stream that exceeds it is reset.
     unsent_bytes_max: data that is blocked by flow control or the socket. Above it, the connection is closed.
@@ -42,7 +43,7 @@ class Http2Limits:
     frame_bytes_max: int = 64 * 1024
     header_block_bytes_max: int = 32 * 1024
     continuations_max: int = 16
-    header_list_bytes_max: int = 16 * 1024
+    header_list_bytes_max: int = 24 * 1024
     stream_window_bytes: int = 1024 * 1024
     unread_bytes_max: int = 64 * 1024 * 1024
     unsent_bytes_max: int = 64 * 1024 * 1024

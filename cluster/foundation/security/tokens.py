@@ -41,8 +41,8 @@ if TYPE_CHECKING:
 
 ALGORITHM: Final = "EdDSA"
 KEY_ID_CHARACTERS: Final = 16
-TOKEN_BYTES_MAX: Final = 8192
-"""The maximum size of any token. External issuers may include all of a user's groups and roles."""
+TOKEN_BYTES_MAX: Final = 16 * 1024
+"""The maximum size of any token. Microsoft Entra includes up to 200 group IDs, which alone take 10,400 bytes."""
 SIGNED_BYTES_MAX: Final = 4096
 """The maximum size of a token that the cluster signs."""
 LEEWAY_S: Final = 10

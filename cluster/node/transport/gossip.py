@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
+from cluster.foundation.http2.dual_stack import MAPPED_PREFIX, create_server, is_dual_stack, unmapped
 from cluster.foundation.http2.listening import stop_listening
 from cluster.foundation.logs import log_event
 from cluster.gossip.core import Gossip
@@ -137,9 +138,9 @@ class GossipTransport:
         """Start listening and gossiping. Raises OSError if the address is in use, leaving nothing running."""
         assert self._server is None, "started twice"
         sock = await bind_udp(self.host, self.port)
-        self._resolver.family = sock.family
+        self._resolver.family = socket.AF_UNSPEC if is_dual_stack(self.host) else sock.family
         try:
-            self._server = await asyncio.start_server(self._serve, self.host, self.port, limit=self._stream_bytes_max)
+            self._server = await create_server(self._accept, self.host, self.port)
             self._udp, _ = await asyncio.get_running_loop().create_datagram_endpoint(lambda: _Datagrams(self), sock=sock)
         except OSError:
             sock.close()
@@ -312,6 +313,9 @@ class GossipTransport:
         else:
             self.step(StreamFailed(request.request))
 
+    def _accept(self) -> asyncio.StreamReaderProtocol:
+        return asyncio.StreamReaderProtocol(asyncio.StreamReader(self._stream_bytes_max), self._serve)
+
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if self._server is None or len(self._streams) >= STREAMS_ACCEPTED_MAX:
             self.counters.streams_refused += 1
@@ -322,7 +326,7 @@ class GossipTransport:
         self._streams[stream] = (writer, b"")
         source = None
         with contextlib.suppress(AttributeError):  # uvloop raises it once the connection is lost
-            source = writer.get_extra_info("peername")
+            source = unmapped(writer.get_extra_info("peername"))
         try:
             async with asyncio.timeout(STREAM_TIMEOUT_MS / 1000):
                 question = await _read_frame(reader, self._stream_bytes_max)
@@ -354,7 +358,8 @@ class _Datagrams(asyncio.DatagramProtocol):
         self._owner = owner
 
     def datagram_received(self, data: bytes, addr: tuple[str | object, int]) -> None:
-        self._owner.on_datagram((str(addr[0]), addr[1]), data)
+        if (source := unmapped(addr)) is not None:
+            self._owner.on_datagram(source, data)
 
 
 class _Resolver:
@@ -364,6 +369,7 @@ class _Resolver:
 
     def __init__(self) -> None:
         self.family: int = socket.AF_INET
+        """The family that the socket can send to, or AF_UNSPEC for both."""
         self.tasks: set[asyncio.Task[None]] = set()
         self._known: dict[str, tuple[str | None, int]] = {}
         """Host -> (address, expiry time). The address is None until it is resolved."""
@@ -377,7 +383,7 @@ class _Resolver:
             self._known.clear()
         literal = _family_of(host)
         if literal is not None:
-            address = host if literal == self.family else None  # uvloop raises an error for the other family
+            address = self._destination(literal, host)
             self._known[host] = (address, FOREVER_MS)
             return address
         former = known[0] if known is not None else None
@@ -394,7 +400,13 @@ class _Resolver:
             _log.info("cannot resolve gossip host %(host)s: %(why)s", log_event("gossip_host_unknown", host=host, why=error))
             self._known[host] = (former, clock_ms() + STREAM_TIMEOUT_MS)
             return
-        self._known[host] = (cast(str, found[0][4][0]), clock_ms() + RESOLVED_MS)
+        family, _, _, _, address = next((each for each in found if each[0] == socket.AF_INET6), found[0])
+        self._known[host] = (self._destination(family, cast(str, address[0])), clock_ms() + RESOLVED_MS)
+
+    def _destination(self, family: int, address: str) -> str | None:
+        if self.family == socket.AF_UNSPEC:
+            return MAPPED_PREFIX + address if family == socket.AF_INET else address
+        return address if family == self.family else None  # uvloop raises an error for the other family
 
 
 async def bind_udp(host: str, port: int) -> socket.socket:
@@ -404,6 +416,8 @@ async def bind_udp(host: str, port: int) -> socket.socket:
     sock = socket.socket(family, kind, protocol)
     try:
         sock.setblocking(False)
+        if is_dual_stack(host):
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, False)
         sock.bind(address)
     except OSError:
         sock.close()

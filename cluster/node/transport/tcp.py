@@ -16,6 +16,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from cluster.errors import TooLarge
+from cluster.foundation.http2.dual_stack import create_server
 from cluster.foundation.http2.listening import stop_listening
 from cluster.ids import NodeId, is_router
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX, Lane
@@ -102,8 +103,7 @@ class TcpPeerTransport:
     async def start(self) -> None:
         """Start listening, and dial the known peers."""
         assert self._server is None, "started twice"
-        loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(self._inbound.accept, self.host, self.port, backlog=128)
+        self._server = await create_server(self._inbound.accept, self.host, self.port, backlog=128)
         self.port = self._server.sockets[0].getsockname()[1]
         self._local.running = True
         for link in self._links.values():

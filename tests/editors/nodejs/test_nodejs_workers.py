@@ -16,7 +16,9 @@ import pytest
 
 from chaos.live.processes import LiveCluster
 from cluster.cli.local.project_workers import has_workers
+from cluster.client.context_file import Context
 from cluster.documents.deploy.bundle import from_path
+from cluster.foundation.security.certificates import CertificateAuthority
 from cluster.tools.local.cluster_secrets import LocalClusterSecrets
 from cluster.tools.projects.npm_package import NAME, write_package
 from tests.cli.terminal import called, environment
@@ -130,7 +132,7 @@ async def test_a_function_runs_once_behind_a_router_while_the_leader_is_killed(p
 @pytest.fixture
 def shop(project: Path, request: pytest.FixtureRequest) -> Path:
     """A Python document with a workers.ts."""
-    folder = project / request.node.originalname
+    folder = project / request.node.name
     folder.mkdir()
     shutil.copy(SHOP, folder / "shop.py")
     (folder / "pyproject.toml").write_text('[tool.moot]\ndocument = "shop.py"\n')
@@ -190,6 +192,25 @@ async def test_moot_worker_replaces_a_crashed_process_and_finishes_started_work(
             await client.document("shop", "signal").create()
             succeeds(process)
             assert (await document.read()).value["log"] == ["a15"]
+
+
+@pytest.mark.parametrize("has_ca", [False, True])
+async def test_moot_worker_trusts_the_system_store(
+    secure: LiveCluster, shop: Path, tmp_path: Path, monkeypatch, has_ca
+) -> None:
+    """The context does not have the CA of the node's certificate, as if that were a site's."""
+    settings, store, context = await access(secure), tmp_path / "store.pem", tmp_path / "worker.toml"
+    store.write_text(settings["ca"])
+    monkeypatch.setenv("SSL_CERT_FILE", str(store))
+    ca = CertificateAuthority.create().certificate_pem.decode() if has_ca else ""
+    Context((secure.gateways[0].address,), ca, settings["tokens"][PAYMENTS]).save(context)
+
+    with moot(shop, "worker", ".", "--context", str(context)) as process:
+        line_with("answers", process)
+        with scenario(shop.parent, "purchase", key=f"trust-{has_ca}", cents=1, expected="a1", **settings) as buyer:
+            succeeds(buyer)
+        process.send_signal(signal.SIGTERM)
+        succeeds(process)
 
 
 CRASHING = """

@@ -82,7 +82,7 @@ FORGED = {
     "empty": ("", "malformed"),
     "garbage": ("garbage", "malformed"),
     "not ASCII": ("é.ß.ø", "malformed"),
-    "too long": ("a" * 10_000, "malformed"),
+    "too long": ("a" * 20_000, "malformed"),
     "deep": (spelt({"alg": "EdDSA"}, {}, b"").replace(".", "." + base64.b64encode(b"[" * 1_500).decode(), 1), "malformed"),
     "not UTF-8": (jwt.PyJWS().encode(b'{"iss":"\xff"}', KEY, "EdDSA", HEADER), "malformed"),
     "a part is missing": (signed().rpartition(".")[0], "malformed"),

@@ -238,6 +238,15 @@ async def test_an_address_of_the_other_family_costs_its_datagrams_and_nothing_el
             await all_see_all(n0, n1, n2)
 
 
+@pytest.mark.parametrize("host", [HOST, "localhost"])
+async def test_a_dual_stack_node_exchanges_datagrams_with_ipv4_addresses(host: str) -> None:
+    n0, n1, _ = trio(host)
+    n0.transport.host = n1.transport.host = "::"
+    async with n0, n1:
+        await all_see_all(n0, n1)
+        await eventually(lambda: all(each.transport.counters.datagrams_received for each in (n0, n1)))
+
+
 async def test_garbage_is_counted_and_harmless() -> None:
     n0, n1, n2 = trio()
     async with n0, n1, n2:

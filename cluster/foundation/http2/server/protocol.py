@@ -8,6 +8,7 @@ import re
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from cluster.foundation.http2.dual_stack import unmapped
 from cluster.foundation.http2.endpoint import DataReceived, Event, RequestReceived, Stream, StreamDrained
 from cluster.foundation.http2.frames import PREFACE
 from cluster.foundation.http2.headers import RequestHead
@@ -192,7 +193,7 @@ class Http2Protocol(Link):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Record the client's address and register the connection."""
         super().connection_made(transport)
-        self.client = _client_of(transport)
+        self.client = unmapped(transport.get_extra_info("peername"))
         self.peer = peer_name(self.client)
         self.server.connections.add(self)
 
@@ -370,11 +371,6 @@ class Http2Protocol(Link):
             return Route(method, metadata, limit_s, ENCODINGS[encoding], has_account=has_account, is_lined=is_lined)
         except CallFailed as failed:
             return failed
-
-
-def _client_of(transport: asyncio.Transport) -> tuple[str, int] | None:
-    address = transport.get_extra_info("peername")
-    return (address[0], address[1]) if isinstance(address, tuple) else None
 
 
 def peer_name(client: tuple[str, int] | None) -> str:

@@ -17,6 +17,7 @@ import ssl
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from cluster.foundation.http2.dual_stack import is_dual_stack
 from cluster.foundation.http2.limits import BACKLOG
 from cluster.foundation.http2.server import descriptor_reserve
 from cluster.foundation.http2.server.protocol import ProtocolDetector
@@ -60,7 +61,15 @@ class TlsListener:
         first = len(self._sockets)
         try:
             for family, address in dict.fromkeys((each[0], each[4]) for each in found):
-                self._sockets.append(socket.create_server(address, family=family, backlog=BACKLOG, reuse_port=shared))
+                self._sockets.append(
+                    socket.create_server(
+                        address,
+                        family=family,
+                        backlog=BACKLOG,
+                        reuse_port=shared,
+                        dualstack_ipv6=is_dual_stack(host) and socket.has_dualstack_ipv6(),
+                    )
+                )
         except OSError:
             self.close()
             raise
