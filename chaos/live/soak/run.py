@@ -157,7 +157,7 @@ def _disk_bytes(folder: Path, ignored: tuple[str, ...]) -> int:
     total = 0
     for parent, _, names in os.walk(folder):
         for name in names:
-            if not name.startswith(ignored):
+            if not name.startswith(ignored) and not name.endswith(".wal"):  # a hard link to a log
                 with suppress(FileNotFoundError):
                     total += Path(parent, name).stat().st_size
     return total

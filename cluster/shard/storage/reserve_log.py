@@ -20,6 +20,7 @@ from typing import Final
 from cluster.errors import StorageFull
 from cluster.foundation.durable_files import sync_directory
 from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.wal_links import rename_log
 from cluster.shard.storage.wal_recovery import Truncation, apply_cuts, by_age, encode_batch, payloads, walk_log
 
 NUMBERS_AHEAD: Final = 1_000
@@ -137,7 +138,7 @@ class ReserveLog:
         replayed twice, which is harmless.
         """
         newest = max(self._path.parent.glob("*.log"), key=by_age)
-        self._path = self._path.rename(_name_ahead(newest))
+        self._path = rename_log(self._path, _name_ahead(newest))
         sync_directory(self._path.parent)
 
     def close(self) -> None:

@@ -77,6 +77,11 @@ def forget_what_was_durable(path: Path) -> None:
     (path / SYNCED_FILE).unlink()
 
 
+def copy_store(source, target):
+    """Copy a directory without the links to its logs, whose copies would not share the damage that a test does."""
+    return shutil.copytree(source, target, ignore=shutil.ignore_patterns("*.wal"))
+
+
 def the_log(path: Path) -> Path:
     return max(path.glob("*.log"), key=lambda log: log.stat().st_size)
 
@@ -100,7 +105,7 @@ def changed(crashed: Path, tmp_path: Path, data: bytes) -> Path:
     path = tmp_path / "data"
     if path.exists():
         shutil.rmtree(path)
-    shutil.copytree(crashed, path)
+    copy_store(crashed, path)
     the_log(path).write_bytes(data)
     return path
 
@@ -224,7 +229,7 @@ def test_the_newest_log_may_be_torn(
     crashed_with_two_logs: Path, tmp_path: Path, cut_older: int, cut_newer: int, found: int
 ) -> None:
     path = tmp_path / "data"
-    shutil.copytree(crashed_with_two_logs, path)
+    copy_store(crashed_with_two_logs, path)
     for log, cut in zip(sorted(path.glob("*.log")), (cut_older, cut_newer), strict=True):
         log.write_bytes(log.read_bytes()[: max(0, log.stat().st_size - cut)])
     assert entries_found(path) == found
@@ -234,7 +239,7 @@ def test_a_torn_older_log_under_a_newer_one_is_a_hole_and_not_an_end(crashed_wit
     """What survives a crash is a prefix: changes behind a lost one must not come back without it. Here the newer log says that
     the older one was synced."""
     path = tmp_path / "data"
-    shutil.copytree(crashed_with_two_logs, path)
+    copy_store(crashed_with_two_logs, path)
     older = min(path.glob("*.log"))
     older.write_bytes(older.read_bytes()[:-10])
     with pytest.raises(StorageDamaged):
@@ -244,7 +249,7 @@ def test_a_torn_older_log_under_a_newer_one_is_a_hole_and_not_an_end(crashed_wit
 def test_a_torn_log_that_a_later_process_continued_from_is_not_corruption(crashed_with_two_logs: Path, tmp_path: Path) -> None:
     """RocksDB deletes a recovered log some time later; a crash in between leaves it beside its successor."""
     path = tmp_path / "data"
-    shutil.copytree(crashed_with_two_logs, path)
+    copy_store(crashed_with_two_logs, path)
     newest = max(path.glob("*.log"))
     torn = newest.read_bytes()[:-10]
     newest.write_bytes(torn)
@@ -348,7 +353,7 @@ def test_after_a_power_cut_everything_synced_is_there_and_nothing_after_a_hole(
     for lost in draws:
         path = tmp_path / "data"
         shutil.rmtree(path, ignore_errors=True)
-        shutil.copytree(was, path)
+        copy_store(was, path)
         for name in {name for name, _ in lost}:
             without(path / name, [page for log, page in lost if log == name], synced.get(name, 0))
         found = entries_of(path)
@@ -367,7 +372,7 @@ def test_a_hole_in_synced_data_is_corruption_even_after_a_power_cut(power_cut: t
     for page in pages(log):
         path = tmp_path / "data"
         shutil.rmtree(path, ignore_errors=True)
-        shutil.copytree(was, path)
+        copy_store(was, path)
         without(path / log.name, [page], 0)
         before = (path / log.name).read_bytes()
         with pytest.raises(StorageDamaged):
