@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import signal
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -29,7 +30,7 @@ from cluster.foundation.python_support import require_supported_python
 from cluster.ids import Principal
 from cluster.tools.local.connections import principal_of, way_of_local
 from cluster.tools.local.examples import deploy_examples
-from cluster.tools.local.local_cluster import NODES_MAX, PORT_BASE, ClusterExists, LocalCluster, LocalNode, exited
+from cluster.tools.local.local_cluster import NODES_MAX, PORT_BASE, AddressTaken, ClusterExists, LocalCluster, LocalNode, exited
 from cluster.tools.local.ports import preferred
 from cluster.tools.local.routers import wait_for_router
 from cluster.tools.rpc.calls import ask_one
@@ -115,6 +116,10 @@ def up(
         if detach:
             try:
                 deployed = run(_ready(local, timeout))
+            except AddressTaken:
+                for name in started:  # they would take the other cluster's nodes for their peers
+                    local.stop(local.find(name))
+                raise
             finally:
                 start_supervisor(local)
             _tell_ready(local, started, deployed)
@@ -166,11 +171,23 @@ def _made(folder: Path, nodes: int | None, shards: int | None, secure: bool, nea
     return local
 
 
+@contextlib.contextmanager
+def _on_own_ports(local: LocalCluster, *nodes: LocalNode) -> Iterator[None]:
+    """Raise AddressTaken after a wait for nodes if one has lost its port, which can make the wait either succeed or fail."""
+    try:
+        yield
+    except CommandFailed:
+        local.check_listeners(*nodes)
+        raise
+    local.check_listeners(*nodes)
+
+
 async def _ready(local: LocalCluster, timeout_s: float) -> list[str]:
     way = way_of_local(local)
-    await wait_healthy(way.places, timeout_s, dead=lambda: exited(local))
-    for router in local.routers:
-        await wait_for_router(local, router, timeout_s)
+    with _on_own_ports(local, *local.servers):
+        await wait_healthy(way.places, timeout_s, dead=lambda: exited(local))
+        for router in local.routers:
+            await wait_for_router(local, router, timeout_s)
     async with reached(way) as client:
         await _write_context(local, client)
         return await deploy_examples(client)
@@ -365,7 +382,8 @@ def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Timeout = 
         local.stop(node)
         local.start(node)
     try:
-        run((wait_for_router if node.is_router else _back)(local, node, timeout))
+        with _on_own_ports(local, node):
+            run((wait_for_router if node.is_router else _back)(local, node, timeout))
     finally:
         resume_supervisor(local)
     took_ms = (time.monotonic() - began) * 1000

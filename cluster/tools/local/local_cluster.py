@@ -40,7 +40,7 @@ from cluster.foundation.private_directories import keep_private, private
 from cluster.ids import NodeId
 from cluster.shard.map.map import BOOTSTRAP_NODES_MAX
 from cluster.tools.local.launcher import LAUNCHER, PROGRAMS, Child
-from cluster.tools.local.ports import HOST, PORT_STEP, choose_ports, holder_of, is_free
+from cluster.tools.local.ports import HOST, PORT_STEP, choose_ports, holder_of, is_free, is_lost
 
 NODES_MAX: Final = 15
 DISK_FREE_BYTES_MIN: Final = 64 << 20
@@ -475,6 +475,16 @@ class LocalCluster:
             if self.process(node) is None:
                 for port, kind in node.ports:
                     self._check_port(node, port, kind)
+
+    def check_listeners(self, *nodes: LocalNode) -> None:
+        """Raise AddressTaken if another program has taken a port since these nodes were started.
+
+        A response does not show whose node sent it, because two clusters with the same ports have the same ID.
+        """
+        for node in nodes:
+            if is_lost(node.client_port, node.pid):
+                self._check_port(node, node.client_port, socket.SOCK_STREAM)
+        self.check_ports(*nodes)
 
     def check_address(self, address: str) -> None:
         """Raise AddressTaken if another program uses the address of a node's gateway."""

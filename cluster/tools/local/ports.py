@@ -99,3 +99,14 @@ def holder_of(port: int, kind: socket.SocketKind = socket.SOCK_STREAM) -> psutil
     except (psutil.AccessDenied, psutil.NoSuchProcess):
         pass
     return None
+
+
+def is_lost(port: int, pid: int) -> bool:
+    """Whether a process other than `pid` is known to listen on a TCP port. It may belong to another user."""
+    try:
+        found = psutil.net_connections("tcp")
+    except (psutil.Error, OSError):
+        return False
+    addresses = [(host, port) for host in (HOST, "0.0.0.0", "::")]
+    listeners = {each.pid for each in found if each.status == psutil.CONN_LISTEN and each.laddr in addresses}
+    return bool(listeners) and pid not in listeners

@@ -1,0 +1,37 @@
+"""`moot up` does not mistake another cluster, which has taken its ports while its node was starting, for its own."""
+
+import os
+import shutil
+
+import pytest
+
+from cluster.cli.local.commands import _ready
+from cluster.tools.local.connections import way_of_local
+from cluster.tools.local.local_cluster import AddressTaken, LocalCluster, exited
+from cluster.tools.status.readiness import wait_healthy
+
+
+@pytest.mark.slow
+async def test_up_fails_if_its_node_has_lost_its_port(tmp_path):
+    loser = LocalCluster.create(tmp_path / "loser", 1, shards=1, tied=True)
+    winner = LocalCluster.open(shutil.copytree(loser.folder, tmp_path / "winner"))
+    (node,) = loser.nodes
+    gate = tmp_path / "gate.toml"
+    os.mkfifo(gate)  # the node cannot listen until it has read its configuration
+    try:
+        loser.start(node, ("--config", str(gate)))
+        winner.start(winner.nodes[0])
+        await wait_healthy(way_of_local(winner).places, 60, dead=lambda: exited(winner))
+        winner.check_listeners(*winner.nodes)
+
+        with pytest.raises(AddressTaken, match=r"another cluster, .*winner"):
+            await _ready(loser, 60)
+        assert loser.state(node) == "running", "it has not noticed yet"
+        assert not loser.context_path.exists(), "it would lead applications to the other cluster"
+
+        loser.kill(node)
+        with pytest.raises(AddressTaken, match=r"another cluster, .*winner"):
+            await _ready(loser, 60)
+    finally:
+        loser.kill_all()
+        winner.kill_all()
