@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
 
 _AWAITS_RELEASE = "it is waiting for a split-off shard to confirm its copies"
+_AWAITS_COPIES = "documents are being copied for a split"
 
 
 class Child(Struct, frozen=True):
@@ -114,7 +115,7 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
     else:
         staging = prepare(replica, split)
         if heir is None or not staging.copied or replica.stored.clears:
-            why = _AWAITS_RELEASE if heir is None else f"documents of shard {split.child} are being copied"
+            why = _AWAITS_RELEASE if heir is None else _AWAITS_COPIES
             replica.health = replica.health.after(HealthEvent.COPIES_MISSING, why)
             staging.awaited = True
             return False
@@ -129,6 +130,12 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
 def awaits_release(replica: ShardReplica) -> bool:
     """Whether apply has stopped at a split that would delete the child's documents without creating the child here."""
     return replica.health.stalled == _AWAITS_RELEASE
+
+
+def is_copying(replica: ShardReplica) -> bool:
+    """Whether apply waits only for this node's own work on a split. That can take minutes, but is not a halt."""
+    leaving = replica.stored.leaving
+    return replica.health.cause == _AWAITS_COPIES and not (leaving is not None and leaving.waits)
 
 
 def is_unconfirmed(replica: ShardReplica) -> bool:

@@ -28,6 +28,7 @@ from cluster.node.telemetry.labelled_metrics import LabelledMetrics
 from cluster.node.transport.peer import PeerCounters
 from cluster.node.transport.tcp_packets import Packets
 from cluster.shard.placement.tolerance import Tolerance
+from cluster.shard.split import is_copying
 
 GAUGES: Final[Mapping[str, str]] = {
     "moot_nodes_alive": "Nodes that this node considers alive, including itself.",
@@ -163,7 +164,7 @@ class NodeMetrics:
             if replica.leads:
                 last = replica.raft.last_index
                 lags[shard] = last - min(replica.raft.progress.values(), default=last)
-            halted += bool(replica.health.cause)
+            halted += bool(replica.health.cause) and not is_copying(replica)
             waits += max(0, replica.raft.commit_index - replica.applied)
             watches += len(replica.fanout)
             documents += len(replica.cache)

@@ -88,6 +88,8 @@ def for_halt(model: ClusterModel, row: Row) -> str:
     """Return the remedy for a row of `halted`, or an empty string if its shard is blocked, which rules out that remedy."""
     if row["shard"] in model.blocked:
         return ""
+    if row.get("kind") == "stalled" and not (model.down or model.silent):
+        return f"wait; if this persists, see the log of {row['node_id']}"
     remedy = remedy_of(row, model.archive_options)
     return _unless_final(model, remedy) if row.get("kind") == "only_voter" else remedy
 

@@ -130,3 +130,9 @@ def test_a_shard_without_a_current_base_may_still_be_restorable():
     (found,) = status_of(["", "", ""], archive=ARCHIVE | {"shards_without_base": [1]})["findings"]
     assert "older base" in found["text"]
     assert "moot backup list" in found["next"]
+
+
+@pytest.mark.parametrize("fault", ["", "dead"])
+def test_a_stalled_replica_needs_nodes_started_only_if_one_is_down(fault):
+    stalled = {"node_id": "n2", "shard": 1, "kind": "stalled", "raft_index": 7, "cause": "the code is missing"}
+    assert ("start the nodes" in advice(status_of(["", "", fault], halted=[stalled]))) == bool(fault)

@@ -24,10 +24,11 @@ FILES_LOOKED_UP_MAX: Final = 16
 async def incomplete_replicas(core: NodeCore, voters: Iterable[tuple[ShardId, Voters]]) -> list[Row]:
     """Return `GetStatusResponse.replicas_incomplete`. voters: the voters of each shard."""
     awaited = core.files.awaited()
+    heirs = _heirs(core)
     groups: dict[tuple[str, frozenset[NodeId]], list[ShardId]] = {}
     async for shard, halves in in_pieces(voters):
         own = [half for half in halves if core.node in half]
-        if own and (missing := _missing(core.replicas.get(shard), core.files, awaited)):
+        if own and (missing := _missing(core.replicas.get(shard), core.files, awaited, heirs)):
             for half in own:
                 groups.setdefault((missing, half), []).append(shard)
     return [
@@ -36,7 +37,13 @@ async def incomplete_replicas(core: NodeCore, voters: Iterable[tuple[ShardId, Vo
     ]
 
 
-def _missing(replica: ShardReplica | None, files: Files, awaited: list[str]) -> str:
+def _heirs(core: NodeCore) -> set[ShardId]:
+    """Return the shards to which a local parent is handing over history after a split."""
+    cleanups = (each.stored.leaving for each in core.replicas.values() if not (each.health.damaged or each.health.failed))
+    return {each.heir.shard for each in cleanups if each is not None and not (each.damaged or each.waits)}
+
+
+def _missing(replica: ShardReplica | None, files: Files, awaited: list[str], heirs: set[ShardId]) -> str:
     """Return the name of the `MissingData` value for a replica, or "" if it is complete."""
     if replica is None or (missing := missing_from(replica, files, awaited, FILES_LOOKED_UP_MAX)).state:
         return "STATE"
@@ -44,4 +51,6 @@ def _missing(replica: ShardReplica | None, files: Files, awaited: list[str]) -> 
         return "FILES"
     if missing.history is None:
         return ""
+    if replica.id in heirs and (missing.history.first, missing.history.last) == (0, replica.shard.configured):
+        return ""  # all of it is on this node's disk
     return "HISTORY" if replica.stored.expects_history or replica.health.no_room else "UNAVAILABLE_HISTORY"

@@ -1,4 +1,4 @@
-"""Reports the replicas of this node that are still replaying their log, as after a restart, a restore or an election."""
+"""Reports the replicas of this node that are still replaying their log, as after a restart, an election or a split."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from cluster.shard.faults.parking import PURGE_WAITS, SPLIT_WAITS
 from cluster.shard.health import HealthEvent
 from cluster.shard.model.entries import SPLIT_MARK, entry_time_ms
 from cluster.shard.replica import ShardReplica
+from cluster.shard.split import is_copying
 
 
 def replaying_replicas(context: AdminContext) -> list[Row]:
@@ -19,7 +20,7 @@ def replaying_replicas(context: AdminContext) -> list[Row]:
     return [
         {"shard_id": each.id, "applied_index": each.applied, "commit_index": each.raft.commit_index, "leads": each.leads}
         for each in context.core.replicas.values()
-        if _has_backlog(each) and _is_old(each, LogIndex(each.applied + 1), started_ms)
+        if _has_backlog(each) and (is_copying(each) or _is_old(each, LogIndex(each.applied + 1), started_ms))
     ]
 
 
