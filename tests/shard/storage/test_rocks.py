@@ -502,6 +502,21 @@ crash()
 
 
 @pytest.mark.slow
+def test_the_reserve_log_survives_a_log_cleaner(shim: Path, tmp_path: Path) -> None:
+    script = """
+for key in (b"b", b"c"):
+    put(key)
+    engine.sync()
+    for log in path.glob("*.log"):
+        log.unlink()
+crash()
+"""
+    run_with_faults(shim, tmp_path, WITH_RESERVE + script)
+    with contextlib.closing(RocksEngine.open(tmp_path / "data")) as engine:
+        assert [engine.get(Family.RECORDS, key) for key in (b"a", b"b", b"c")] == [b"v"] * 3
+
+
+@pytest.mark.slow
 def test_a_sync_of_the_reserve_that_fails_is_final(shim: Path, tmp_path: Path) -> None:
     said = run_with_faults(
         shim,
