@@ -40,6 +40,8 @@ def report(cluster: LiveCluster, folder: Path, moment: str) -> None:
     """Print the sizes in MiB. The disk reserve is left out, because its size is fixed."""
     sizes = dict.fromkeys((".log", ".sst", ""), 0.0)
     for path in next(folder.rglob("CURRENT")).parent.iterdir():
+        if path.suffix == ".wal":  # a hard link to a log
+            continue
         with suppress(FileNotFoundError):
             sizes[path.suffix if path.suffix in sizes else ""] += 0 if path.name == "RESERVE" else path.stat().st_size / 2**20
     resident = cluster.process(cluster.nodes[0]).memory_info().rss / 2**20

@@ -19,6 +19,7 @@ from cluster.gossip.messages import MEBIBYTES_MAX, Address, Load, State, Tags
 from cluster.ids import DocumentId, NodeId
 from cluster.node.admin import context as admin_context
 from cluster.node.admin.context import PIECE, AdminContext, in_pieces
+from cluster.node.admin.faults import list_halted
 from cluster.node.admin.shards.document_time import set_document_speed
 from cluster.node.admin.shards.listing import list_shards
 from cluster.node.admin.status import UNREADABLE_SHOWN_MS, get_status, list_nodes, resource_usage_row, voters_by_shard
@@ -30,6 +31,7 @@ from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.node.monitoring.resource_usage import MEBIBYTE, coarse, measure
 from cluster.node.monitoring.store_presence import StorePresence
+from cluster.shard.persistence.split_data import SplitCleanup, SplitStaging
 from cluster.shard.storage.checkpoints import NOT_WAITING, CheckpointStore, PendingWork
 from cluster.shard.storage.engine import Batch
 from tests.node.core.alarm_cluster import clocks, make, send, view
@@ -38,8 +40,10 @@ from tests.node.core.archiving.store import add, shard_of
 from tests.node.core.archiving.store import leader_of as leader_in
 from tests.node.core.archiving.store import started as archived
 from tests.node.core.moving import SHARD, followers, leader_of, move, started, step_of
+from tests.node.core.replicas import splitting
 from tests.node.core.replicas.idle_shards import started as deaf_world
 from tests.node.core.replicas.idle_shards import write
+from tests.node.core.replicas.splitting import AT, CHILD, PARENT, divided
 from tests.node.core.world import SHORT_LOGS, SimulatedNode, World
 
 
@@ -350,3 +354,42 @@ async def test_listing_thousands_of_shards_yields_to_the_event_loop(monkeypatch:
     await asyncio.sleep(0)
     assert not listing.done()
     assert [row["shard_id"] for row in (await listing)["shards"]] == [0, 1, 2, 3]
+
+
+@pytest.mark.slow
+async def test_a_slow_copy_is_a_replay_and_not_a_halt(monkeypatch):
+    world, client = splitting.started()
+    node = next(each for each in world.nodes.values() if not each.core.replicas[PARENT].leads)
+    slow, step = node.core.replicas[PARENT], SplitStaging.step
+    monkeypatch.setattr(SplitStaging, "step", lambda self, batch: self is not slow.split_staging and step(self, batch))
+    client.decide("split", shard=PARENT, at=AT)
+    world.run_until(lambda: bool(slow.health.stalled))
+
+    context = SimpleNamespace(core=node.core, nodes=list, monotonic_ms=lambda: world.now_ms)
+    assert (await list_halted(context, {}))["halted"] == []
+    assert [row["shard_id"] for row in (await status(node))["replicas_replaying"]] == [PARENT]
+
+    monkeypatch.undo()
+    world.run_until(lambda: divided(world))
+    assert (await status(node))["replicas_replaying"] == []
+
+
+@pytest.mark.slow
+async def test_history_that_the_local_parent_has_is_not_missing(monkeypatch):
+    world, client = splitting.started()
+    monkeypatch.setattr(SplitCleanup, "step", lambda *_: False)
+    client.decide("split", shard=PARENT, at=AT)
+    nodes = list(world.nodes.values())
+    world.run_until(lambda: all(CHILD in [each.shard for each in node.core.routing.map.shards] for node in nodes))
+    for node in nodes:
+        assert node.core.replicas[CHILD].stored.lacking is not None
+        assert (await status(node))["replicas_incomplete"] == []
+
+    damaged, survivor, lost = nodes
+    damaged.core.replicas[PARENT].stored.leaving.damaged = True
+    assert [row["shards"] for row in (await status(damaged))["replicas_incomplete"]] == [[CHILD]]
+
+    damaged.crash()
+    lost.crash()
+    monkeypatch.undo()
+    world.run_until(lambda: survivor.core.replicas[CHILD].stored.lacking is None)  # it needed no other node
