@@ -117,6 +117,7 @@ async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
         "nodes": lambda: nodes,
         "peer_refusals": dict,
         "is_store_missing": bool,
+        "rejected_hosts": list,
         "expiries": dict,
         "settings": {},
         **more,
