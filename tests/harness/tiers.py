@@ -19,6 +19,7 @@ SLOW_DIRECTORIES = (
     "tests/end_to_end",
     "tests/foreign",
     "tests/manual",
+    "tests/production",
     "tests/documents/typescript",
 )
 """Every test in these directories is slow. The fast tier does not even import them."""

@@ -9,7 +9,7 @@ import os
 import re
 import shutil
 import signal
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -140,10 +140,13 @@ class Tab:
 
 
 @asynccontextmanager
-async def browsing(url: str, folder: Path, ready: str = TWO_VIEWERS, *, trusted_key: str = "") -> AsyncIterator[Tab]:
+async def browsing(
+    url: str, folder: Path, ready: str = TWO_VIEWERS, *, trusted_key: str = "", flags: Sequence[str] = ()
+) -> AsyncIterator[Tab]:
     """Start a browser that shows a page. folder: the folder for its profile. ready: true when the page can be used.
 
     trusted_key: the hash of a server's public key in base64. Its certificate counts, whoever has signed it.
+    flags: additional command-line arguments.
     """
     assert CHROMIUM is not None
     options = ["--headless=new", "--no-sandbox", "--disable-gpu", "--no-first-run", "--disable-dev-shm-usage"]
@@ -153,6 +156,7 @@ async def browsing(url: str, folder: Path, ready: str = TWO_VIEWERS, *, trusted_
         CHROMIUM,
         *options,
         *_FRUGAL,
+        *flags,
         "--remote-debugging-port=0",
         f"--user-data-dir={folder / 'profile'}",
         "about:blank",

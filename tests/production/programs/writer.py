@@ -1,0 +1,14 @@
+"""A backend that writes continuously with a context file, and appends each acknowledged entry to a file."""
+
+import sys
+import time
+import uuid
+
+from moot.sync import connect
+
+with connect(context=sys.argv[1]) as client, open("acknowledged", "a") as acknowledged:
+    while True:
+        text = str(uuid.uuid4())
+        client.document("notes", "python").send("add", {"text": text})
+        print(text, file=acknowledged, flush=True)
+        time.sleep(0.25)
