@@ -90,7 +90,7 @@ class Nodes:
         self.await_health()
 
     def verify_backup(self) -> None:
-        self.console.run(f"{command(BACKUP, 'moot backup verify')} {WITH_KEY}")
+        self.console.run(command(BACKUP, "moot backup verify"))
 
     def lose_all_disks(self) -> None:
         for member in self.members:

@@ -79,9 +79,8 @@ def test_every_client_works_after_every_step(site: Site, clients: Clients) -> No
     findings.collect("losing a disk", clients.checks())
 
     site.nodes.replace_first()
-    findings.collect("replacing the node", clients.checks())
+    findings.collect("replacing the node", clients.checks() | {"backup": site.nodes.verify_backup})
 
-    site.nodes.verify_backup()
     archived = clients.acknowledged()
     site.await_backup()
     site.nodes.lose_all_disks()
