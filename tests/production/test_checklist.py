@@ -79,7 +79,10 @@ def test_every_client_works_after_every_step(site: Site, clients: Clients) -> No
     findings.collect("losing a disk", clients.checks())
 
     site.nodes.replace_first()
-    findings.collect("replacing the node", clients.checks() | {"backup": site.nodes.verify_backup})
+    findings.collect("replacing the node", clients.checks())
+
+    site.await_backup()
+    findings.collect("archiving", {"backup": site.nodes.verify_backup})
 
     archived = clients.acknowledged()
     site.await_backup()

@@ -22,6 +22,8 @@ const provider = new Provider(issuer, {
   findAccount: () => ({ accountId, claims: () => claims }),
   clientBasedCORS: (_context, origin) => origins.includes(origin),
   issueRefreshToken: () => true,
+  // Otherwise a new login in one tab would invalidate the refresh token of the other.
+  expiresWithSession: () => false,
   // Shorter than the test, so that connected clients must renew their tokens.
   ttl: { IdToken: 60, AccessToken: 60 },
   jwks: { keys: [generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" })] },
