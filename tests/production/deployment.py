@@ -18,8 +18,6 @@ from tests.production.nodes import Nodes
 
 ORIGINS = {"router": f"https://{BALANCER}", "members": f"https://{BALANCER}:7400"}
 TOKEN_URL = f"https://{PROVIDER}/id-token"
-REVOCATION_S = 5
-"""A revocation also covers the tokens that are issued within this time."""
 
 
 class Site:
@@ -75,7 +73,14 @@ class Site:
         revoke = command(WORKERS, "moot token revoke")
         for user in ("notes-worker@service", "prometheus@tools", "alice@friends"):
             self.nodes.operate(revoke.replace("notes-worker@service", user))
-        time.sleep(REVOCATION_S)
+
+        def try_new_token() -> str:
+            token = self.nodes.operate("moot token create alice@friends --ttl 1h").strip()
+            request = f"-H 'authorization: Bearer {token}' {ORIGINS['members']}/notes/python/entries"
+            return self.laptop.run(f"curl -sS -o /dev/null -w '%{{http_code}}' {request}")
+
+        # A revocation also covers the tokens of the next few seconds.
+        until(try_new_token, lambda status: status == "200", PATIENCE_S)
 
     def renew_tokens(self) -> None:
         self._issue_direct_context()
