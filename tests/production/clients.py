@@ -16,12 +16,13 @@ LANGUAGES = ("python", "nodejs")
 
 
 class Clients:
-    """exempt: acknowledged entries that were within the archive's lag when all disks were lost."""
+    """The clients of a site."""
 
     def __init__(self, site: Site, pages: Pages) -> None:
         self._site, self._pages = site, pages
         self._written: set[str] = set()
-        self.exempt: set[str] = set()
+        self._exempt: set[str] = set()
+        self._in_doubt_max = 0
 
     def checks(self) -> dict[str, Callable[[], None]]:
         writes = {
@@ -42,6 +43,11 @@ class Clients:
     def acknowledged(self) -> set[str]:
         return self._written.union(*map(self._acknowledged_to, LANGUAGES))
 
+    def allow_for_restore(self, archived: set[str]) -> None:
+        """A restore may lose the writes within the archive's lag, and the outcome of each backend's pending write."""
+        self._exempt = self.acknowledged() - archived
+        self._in_doubt_max = 1
+
     def _record(self, write: Callable[[str], None]) -> None:
         text = str(uuid4())
         write(text)
@@ -61,13 +67,14 @@ class Clients:
         worker.check_running()
 
     def _check_backend(self, name: str) -> None:
-        """A backend exits on its first error, so this also shows that no write has failed since it started."""
+        """Check that a backend still writes, and that no write has failed. It logs an unknown outcome or exits."""
         backend, before = self._site.machines[name], self._acknowledged_to(name)
         until(backend.log, lambda _: self._acknowledged_to(name) != before or not backend.running, PATIENCE_S)
         backend.check_running()
+        assert backend.log().count("in doubt:") <= self._in_doubt_max, backend.log()
 
     def _check_writes(self) -> None:
-        expected = self.acknowledged() - self.exempt
+        expected = self.acknowledged() - self._exempt
         keys = ("shared", *filter(self._acknowledged_to, LANGUAGES))
         stored = Counter(entry for key in keys for entry in self._entries(key))
         assert expected <= stored.keys(), f"{len(expected - stored.keys())} of {len(expected)} were lost"

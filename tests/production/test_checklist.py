@@ -1,6 +1,7 @@
 """Follows docs/production.md from a wheel, and then operates the site while two backends write.
 
-The invariant: after each step, every kind of client works, and every acknowledged write is stored exactly once.
+The invariant: after each step, every kind of client works, and every acknowledged write is stored exactly once. Only the loss
+of all disks may lose writes, and only those that the status did not yet report as archived.
 """
 
 import shutil
@@ -88,7 +89,7 @@ def test_every_client_works_after_every_step(site: Site, clients: Clients) -> No
     site.await_backup()
     site.nodes.lose_all_disks()
     site.nodes.restore_directory()
-    clients.exempt = clients.acknowledged() - archived
+    clients.allow_for_restore(archived)
     site.nodes.start_restored()
     site.renew_tokens()
     findings.collect("the restore", clients.checks())

@@ -10,7 +10,12 @@ const document = connect({ url, token: async () => (await fetch(tokenUrl)).text(
 
 for (;;) {
   const text = randomUUID();
-  await document.send("add", { text });
-  appendFileSync("acknowledged", `${text}\n`);
+  try {
+    await document.send("add", { text });
+    appendFileSync("acknowledged", `${text}\n`);
+  } catch (error) {
+    if (error.reason !== "OUTCOME_UNKNOWN") throw error;
+    console.log(`in doubt: ${text}`);
+  }
   await setTimeout(250);
 }
