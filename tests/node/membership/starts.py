@@ -12,7 +12,7 @@ from cluster.foundation.security.secrets import Secrets
 from cluster.node.node import Node
 from cluster.shard.map import nodes as registry
 from cluster.tools.local.ports import choose_ports
-from tests.node.membership.founding import comes, configured, invite, secrets_of
+from tests.node.membership.founding import STEADY, comes, configured, invite, secrets_of
 
 NAMES = ("n1", "n2", "n3")
 SECURITIES = ("plain", "secrets_file", "invitation")
@@ -23,9 +23,9 @@ ORIGINS = {
     "listed": dict.fromkeys(NAMES, "initial_nodes"),
 }
 """How the nodes of the existing cluster were first started."""
-SETTINGS = {"heartbeat_interval_ms": 50, "election_timeout_ms": 400, "shard_count": 1, "placement_warm_up_ms": 0}
-SETTLE_S = 2.0
-"""How long a node may wait for peers before the plan continues without it."""
+SETTINGS = {**STEADY, "shard_count": 1, "placement_warm_up_ms": 0}
+SETTLE_S = 20.0
+"""When a plan continues although a node that seems to have a quorum is not ready."""
 
 
 @dataclass(frozen=True)
@@ -70,7 +70,7 @@ class Machines:
     def __init__(self, folder, security):
         self.folder, self.security = folder, security
         self.ports = dict(zip(NAMES, choose_ports(len(NAMES), 3), strict=True))
-        self.running, self.errors, self._tasks = {}, {}, {}
+        self.running, self.errors, self._tasks, self._starts = {}, {}, {}, {}
         (folder / "moot.secrets").write_text(Secrets.create().encode())
 
     async def __aenter__(self):
@@ -103,12 +103,13 @@ class Machines:
         settings = {"ports": self.ports[start.name], **SETTINGS, **await self._choose_settings(start), **overrides}
         node = Node(configured(self.folder / start.directory / start.name, start.name, **settings))
         self.errors.pop(start.name, None)
+        self._starts[start.name] = start
         self._tasks[start.name] = asyncio.create_task(self._run(node))
 
-    async def settle(self, name):
-        """Give a node time to become ready or to exit. It may do neither, because it waits for other nodes."""
+    async def settle(self):
+        """Wait until every node is ready, has exited, or needs a node that is not running."""
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(comes(lambda: name in self.errors or name in self.ready), SETTLE_S)
+            await asyncio.wait_for(comes(lambda: all(map(self._is_settled, self._tasks))), SETTLE_S)
 
     async def stop(self, *names):
         for name in names:
@@ -126,6 +127,14 @@ class Machines:
         """Return the pairs of ready nodes that can authenticate each other and should be one cluster, but are two."""
         pairs = itertools.permutations(self.ready.values(), 2)
         return [(one.node, other.node) for one, other in pairs if self._share_secrets(one, other) and _is_split(one, other)]
+
+    def _is_settled(self, name):
+        if name in self.errors or name in self.ready:
+            return True
+        if (node := self.running.get(name)) is None:
+            return self._starts[name] == Start(name, "empty", "join") and _join_target(name) not in self.ready
+        present = [each for each in self.running.values() if each.storage.cluster_id == node.storage.cluster_id]
+        return 2 * len(present) <= len(node.network.members.nodes)
 
     def _share_secrets(self, one, other):
         return self.security == "plain" or secrets_of(one).authority == secrets_of(other).authority
@@ -149,11 +158,15 @@ class Machines:
         if start.way == "init":
             return {"init": "secure"} if self.security == "invitation" else {"init": "on", **secrets}
 
-        member = "n2" if start.name == "n1" else "n1"
+        member = _join_target(start.name)
         if self.security == "invitation" and member in self.ready:
             with contextlib.suppress(ClusterError):
                 secrets = {"invitation": await invite(self.running[member])}
         return {"join": (f"127.0.0.1:{self.ports[member][1]}",), **secrets}
+
+
+def _join_target(name):
+    return "n2" if name == "n1" else "n1"
 
 
 def _is_split(one, other):
