@@ -492,6 +492,7 @@ class GetStatusResponse(_message.Message):
     RETIRED_COPIES_FIELD_NUMBER: _builtins.int
     HAS_COPIES_FIELD_NUMBER: _builtins.int
     REJECTED_HOSTS_FIELD_NUMBER: _builtins.int
+    WAL_DELETED_MS_FIELD_NUMBER: _builtins.int
     REPLICAS_INCOMPLETE_FIELD_NUMBER: _builtins.int
     VOTER_SETS_FIELD_NUMBER: _builtins.int
     REPLICAS_REPLAYING_FIELD_NUMBER: _builtins.int
@@ -549,6 +550,10 @@ class GetStatusResponse(_message.Message):
     """When the serving node's last safety copy (see SaveSafetyCopy) expires, in Unix milliseconds, or 0 if it has none."""
     has_copies: _builtins.bool
     """Whether the serving node has a replica, running or stopped, or a retired copy. False before release 0.5."""
+    wal_deleted_ms: _builtins.int
+    """When another program last deleted a write-ahead log while the serving node was running, in Unix milliseconds. It is 0 if
+    none has, and before release 0.7.
+    """
     disk_full: _builtins.bool
     """Whether the serving node rejects commands because it is out of disk space. Unset before release 0.5."""
     data_directory_missing: _builtins.bool
@@ -696,6 +701,7 @@ class GetStatusResponse(_message.Message):
         retired_copies: _abc.Iterable[Global___RetiredCopy] | None = ...,
         has_copies: _builtins.bool = ...,
         rejected_hosts: _abc.Iterable[_builtins.str] | None = ...,
+        wal_deleted_ms: _builtins.int = ...,
         replicas_incomplete: _abc.Iterable[Global___IncompleteReplicas] | None = ...,
         voter_sets: _abc.Iterable[Global___VoterSet] | None = ...,
         replicas_replaying: _abc.Iterable[Global___ReplayingReplica] | None = ...,
@@ -705,7 +711,7 @@ class GetStatusResponse(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "archive", b"archive", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__data_directory_missing: _TypeAlias = _typing.Literal["data_directory_missing"]  # noqa: Y015
     _WhichOneofArgType__data_directory_missing: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing"]  # noqa: Y015

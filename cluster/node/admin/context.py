@@ -122,6 +122,7 @@ class AdminContext:
     ask_batch: like `ask`, for many operations. It returns the replies that arrive in time.
     leaders: calls the leader of a shard.
     handler_failures: the recent failures on this node, oldest first.
+    wal_deleted_ms: returns when another program last deleted a write-ahead log, or 0.
     is_store_missing: returns whether the open store has disappeared from the data directory.
     rejected_hosts: returns the hosts that keep connecting to the peer port without authenticating.
     peer_refusals: returns the peers for which either side rejects the connection, with the reasons.
@@ -155,6 +156,7 @@ class AdminContext:
     leaders: LeaderCalls
     handler_failures: Reversible[HandlerFailure]
     ask_batch: Callable[[list[Operation], float], Awaitable[list[Reply]]] = no_replies
+    wal_deleted_ms: Callable[[], int] = int
     is_store_missing: Callable[[], bool] = bool
     rejected_hosts: Callable[[], list[str]] = list
     peer_refusals: Callable[[], Mapping[NodeId, str]] = dict

@@ -102,6 +102,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "voter_sets": _voter_sets(voters),
         "replicas_replaying": replaying,
         "disk_full": is_full,
+        "wal_deleted_ms": context.wal_deleted_ms(),
         "data_directory_missing": is_store_missing,
         "shards_led_without_space": sorted(each.id for each in core.replicas.values() if each.leads) if is_full else [],
         "failure_domains": _failure_domains(nodes, useful, _misplaced(context, alive, tolerance)),

@@ -29,11 +29,13 @@ class WalLinks:
     """The links to the write-ahead logs of an open database.
 
     oldest_needed: returns the number below which RocksDB deletes the logs itself.
+    on_restored: called for each log that `update` restores.
     """
 
-    def __init__(self, directory: Path, oldest_needed: Callable[[], int]) -> None:
+    def __init__(self, directory: Path, oldest_needed: Callable[[], int], on_restored: Callable[[], None]) -> None:
         self._directory = directory
         self._oldest_needed = oldest_needed
+        self._on_restored = on_restored
         self._updating = threading.Lock()
         self._inodes: dict[Path, int] = {}
         """The logs that the last update found, oldest first."""
@@ -65,6 +67,7 @@ class WalLinks:
                 if int(link.stem) >= oldest:
                     _restore(link)
                     _report(link.with_suffix(LOG))
+                    self._on_restored()
             self._inodes = link_logs(self._directory, oldest)
 
             if self._inodes:  # a directory without any log does not open

@@ -29,6 +29,8 @@ MEMORY_FREE_LOW: Final = 256 << 20
 """With fewer bytes of free memory, the next snapshot or compaction may trigger the kernel's OOM killer."""
 DAY_MS: Final = 86_400_000
 EXPIRES_SOON_MS: Final = 14 * DAY_MS
+WAL_DELETED_ERROR_MS: Final = 600_000
+"""After this time, a deleted write-ahead log is only a warning, so that it does not block a rolling restart."""
 REASONS_SHOWN_MAX: Final = 3
 MOVES_SHOWN_MAX: Final = 5
 SLOW: Final = "slow"
@@ -56,6 +58,7 @@ def findings(model: ClusterModel, now_ms: int) -> list[Finding]:
         *_vitals(model),
         *_redundancy(model),
         *_stored_data(model),
+        *_report_deleted_logs(data, now_ms),
         *_secrets(data),
         *_report_rejected_hosts(model),
         *_time(data),
@@ -120,6 +123,13 @@ def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:
 
 
 # -- security --------------------------------------------------------------------------------------------------------
+
+
+def _report_deleted_logs(data: dict[str, Any], now_ms: int) -> Iterator[Finding]:
+    for node, deleted_ms in data.get("wal_deleted_ms", {}).items():
+        severity = "error" if now_ms - deleted_ms < WAL_DELETED_ERROR_MS else "warning"
+        text = f"{node}: another program deleted its write-ahead log; the node has recovered the contents"
+        yield finding(severity, "data_directory", text, "exclude its data directory from the cleanup of *.log files")
 
 
 def _report_rejected_hosts(model: ClusterModel) -> Iterator[Finding]:

@@ -117,6 +117,7 @@ async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
         "nodes": lambda: nodes,
         "peer_refusals": dict,
         "is_store_missing": bool,
+        "wal_deleted_ms": int,
         "rejected_hosts": list,
         "expiries": dict,
         "settings": {},
