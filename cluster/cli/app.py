@@ -166,6 +166,7 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
             ".bench.rooms": "rooms",
             ".bench.editors": "editors",
             ".bench.pauses": "pauses",
+            ".bench.operations": "operations",
             ".bench.scale": "scale",
         },
     ),

@@ -94,9 +94,9 @@ async def _reload_sheet(live: LiveCluster) -> dict[str, float]:
 
 
 async def take_turns(live: LiveCluster) -> list[dict[str, Any]]:
-    """Return the longest turns of all nodes since the last call, longest first."""
+    """Return the longest turns of the running nodes since the last call, longest first."""
     turns = []
-    for node in live.nodes:
+    for node in live.running():
         report = live.local.directory(node) / probe.REPORT_FILE
         live.process(node).send_signal(probe.REPORT_SIGNAL)
         await until(partial(asyncio.to_thread, report.exists), f"{node.node_id} reports its turns")

@@ -44,7 +44,7 @@ async def documents(live: LiveCluster, size: int) -> AsyncIterator[Load]:
     """Small documents, each of which stores the last value put."""
     await live.deploy(load.SPACE, example(load.SPACE))
     async with live.client(settings=PATIENT) as client:
-        await _fill(lambda number: client.create(load.SPACE, f"d{number}"), size)
+        await fill(lambda number: client.create(load.SPACE, f"d{number}"), size)
     async with _sender(live.addresses[0]) as send:
         yield partial(offer, lambda number: send(load.SPACE, f"d{number}", "put", load.payload()), size)
 
@@ -80,7 +80,7 @@ async def etcd_keys(cluster: etcd.EtcdCluster, size: int) -> AsyncIterator[Load]
         async def put(number: int) -> None:
             await channel.call(f"/{etcd.PUT}", etcd.encode_put(b"d%d" % number, load.payload()), bytes, (), WITHIN_S)
 
-        await _fill(put, size)
+        await fill(put, size)
         yield partial(offer, put, size)
 
 
@@ -99,7 +99,8 @@ async def _sender(address: str) -> AsyncIterator[Callable[[str, str, str, bytes]
         yield send
 
 
-async def _fill(write: Write, size: int) -> None:
+async def fill(write: Write, size: int) -> None:
+    """Write once to each number below `size`."""
     for start in range(0, size, FILLING_AT_ONCE):
         await asyncio.gather(*map(write, range(start, min(start + FILLING_AT_ONCE, size))))
 

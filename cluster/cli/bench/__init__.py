@@ -1,11 +1,12 @@
 """`moot bench`: the commands that run benchmarks.
 
-commands.py  `moot bench`
-peers.py     `moot bench peers`
-transfer.py  `moot bench transfer`
-rooms.py     `moot bench rooms`
-editors.py   `moot bench editors`
-pauses.py    `moot bench pauses`
-search.py    `moot bench search`
-scale.py     `moot bench scale`
+commands.py    `moot bench`
+peers.py       `moot bench peers`
+transfer.py    `moot bench transfer`
+rooms.py       `moot bench rooms`
+editors.py     `moot bench editors`
+pauses.py      `moot bench pauses`
+operations.py  `moot bench operations`
+search.py      `moot bench search`
+scale.py       `moot bench scale`
 """

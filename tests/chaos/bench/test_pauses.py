@@ -58,3 +58,11 @@ def test_every_workload_runs_on_real_servers(tmp_path: Path) -> None:
         "rooms": (10, True, False),
     }
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.extended
+def test_every_operation_runs_on_real_nodes(tmp_path: Path) -> None:
+    shown = called("bench", "operations", "--documents=20", "--folder=.", "--json", cwd=tmp_path)
+    assert shown.code == Exit.DONE, shown.err
+    assert [each["step"] for each in shown.json["steps"]] == ["failover", "deployment", "split", "history"]
+    assert list(tmp_path.iterdir()) == []
