@@ -14,6 +14,7 @@ from cluster.foundation.session.operations import Delta, Kind
 from cluster.ids import DocumentId, Principal
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.link_freshness import LinkFreshness
+from cluster.shard.persistence.slice_budget import SliceBudget
 from cluster.shard.proposals import links as proposals
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, OPENED_AT_ONCE, PAUSE_MS, Links, pause_after
 from tests.documents.handlers.linked import SOURCE, Linked
@@ -39,8 +40,8 @@ class Memory(dict[tuple[str, str], Any]):
 
     find_or_halt = find = peek
 
-    def loads_enough(self) -> Any:
-        return lambda: False
+    def begin_slice(self) -> SliceBudget:
+        return SliceBudget(lambda: 0)
 
     def owns(self, space: str, key: str) -> bool:
         return True

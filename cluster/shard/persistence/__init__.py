@@ -6,6 +6,7 @@ housekeeping.py        the periodic pass that writes due checkpoints and measure
 eviction.py            evicts the least recently used documents
 holds.py               holds documents while their replicas are compared
 slicing.py             spreads the encoding of a large checkpoint over many turns
+slice_budget.py        the rows and bytes that one slice of a task may read
 pending_work.py        scans incrementally for documents with pending work
 snapshot.py            a replica's stored state as a whole: sending, receiving and installing snapshots
 history_truncation.py  truncates histories so that the remainder can still be replayed

@@ -21,16 +21,18 @@ class CacheBudget:
     overrun_bytes: the size at which the next pass starts immediately.
     pinned_bytes: the size of the watched documents, if the last pass could not meet the limit. Otherwise 0.
     newest: the document that was loaded last.
+    read_bytes: what the caches have read and loaded so far, even in vain. See `DocumentCache.begin_slice`.
     slice_bytes: see SLICE_BYTES.
     """
 
-    __slots__ = ("bytes_max", "newest", "overrun_bytes", "pinned_bytes", "slice_bytes", "used_bytes")
+    __slots__ = ("bytes_max", "newest", "overrun_bytes", "pinned_bytes", "read_bytes", "slice_bytes", "used_bytes")
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max
         self.used_bytes = 0
         self.overrun_bytes = bytes_max + OVERRUN_BYTES
         self.pinned_bytes = 0
+        self.read_bytes = 0
         self.slice_bytes = SLICE_BYTES
         self.newest: tuple[str, str] | None = None
 

@@ -15,7 +15,8 @@ from operator import itemgetter
 from cluster.ids import Name
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.persistence import slicing
-from cluster.shard.persistence.cache import LOADED_BYTES_AT_ONCE, DocumentCache
+from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.slice_budget import BYTES_MAX
 from cluster.shard.storage.engine import Batch
 
 SORTED_AT_ONCE = 512
@@ -64,7 +65,7 @@ def evict(
             if expired():
                 current.leaving.append(name)
                 return False
-        is_slow = bool(live.first_unsaved) or live.weighed_bytes >= LOADED_BYTES_AT_ONCE
+        is_slow = bool(live.first_unsaved) or live.weighed_bytes >= BYTES_MAX
         if live.first_unsaved and not cache.save_soon(live, batch):
             continue
         cache.size_bytes -= live.weighed_bytes

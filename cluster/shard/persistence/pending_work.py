@@ -17,7 +17,7 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.storage.keys import document_of
 
 AT_ONCE: Final = 64
-"""The number of documents per batch. A batch of large documents has fewer."""
+"""The number of documents per batch, if they fit in a slice. With the pause between batches, it sets the pace of a scan."""
 
 LATER_MS: Final = 250.0
 """The delay before a repeated scan, for example after the code of some documents was missing."""
@@ -77,8 +77,8 @@ class PendingWorkScanner:
         self.due_ms = now_ms + pause_ms if pause_ms else -_NEVER
         if not self._names:
             self._read_on(now_ms)
-        enough = self._cache.loads_enough()
-        while self._names and len(found) < AT_ONCE and not enough():
+        budget = self._cache.begin_slice()
+        while self._names and len(found) < AT_ONCE and budget.take_row():
             name = self._names.pop()
             try:
                 live = self._cache.find_or_halt(*name)

@@ -354,17 +354,18 @@ class Connections(LeaderTask):
             if live.instance is not None:
                 self._miss(live, live.instance)
         made: list[Job] = []
-        while self._gone and len(made) < PREPARED_AT_ONCE:
+        budget = self._cache.begin_slice()
+        while self._gone and len(made) < PREPARED_AT_ONCE and budget.take_row():
             key = next(iter(self._gone))
             del self._gone[key]
             made += self._disconnect(key, now_ms)
-        while self._lost and len(made) < PREPARED_AT_ONCE:
+        while self._lost and len(made) < PREPARED_AT_ONCE and budget.take_row():
             key, until_ms = next(iter(self._lost.items()))
             if until_ms > now_ms:
                 break
             del self._lost[key]
             made += self._disconnect(key, now_ms)
-        while self._unsent and len(made) < PREPARED_AT_ONCE:
+        while self._unsent and not self._gone and len(made) < PREPARED_AT_ONCE:
             key = next(iter(self._unsent))
             del self._unsent[key]
             coming = self._coming.get(key)

@@ -19,7 +19,6 @@ from cluster.ids import Name
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, Freshness, has_links, stale_link
 from cluster.shard.persistence.cache import DocumentCache, DocumentCold
-from cluster.shard.persistence.pending_work import AT_ONCE
 from cluster.shard.proposals.leader_task import LeaderTask, Occasion
 from cluster.shard.proposals.links import LATER_MS, OPENED_AT_ONCE, Links
 from cluster.shard.proposals.waiting_operations import WaitingOperations
@@ -106,13 +105,11 @@ class LinkGuard(LeaderTask):
 
     def step(self, now_ms: float, time_ms: int, turn: ReadyBuilder) -> None:
         """Advance the grace periods, act on the changes of freshness, and retry the operations that waited for them."""
-        freshness, enough = self._freshness, self._cache.loads_enough()
+        freshness, budget = self._freshness, self._cache.begin_slice()
         if now_ms >= self._retry_ms:
             freshness.requested.update(self._unloaded)
             self._unloaded, self._retry_ms = {}, math.inf
-        for _ in range(AT_ONCE):
-            if not self._may_load or enough():
-                break
+        while self._may_load and budget.take_row():
             name, _ = freshness.requested.popitem(last=False)
             if self._is_needed(name):
                 self._follow(name, turn)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import tracemalloc
+from collections import OrderedDict
 from collections.abc import Callable
 from itertools import pairwise
 
@@ -24,7 +25,7 @@ from cluster.shard.persistence.eviction import WEIGHED_AT_ONCE, evict
 from cluster.shard.persistence.housekeeping import IDLE_MS, IDLE_MS_MAX, housekeep
 from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.proposals.alarms import Alarms
-from cluster.shard.proposals.asks import Asks
+from cluster.shard.proposals.asks import Asks, _Queue
 from cluster.shard.proposals.connections import GRACE_MS, Connections
 from cluster.shard.proposals.links import Links
 from cluster.shard.reads.waiting_watches import WaitingWatches
@@ -281,7 +282,7 @@ def test_a_state_that_does_not_load_is_corruption() -> None:
         )._of(("tally", "a"), 0, 1),
         lambda parts: Asks(
             parts.cache, parts.metadata, parts.usage, parts.traces, parts.batcher.admits_recipient, int
-        )._pending(("tally", "a"), "bob@acme"),
+        )._available(("tally", "bob@acme"), _Queue(OrderedDict(a=None)), parts.cache.begin_slice()),
         lambda parts: Connections(parts.cache, parts.fanout, WaitingWatches(), GRACE_MS, lambda *_: None)._find(("tally", "a")),
         lambda parts: Links(parts.cache)._find(("tally", "a"), 0.0),
         lambda parts: PendingWorkScanner(parts.cache, lambda after, most: [], lambda: [("tally", "a")]).take(0.0),

@@ -22,7 +22,7 @@ from cluster.shard.model.code.deployments import Deployment, Space
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, LogCommand
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
-from cluster.shard.persistence import cache
+from cluster.shard.persistence import slice_budget
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache
 from cluster.shard.proposals.batcher import ENTRIES_AT_ONCE
 from cluster.shard.scheduling.permits import Permits
@@ -323,7 +323,7 @@ def test_a_refusal_waits_for_a_document_that_cannot_be_loaded(error: ClusterErro
 
 def test_operations_wait_for_the_next_step_if_their_documents_are_slow_to_load(monkeypatch: pytest.MonkeyPatch) -> None:
     """After a restart, thousands of large documents may be used at once."""
-    monkeypatch.setattr(cache, "LOADED_BYTES_AT_ONCE", 1)
+    monkeypatch.setattr(slice_budget, "BYTES_MAX", 1)
     before = Parts()
     before.apply(*[before.create(key) for key in "abc"])
     before.save_all()

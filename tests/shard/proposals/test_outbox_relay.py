@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
 
@@ -16,6 +15,7 @@ from cluster.ids import DocumentId, Term
 from cluster.raft.lineage import UNFORKED
 from cluster.shard.model.outbox_queries import DedupState, TargetStatus, encode
 from cluster.shard.persistence import pending_work
+from cluster.shard.persistence.slice_budget import BYTES_MAX, SliceBudget
 from cluster.shard.proposals import outbox_relay
 from cluster.shard.proposals.outbox_relay import LATER_MS, PAUSE_MS_MAX, OutboxRelay
 from cluster.shard.storage.keys import checkpoint_name
@@ -35,7 +35,10 @@ class Purses:
         self.memory: dict[str, Any] = {}
         self.relay = OutboxRelay(self, Term(1))  # type: ignore[arg-type]
         self.now_ms = 0.0
-        self.loads_enough: Callable[[], Callable[[], bool]] = lambda: lambda: False
+        self.document_bytes = 0
+
+    def begin_slice(self) -> SliceBudget:
+        return SliceBudget(lambda: self.document_bytes * len(self.memory))
 
     def purse(self, key: str, frozen: str) -> Any:
         first = {f"bank/{key}": Item((1, 2, 1), f"bank/{key}", "take", b"{}")}
@@ -88,12 +91,7 @@ def test_documents_whose_code_is_missing_do_not_hold_up_those_after_them() -> No
 
 def test_large_documents_are_loaded_one_in_each_step() -> None:
     purses = Purses("a", "b", "c")
-
-    def loads_enough() -> Callable[[], bool]:
-        before = len(purses.memory)
-        return lambda: len(purses.memory) > before
-
-    purses.loads_enough = loads_enough
+    purses.document_bytes = BYTES_MAX
     loaded = []
     while purses.relay.urgent:
         purses.relay.take(0.0, 0)

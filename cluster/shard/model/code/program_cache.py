@@ -52,6 +52,8 @@ class ProgramCache:
         """Code that checkpoints and history received from peers refer to. It may be older than every deployment timeline."""
         self.seeks_code = False
         """Whether this node is missing code that a peer may have, even a peer that is down."""
+        self.read_bytes = 0
+        """The total size of the bundles that `get` has read."""
 
     def note_search(self, *, pending: bool) -> None:
         """Record whether the search for missing bundles still has a peer to ask."""
@@ -79,6 +81,7 @@ class ProgramCache:
         if bundle is None:
             self.missing.add(code_hash)
             raise CodeMissing(f"the bundle {code_hash.hex()[:12]} is not on this node yet", retry_after_ms=50)
+        self.read_bytes += len(bundle)
         try:
             with unguarded():
                 program = self._loader.load(bundle)

@@ -7,7 +7,7 @@ import pytest
 from cluster.errors import CodeMissing
 from cluster.ids import ShardId
 from cluster.shard.model.code.program_cache import ProgramCache
-from cluster.shard.persistence import cache
+from cluster.shard.persistence import slice_budget
 from cluster.shard.proposals import asks
 from tests.node.core.alarm_cluster import SOURCE, Worker, answer, clocks, leader_of, make, send, view, with_clock
 from tests.node.core.clients.calls import asked
@@ -95,7 +95,7 @@ def test_answered_asks_are_not_dispatched_and_asks_of_evicted_documents_are() ->
 
 def test_a_worker_gets_the_asks_of_large_documents_on_disk_in_several_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     """To load thousands of documents at once would hold up the shard."""
-    monkeypatch.setattr(cache, "LOADED_BYTES_AT_ONCE", 1)
+    monkeypatch.setattr(slice_budget, "BYTES_MAX", 1)
     world, client = clocks(shards=1, cache_bytes_max=1)
     for key in "abc":
         make(client, key)
