@@ -13,8 +13,8 @@ import pytest
 CLUSTER = Path(__file__).parents[2] / "cluster"
 ERASING = re.compile(
     r"""(.*\.)?(
-        batch\.delete\w*
-        | \w*(history|records|target)\.(delete\w*|cut\w*|remove|give|drop_generation)
+        batch\.delete\w* | cursor\.take
+        | \w*(history|records|target)\.(delete\w*|cut\w*|remove|drop_generation)
         | \w*(log\.(reset|persist)|salvage\.write|stored\.switch|replica\.install)
         | _?erase(_\w+)? | destroy | forget_staged | remove_empty | narrow | clear_away | _cut_histories
     )""",
@@ -52,7 +52,7 @@ EXCEPTIONS = {
     "the original of a copy that has moved": {"CopyRelocator._rest", "CopyRelocator._step"},
     "a range that the local child has, or that `SplitCleanupGuard.may_drop` has released": {
         *("apply_split", "SnapshotReceiver._install", "SplitExecutor.tick", "SplitCleanup.step"),
-        *("SplitCleanup._give_history", "SplitCleanup._give", "SplitCleanup._drop_beginning"),
+        *("SplitCleanup._give", "SplitCleanup._take", "SplitCleanup._drop"),
     },
     "a recovery's source, of which a duplicate is retired first": {"ArchivedReplicas.install", "QuorumRecovery.revive"},
     "nothing, because the call only appends entries or narrows a cache": {"QuorumRecovery._write", "RetiredReplay.apply_next"},

@@ -19,6 +19,8 @@ from cluster.errors import HistoryTrimmed, StorageDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Engine, Family, scan_bytes
+from cluster.shard.storage.history_cursor import HistoryCursor
+from cluster.shard.storage.slice_budget import SliceBudget
 
 _HISTORY = Family.HISTORY
 _COUNT = struct.Struct(">I")
@@ -223,33 +225,9 @@ class HistoryStore:
             return keys.history_document_of(key[len(shard) :])
         return None
 
-    def give(
-        self, batch: Batch, document: DocumentId, heir: ShardId, start: tuple[int, int], limit_bytes: int
-    ) -> tuple[int, int] | None:
-        """Move up to `limit_bytes` of a document's history to another shard on this node, from the row at `start` on.
-
-        Returns the position of the next row, or None if there is none. Raises StorageDamaged before it moves any.
-        """
-        prefix = keys.history_document(self._shard, document)
-        end = keys.after_prefix(prefix)
-        pairs = scan_bytes(self._engine, _HISTORY, keys.history_entry(prefix, *start), end, limit_bytes)
-        following = next(self._engine.scan(_HISTORY, pairs[-1][0] + b"\0", end, limit=1), None)
-        for key, body in [(key, keys.unseal(_HISTORY, key, value)) for key, value in pairs]:
-            theirs = keys.history_shard(heir) + key[len(keys.history_shard(self._shard)) :]
-            batch.put(_HISTORY, theirs, keys.seal(_HISTORY, theirs, body))
-            batch.delete(_HISTORY, key)
-        return None if following is None else keys.history_position(following[0])
-
-    def delete_corrupt(self, batch: Batch, document: DocumentId, limit_bytes: int) -> bool:
-        """Delete the corrupt rows in the first `limit_bytes` of a document's history. Returns whether there were any."""
-        prefix, found = keys.history_document(self._shard, document), False
-        for key, value in scan_bytes(self._engine, _HISTORY, prefix, keys.after_prefix(prefix), limit_bytes):
-            try:
-                keys.unseal(_HISTORY, key, value)
-            except StorageDamaged:
-                batch.delete(_HISTORY, key)
-                found = True
-        return found
+    def cursor(self, start: bytes, budget: SliceBudget) -> HistoryCursor:
+        """Return a cursor at the `start` of an earlier one, or at the shard's first row for b""."""
+        return HistoryCursor(self._engine, self._shard, start, budget)
 
     def delete(self, batch: Batch, document: DocumentId) -> None:
         """Delete a document's whole history."""

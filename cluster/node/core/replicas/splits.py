@@ -290,14 +290,13 @@ class SplitExecutor:
             return
         if leaving.waits:
             self._waiting.add(shard)
-        done = replica.stored.leaving is None
         if child is not None:
             if not leaving.waits:
                 child.stored.inherits_until_ms = now_ms + INHERITS_MS
             with self._work_for(child):
-                self._inherited(child, leaving, done=done)
+                self._inherited(child, leaving)
 
-    def _inherited(self, child: ShardReplica, leaving: SplitCleanup, *, done: bool) -> None:
+    def _inherited(self, child: ShardReplica, leaving: SplitCleanup) -> None:
         """Record which history the child is still missing. After an intervening snapshot, it fetches all from its other
         replicas.
         """
@@ -307,9 +306,9 @@ class SplitExecutor:
         if lacking.last == child.shard.configured:
             if leaving.damaged and len(child.raft.configuration.places) > 1:
                 child.stored.lack_next(self._turn)
-            elif done:
+            elif leaving.given:
                 child.stored.history_complete(self._turn)
-        elif lacking.last == child.shard.configured + 1 and done and leaving.gaps_through and not leaving.damaged:
+        elif lacking.last == child.shard.configured + 1 and leaving.given and leaving.gaps_through and not leaving.damaged:
             child.stored.lack_only(leaving.heir.whole_through, leaving.gaps_through, self._turn)
 
     def _may_delete(self, replica: ShardReplica, leaving: SplitCleanup) -> bool:
