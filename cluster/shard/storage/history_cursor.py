@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
+from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Engine, Family, scan_lazily
@@ -37,12 +39,14 @@ class HistoryCursor:
         return key, keys.unseal(Family.HISTORY, key, value)
 
     def skip(self, document: DocumentId) -> None:
-        """Move past a document's remaining rows, of which at most two are read. Raises StorageDamaged at a corrupt block."""
+        """Move past a document's remaining rows, of which at most two are read. A single row needs no seek."""
         end = keys.after_prefix(keys.history_document(self._shard, document))
-        if b"" < self._peek()[0] < end:
-            self._advance()
-        if self._budget.is_spent or b"" < self._peek()[0] < end:
-            self._seek(end)
+        with suppress(StorageDamaged):  # the seek may get past the corrupt block
+            if b"" < self._peek()[0] < end:
+                self._advance()
+            if not self._budget.is_spent and self._peek()[0] >= end:
+                return
+        self._seek(end)
 
     def seek(self, document: DocumentId, epoch: int, index: int) -> None:
         """Move to the first row that starts at this position or later."""

@@ -8,6 +8,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.replicas import splits
+from cluster.shard.persistence import split_data
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 from tests.node.core.moving import KEY, SHARD, followers, holders, leader_of, move, replica_at, started, step_of
@@ -30,7 +31,7 @@ def with_long_history(nodes: int, replicas: int) -> World:
     return world
 
 
-def just_split() -> tuple[World, SimulatedNode, SimulatedNode]:
+def just_split(monkeypatch: pytest.MonkeyPatch) -> tuple[World, SimulatedNode, SimulatedNode]:
     """The first node has both shards, and has begun to hand over history. The other one has neither."""
     world, client = tallies(nodes=2, shards=1, replication_factor=1)
     client.submit_all(*[client.operation(Kind.CREATE, key) for key in MANY])
@@ -38,7 +39,9 @@ def just_split() -> tuple[World, SimulatedNode, SimulatedNode]:
     (old,) = world.holders(SHARD)
     (new,) = world.others(old)
     client.decide("split", shard=SHARD, at=1)
-    world.run_until(lambda: CHILD in old.core.replicas and old.core.replicas[CHILD].serves)
+    world.run_until(lambda: CHILD in old.core.replicas)
+    monkeypatch.setattr(split_data, "SLICE_ROWS", 1)
+    world.run_until(lambda: old.core.replicas[CHILD].serves)
     return world, old, new
 
 
@@ -122,8 +125,10 @@ def test_a_leader_that_fetches_history_splits_only_once_it_is_complete() -> None
 
 
 @pytest.mark.parametrize("moved", [SHARD, CHILD], ids=["old", "new"])
-def test_a_shard_that_is_moved_right_after_a_split_takes_no_history_with_it(moved: ShardId) -> None:
-    world, old, new = just_split()
+def test_a_shard_that_is_moved_right_after_a_split_takes_no_history_with_it(
+    moved: ShardId, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world, old, new = just_split(monkeypatch)
     while moved in old.core.replicas:
         for node in world.holders(moved):
             if node.core.replicas[moved].leads:
@@ -137,7 +142,7 @@ def test_a_shard_that_is_moved_right_after_a_split_takes_no_history_with_it(move
 def test_a_new_shard_expects_its_history_as_long_as_the_old_one_hands_it_over(monkeypatch: pytest.MonkeyPatch) -> None:
     """A replica on another node hears from the first one that it comes later."""
     monkeypatch.setattr(splits, "PAUSE_MS", 200.0)
-    world, old, new = just_split()
+    world, old, new = just_split(monkeypatch)
     world.run(100)
     old.core.replica_set.changes.move_step(CHILD, None, new.name, world.now_ms)
     world.run(20_000)

@@ -18,6 +18,7 @@ from cluster.raft.messages import Configuration
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.ready import InviteItem, MetadataReply, RaftItem, SnapshotOpening
 from cluster.shard.model.entries import is_cut
+from cluster.shard.persistence import split_data
 from cluster.shard.persistence.history_truncation import HistoryTruncator
 from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.split import narrow
@@ -169,8 +170,9 @@ MANY = [f"many{number}" for number in range(150)]
 """To hand over their histories takes more than a second."""
 
 
-def handing_over(nodes: int) -> World:
+def handing_over(nodes: int, monkeypatch: pytest.MonkeyPatch) -> World:
     """The shard map shows a split that took all documents, and most of their histories are still with the old shard."""
+    monkeypatch.setattr(split_data, "SLICE_ROWS", 1)
     world, client = tallies(nodes=nodes, shards=1)
     client.submit_all(*[client.operation(Kind.CREATE, key) for key in MANY])
     world.run_until(lambda: len(client.replies) >= len(MANY))
@@ -186,9 +188,17 @@ def with_history(node: SimulatedNode, shard: ShardId) -> set[str]:
     return {key for key in MANY if store.first(DocumentId("tally", key)) is not None}
 
 
-def test_history_follows_its_document_through_two_splits_in_a_row() -> None:
+def test_a_new_shard_has_its_history_before_the_old_one_has_deleted_its_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = handing_over(1, monkeypatch)
+    (node,) = world.holders(CHILD)
+    world.run_until(lambda: node.core.replicas[CHILD].stored.lacking is None)
+    assert with_history(node, CHILD) == set(MANY)
+    assert node.core.replicas[PARENT].stored.clears
+
+
+def test_history_follows_its_document_through_two_splits_in_a_row(monkeypatch: pytest.MonkeyPatch) -> None:
     """The new shard is split before it has received its history."""
-    world, third = handing_over(3), ShardId(3)
+    world, third = handing_over(3, monkeypatch), ShardId(3)
     world.tell_system("split", {"shard": CHILD, "at": AT})
     leader = world.leader_of(CHILD)
     late = world.others(leader)[0]
@@ -203,9 +213,9 @@ def test_history_follows_its_document_through_two_splits_in_a_row() -> None:
         assert node.core.replicas[third].stored.lacking is None
 
 
-def test_no_history_is_handed_to_a_replica_that_has_left() -> None:
+def test_no_history_is_handed_to_a_replica_that_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
     """It would stay on that disk forever, out of reach of erasures."""
-    world = handing_over(4)
+    world = handing_over(4, monkeypatch)
     node = next(node for node in world.holders(CHILD) if node is not world.leader_of(CHILD))
     erase, node.core.replica_set.splits._erase = (
         node.core.replica_set.splits._erase,
