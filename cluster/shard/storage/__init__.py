@@ -6,7 +6,7 @@ log.py            a shard's Raft log, hard state and snapshot position
 checkpoints.py    document checkpoints, in generations, and the index of documents with pending work
 history.py        the command history of each document
 history_cursor.py a cursor over the history rows of a whole shard
-slice_budget.py   the rows and bytes that one slice of a scan may use
+scan_budget.py    the rows and bytes that one slice of a scan may use
 shard_copy.py     copying all of a shard's data to another shard ID
 refused_heals.py  markers for documents that diverged on this node and are not yet repaired
 bundles.py        deployed code, addressed by hash

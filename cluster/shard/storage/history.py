@@ -20,7 +20,7 @@ from cluster.ids import DocumentId, ShardId
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Engine, Family, scan_bytes
 from cluster.shard.storage.history_cursor import HistoryCursor
-from cluster.shard.storage.slice_budget import SliceBudget
+from cluster.shard.storage.scan_budget import ScanBudget
 
 _HISTORY = Family.HISTORY
 _COUNT = struct.Struct(">I")
@@ -225,7 +225,7 @@ class HistoryStore:
             return keys.history_document_of(key[len(shard) :])
         return None
 
-    def cursor(self, start: bytes, budget: SliceBudget) -> HistoryCursor:
+    def cursor(self, start: bytes, budget: ScanBudget) -> HistoryCursor:
         """Return a cursor at the `start` of an earlier one, or at the shard's first row for b""."""
         return HistoryCursor(self._engine, self._shard, start, budget)
 

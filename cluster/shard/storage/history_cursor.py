@@ -9,7 +9,7 @@ from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Engine, Family, scan_lazily
-from cluster.shard.storage.slice_budget import SliceBudget
+from cluster.shard.storage.scan_budget import ScanBudget
 
 
 class HistoryCursor:
@@ -20,7 +20,7 @@ class HistoryCursor:
 
     __slots__ = ("_budget", "_engine", "_pair", "_pairs", "_prefix", "_shard", "start")
 
-    def __init__(self, engine: Engine, shard: ShardId, start: bytes, budget: SliceBudget) -> None:
+    def __init__(self, engine: Engine, shard: ShardId, start: bytes, budget: ScanBudget) -> None:
         self._engine = engine
         self._shard = shard
         self._prefix = keys.history_shard(shard)

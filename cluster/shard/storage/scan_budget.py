@@ -5,7 +5,7 @@ from __future__ import annotations
 from cluster.shard.storage.engine import Batch
 
 
-class SliceBudget:
+class ScanBudget:
     """The rows that a slice may still read or add to `batch`, and the bytes that it may still read.
 
     Work is charged after it is done, so a slice makes progress even if one row exceeds the budget.
