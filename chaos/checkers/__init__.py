@@ -16,6 +16,7 @@ Raft and apply:
     commands.py              each committed command runs once, and is the same on all replicas
     archive.py               the archive holds the committed log, and nodes retain entries until it does
     log_bytes.py             the logs of a node stay within their budget in bytes
+    log_retention.py         every replica retains its log until it is too large or too old
     offloading.py            offloaded documents are in the archive, and get no commands
     replicas.py              replicas have identical checkpoints at the same position
     erasures.py              erased data leaves no trace

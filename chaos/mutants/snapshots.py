@@ -17,6 +17,7 @@ from cluster.raft.effects import Role
 from cluster.raft.state import State
 from cluster.shard.log_size import LogSize
 from cluster.shard.persistence import history_truncation
+from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.engine import Batch, Engine
 from cluster.shard.storage.history import HistoryStore
 
@@ -53,6 +54,18 @@ def log_budget_counts_entries(patch: Patch) -> None:
         return counted
 
     original = patch.set(LogSize, "add", add)
+
+
+@mutant(
+    "only the leader retains its log",
+    only("ledger", checkpoints=True, every_entries=4, kept_entries=None, log_bytes_max=1 << 30),
+    checker="log retention",
+)
+def followers_retain_no_log(patch: Patch) -> None:
+    def compact(replica: ShardReplica, now_ms: float, turn: Any, old: LogIndex | None = None) -> None:
+        original(replica, now_ms, turn, old if replica.leads else replica.applied)
+
+    original = patch.set(ShardReplica, "compact", compact)
 
 
 @mutant("an installed snapshot discards the acknowledged entries after it (trap 48)", focused("forced_snapshot"))

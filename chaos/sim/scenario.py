@@ -167,7 +167,7 @@ class Limits:
     window_appends: int
     tail_bytes_max: int
     every_entries: int
-    kept_entries: int
+    kept_entries: int | None
     lagging_entries: int
     cache_bytes_max: int
     session_window: int
@@ -429,9 +429,10 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
 
 
 def _with_log_budget(limits: Limits, source: random.Random) -> Limits:
-    """Limit the logs in bytes. Usually the limit in entries is lifted, so that only the budget truncates them."""
-    every_entries = source.choice((limits.every_entries, *[CompactionConfig().every_entries] * 3))
-    return replace(limits, every_entries=every_entries, log_bytes_max=source.choice((1_000, 4_000, 16_000)))
+    """Limit the logs in bytes. Usually only the budget truncates them, and sometimes their replay points advance too."""
+    lifted = replace(limits, every_entries=CompactionConfig().every_entries)
+    limits = source.choice((limits, lifted, lifted, replace(limits, kept_entries=None)))
+    return replace(limits, log_bytes_max=source.choice((1_000, 4_000, 16_000)))
 
 
 def draw_authored(seed: int, plan: AuthoredPlan) -> Scenario:

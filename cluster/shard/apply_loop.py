@@ -177,7 +177,7 @@ def _rewind(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
     """Replay the log from the checkpoints, as after a restart, because the cache was discarded in the middle of an entry."""
     replica.proposer.clock.raise_to(replica.applier.now_ms, now_ms)
     replica.request_tracker.stop_leading(turn)
-    replica.applied = replica.log.snapshot.index
+    replica.applied = replica.stored.replay_point
     replica.cache.lineage = replica.raft.configuration_at(replica.applied).lineage
     replica.split_staging = replica.cache.on_change = None
     replica.applier.now_ms = 0

@@ -1,4 +1,8 @@
-"""Log retention for lagging followers. Entries that are not yet included in a checkpoint are always retained."""
+"""Log retention for lagging followers. Entries that are not yet included in a checkpoint are always retained.
+
+Every replica retains its log up to a size and an age, because any replica may be the leader when a follower returns. A restart
+does not read all of it: replay starts at the *replay point*, which follows the checkpoints.
+"""
 
 from __future__ import annotations
 
@@ -14,20 +18,23 @@ from cluster.ids import LogIndex, ReplicaId
 class CompactionConfig:
     """The thresholds for truncating logs.
 
-    every_entries: the number of entries applied between truncation attempts.
-    kept_entries: the number of applied entries to retain for followers that lag slightly.
-    lagging_entries: the maximum number of entries that the leader retains for a lagging follower. A follower that is further
-    behind receives a snapshot.
-    bytes_max: the limit on the applied entries in all logs of a node. It overrides the numbers of entries above
-    (`cluster.node.core.retention.log_budget`).
+    every_entries: the number of entries applied between attempts to advance the replay point.
+    kept_entries: if set, each attempt also truncates the log to this many applied entries. Tests set it to force snapshots.
+    lagging_entries: how far a follower may be behind a truncation for the leader to wait for it. `bytes_max` overrides this.
+    bytes_max: the limit on the applied entries in all logs of a node (`cluster.node.core.retention.log_budget`).
     cached_bytes_max: the limit on the durable entries that all replicas of a node keep in memory.
     """
 
     every_entries: int = 2048
-    kept_entries: int = 1024
+    kept_entries: int | None = None
     lagging_entries: int = 8192
     bytes_max: int = 128 * 1024 * 1024
     cached_bytes_max: int = 32 * 1024 * 1024
+
+    @property
+    def recent_entries(self) -> int:
+        """The number of latest entries for which no checkpoint is due, so that active documents are written less often."""
+        return self.every_entries // 2 if self.kept_entries is None else self.kept_entries
 
     @property
     def review_bytes(self) -> int:

@@ -8,40 +8,70 @@ from cluster.foundation.empty import NO_ITEMS
 from cluster.ids import LogIndex
 from cluster.raft.log import ENTRY_OVERHEAD_BYTES
 
+Outline = tuple[tuple[LogIndex, int], ...]
+"""Some indexes of a log in ascending order, each with the size of the log up to it."""
+OUTLINE_MARKS = 32
+
 
 class LogSize:
     """A running total of a log's applied entries, with a mark every `segment_bytes`.
 
-    A size is exact at a mark, and otherwise too large by less than a segment. Nothing is stored, because a restart replays the
-    log. If a snapshot lets apply skip entries that are in the log, they are not counted, and the next truncation removes them.
-    Raft does not pass configurations to apply, so each counts as an empty entry.
+    A size is exact at a mark, and otherwise too large by less than the distance between two marks. A restart keeps only the
+    marks of the stored outline, and counts the later entries as it replays them. Raft does not pass configurations to apply, so
+    each counts as an empty entry.
 
+    skipped: the last entry that a snapshot let apply skip. Such entries are not counted, so the log must not retain them.
     allowance_bytes: the size of the largest snapshot after which a follower is still catching up. Replaying that much of the
     log costs no more than another snapshot, so the log may exceed its share of the node's budget by this amount.
     """
 
-    __slots__ = ("_indexes", "_last", "_segment_bytes", "_total", "_totals", "_truncated", "allowance_bytes")
+    __slots__ = (
+        "_indexes",
+        "_last",
+        "_reported",
+        "_segment_bytes",
+        "_total",
+        "_totals",
+        "_truncated",
+        "allowance_bytes",
+        "skipped",
+    )
 
-    def __init__(self, start: LogIndex, segment_bytes: int) -> None:
+    def __init__(self, start: LogIndex, segment_bytes: int, outline: Outline = ()) -> None:
         self._segment_bytes = segment_bytes
-        self._last = start
-        self._total = 0
+        self._last, self._total = outline[-1] if outline else (start, 0)
+        self._reported = 0
+        """The total at the last call of `add`."""
         self._truncated = 0
         """The total at the last mark that was truncated."""
-        self._indexes: list[LogIndex] = NO_ITEMS
-        self._totals: list[int] = NO_ITEMS
+        self._indexes: list[LogIndex] = [index for index, _ in outline] or NO_ITEMS
+        self._totals: list[int] = [total for _, total in outline] or NO_ITEMS
         self.allowance_bytes = 0
+        self.skipped = LogIndex(0)
+        self.truncate(start)
 
     @property
     def bytes(self) -> int:
         """The size of the applied entries that the log retains."""
         return self._total - self._truncated
 
+    def outline(self) -> Outline:
+        """Return up to `OUTLINE_MARKS` evenly spaced marks, ending with the last entry."""
+        totals = (self._truncated + self.bytes * part // OUTLINE_MARKS for part in range(1, OUTLINE_MARKS))
+        marks = (bisect_left(self._totals, total) for total in totals)
+        sizes = {self._indexes[mark]: self._totals[mark] - self._truncated for mark in marks if mark < len(self._totals)}
+        return tuple({**sizes, self._last: self.bytes}.items())
+
     def add(self, index: LogIndex, payload_bytes: int) -> int:
-        """Count an applied entry and return its size, or 0 if a replay applied it again."""
-        if index <= self._last:
-            return 0
-        size = payload_bytes + ENTRY_OVERHEAD_BYTES
+        """Count an applied entry, unless a replay applied it again. Return the growth, which at first includes the outline."""
+        if index > self._last:
+            self._append(index, payload_bytes + ENTRY_OVERHEAD_BYTES)
+        growth, self._reported = self._total - self._reported, self._total
+        return growth
+
+    def _append(self, index: LogIndex, size: int) -> None:
+        if index > self._last + 1:
+            self.skipped = LogIndex(index - 1)
         self._last = index
         self._total += size
         if self._total - (self._totals[-1] if self._totals else self._truncated) >= self._segment_bytes:
@@ -49,7 +79,6 @@ class LogSize:
                 self._indexes, self._totals = [], []
             self._indexes.append(index)
             self._totals.append(self._total)
-        return size
 
     def after(self, index: LogIndex) -> int:
         """Return the size of the retained entries after `index`."""

@@ -158,6 +158,8 @@ _SINCE_6: Mapping[str, str] = {
     "Work.interrupted": "0.6.0: likewise",
 }
 _SINCE_7: Mapping[str, str] = {
+    "ShardMetadata.replay_point": "0.7.0: older releases replay the whole log, and drop it when they truncate the log",
+    "ShardMetadata.log_outline": "0.7.0: likewise",
     "Introduction.claim": "0.7.0: older releases ignore it, and do not detect a second cluster",
     "Introduction.probe": "0.7.0: older releases see a request to start, which changes nothing",
 }

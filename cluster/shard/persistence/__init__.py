@@ -9,6 +9,7 @@ slicing.py             spreads the encoding of a large checkpoint over many turn
 slice_budget.py        the rows and bytes that one slice of a task may read
 pending_work.py        scans incrementally for documents with pending work
 snapshot.py            a replica's stored state as a whole: sending, receiving and installing snapshots
+history_scan.py        finds the history rows since a log entry, for a peer that is missing them
 history_truncation.py  truncates histories so that the remainder can still be replayed
 last_rows.py           offloads the last history row of a cold document to the archive
 erased_history.py      keeps erased and truncated history from returning through peers

@@ -22,6 +22,7 @@ from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.raft.messages import HardState, SnapshotMeta
 from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.files.state import Files
+from cluster.shard.log_size import Outline
 from cluster.shard.map.hashing import Interval, key_hash
 from cluster.shard.map.map import Split
 from cluster.shard.messages.ready import ReadyBuilder
@@ -31,6 +32,7 @@ from cluster.shard.model.entries import Isolation, decode_first_row, is_cut, row
 from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord, merged
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
+from cluster.shard.persistence.history_scan import scan_since
 from cluster.shard.persistence.history_truncation import HistoryTruncator
 from cluster.shard.persistence.last_rows import as_first
 from cluster.shard.persistence.split_data import NO_HEIR, MayDelete, SplitChild, SplitCleanup, SplitStaging
@@ -54,9 +56,16 @@ _YES = b"\x01"
 
 
 class ShardMetadata(Struct, frozen=True, array_like=True):
-    """The shard-wide state that is stored alongside the documents: the shard's time, which must survive log truncation."""
+    """The shard-wide state that is stored alongside the documents, because replay does not start at the first entry.
+
+    now_ms: the shard's time.
+    replay_point: the entry after which replay starts, or 0 for the start of the log.
+    log_outline: the size of the log, if there is a replay point.
+    """
 
     now_ms: int = 0
+    replay_point: int = 0
+    log_outline: Outline = ()
 
 
 class PartialSnapshot(Struct, frozen=True, array_like=True):
@@ -114,6 +123,7 @@ class StoredShard:
         "_log",
         "_programs",
         "_records",
+        "_replay_point",
         "_stale_after",
         "asked_in_vain",
         "damaged",
@@ -140,6 +150,8 @@ class StoredShard:
         self._history = history
         self._log = log
         self._cache = cache
+        point = LogIndex(self.metadata().replay_point)
+        self._replay_point = point if point <= min(cache.written_through, log.last_index) else LogIndex(0)
         self.partial = self._load_partial()
         self.lacking = self._load_lacking()
         cache.awaits_history = self.lacking is not None
@@ -156,6 +168,11 @@ class StoredShard:
     def history(self) -> HistoryStore:
         """The store of the documents' commands and their results."""
         return self._history
+
+    @property
+    def replay_point(self) -> LogIndex:
+        """The entry after which replay starts. The log retains earlier entries only for other replicas."""
+        return max(self._replay_point, self._log.snapshot.index)
 
     @property
     def expects_history(self) -> bool:
@@ -185,6 +202,7 @@ class StoredShard:
         return ShardMetadata() if body is None else msgspec.msgpack.decode(body, type=ShardMetadata)
 
     def save_metadata(self, metadata: ShardMetadata, turn: ReadyBuilder) -> None:
+        self._replay_point = LogIndex(metadata.replay_point)
         self._records.put_metadata(turn.batch, msgspec.msgpack.encode(metadata))
 
     def archived(self) -> ArchiveProgress:
@@ -549,7 +567,7 @@ class StoredShard:
 
 
 def read_history(history: HistoryStore, lacking: MissingHistory, bytes_max: int) -> tuple[list[Piece], bytes, int]:
-    """Return the next rows that a peer is missing, the last name that was read, and the number of bytes read.
+    """Return the next rows that a peer is missing, the name after which to continue, and the number of bytes read.
 
     An empty name means that no rows follow. Raises StorageDamaged. Three kinds of rows outside the requested range are
     included:
@@ -557,11 +575,11 @@ def read_history(history: HistoryStore, lacking: MissingHistory, bytes_max: int)
     - A later row at which a history was truncated, which shows that the requested rows and all earlier ones are deleted.
     - The row just before a document's requested rows, which the peer is missing if it was offline when the row was restored
       from the archive.
-    - Every erasure, which may have existed only in the archive when the peer requested its entry.
+    - Every erasure, which may have existed only in the archive when the peer requested its entry. It is a first row.
     """
-    looked_at = history.scan_all(lacking.after, bytes_max)
     rows: list[Piece] = []
     before: Piece | None = None
+    looked_at, through, read_bytes = scan_since(history, lacking.first, lacking.after, bytes_max)
     for piece in looked_at:
         row = _row_of(piece[1])
         index = row_index(row)
@@ -573,10 +591,9 @@ def read_history(history: HistoryStore, lacking: MissingHistory, bytes_max: int)
         before = None
         if index <= lacking.last or is_cut(row):
             rows.append(piece)
-    if before is not None:
+    if before is not None and before[0] == through:
         rows.append(before)  # the rows that follow it are in the next chunk
-    read_bytes = sum(len(name) + len(body) for name, body in looked_at)
-    return rows, looked_at[-1][0] if looked_at else b"", read_bytes
+    return rows, through, read_bytes
 
 
 def found_stored(

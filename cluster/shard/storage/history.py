@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from cluster.errors import HistoryTrimmed, StorageDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.storage import keys
-from cluster.shard.storage.engine import Batch, Engine, Family, scan_bytes
+from cluster.shard.storage.engine import SCAN_PAIRS, Batch, Engine, Family, scan_bytes
 from cluster.shard.storage.history_cursor import HistoryCursor
 from cluster.shard.storage.scan_budget import ScanBudget
 
@@ -203,6 +203,29 @@ class HistoryStore:
         start = prefix + after_name + b"\0" if after_name else prefix
         pairs = scan_bytes(self._engine, _HISTORY, start, prefix + b"\xff", limit_bytes)
         return [(key[len(prefix) :], keys.unseal(_HISTORY, key, value)) for key, value in pairs]
+
+    def walk(self, after_name: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the stored keys and values after a name, reading them only as they are consumed. See `unseal`."""
+        prefix = keys.history_shard(self._shard)
+        key, previous = prefix + after_name, None
+        while key != previous:
+            previous = key
+            for key, value in self._engine.scan(_HISTORY, previous + b"\0", prefix + b"\xff", limit=SCAN_PAIRS):
+                yield key, value
+
+    def unseal(self, key: bytes, value: bytes) -> tuple[bytes, bytes]:
+        """Return the name and body of a pair from `walk`. Raises StorageDamaged."""
+        return key.removeprefix(keys.history_shard(self._shard)), keys.unseal(_HISTORY, key, value)
+
+    def name_at(self, document: DocumentId, epoch: int, index: int) -> bytes:
+        """Return the name that a row starting at this position has."""
+        key = keys.history_entry(keys.history_document(self._shard, document), epoch, index)
+        return key.removeprefix(keys.history_shard(self._shard))
+
+    def last_within(self, document: DocumentId, after: tuple[int, int], through: tuple[int, int]) -> StoredCommands | None:
+        """Return the newest row that starts in (after, through], if any. Raises StorageDamaged."""
+        prefix = keys.history_document(self._shard, document)
+        return self._one(keys.history_entry(prefix, *after) + b"\0", keys.history_entry(prefix, *through) + b"\0", reverse=True)
 
     def next_name(self, after_name: bytes) -> bytes:
         """Return the name of the next row, even if its value is corrupt, or b"" at the end."""

@@ -1,7 +1,6 @@
 """Limits the total size in bytes of a node's Raft logs, on disk and in memory.
 
-Each replica truncates its log by the number of entries (`cluster.shard.compaction`), which does not bound its size: an entry
-can have megabytes, and a node can have thousands of replicas. All logs therefore share one budget. When they exceed it, the
+An entry can have megabytes, and a node can have thousands of replicas, so all logs share one budget. When they exceed it, the
 largest are truncated, after the documents that depend on the truncated entries are checkpointed. A follower that still needed
 those entries receives a snapshot, and a snapshot transfer that needed them starts over.
 

@@ -1,0 +1,60 @@
+"""Tests that filling a gap returns every row in it, and skips the history before it."""
+
+from __future__ import annotations
+
+import msgspec
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.ids import DocumentId
+from cluster.shard.persistence.snapshot import MissingHistory, read_history
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.history import HistoryStore
+from cluster.shard.storage.memory import MemoryEngine
+
+RUNS = st.lists(st.tuples(st.sampled_from("abc"), st.sampled_from([0, 0, 1, 1 << 40]), st.integers(1, 30)), max_size=8)
+
+
+def stored(runs, row_bytes=0):
+    """Store runs of (key, rise of the epoch, rows). Return the history, and the key and name of each entry's row."""
+    engine, batch, ends, rows = MemoryEngine(), Batch(), {}, []
+    history = HistoryStore(engine, 1)
+    for key, rise, count in runs:
+        document, (epoch, start) = DocumentId("s", key), ends.get(key, (1, 1))
+        epoch, start = epoch + rise, 1 if rise else start
+        ends[key] = epoch, start + 2 * count
+        for index in range(start, start + 2 * count, 2):
+            rows.append((key, history.name_at(document, epoch, index)))
+            history.append(batch, document, epoch, index, 2, msgspec.msgpack.encode([len(rows), 0, bytes(row_bytes)]))
+    engine.write(batch)
+    return history, rows
+
+
+def fill(history, first, last, bytes_max):
+    names, after, total = [], b"", 0
+    while True:
+        rows, through, read_bytes = read_history(history, MissingHistory(first, last, after), bytes_max)
+        names, total = names + [name for name, _ in rows], total + read_bytes
+        if not through:
+            return names, total
+        assert through > after
+        after = through
+
+
+@given(RUNS, st.sampled_from([0, 5_000]), st.sampled_from([1, 500, 20_000]), st.data())
+def test_a_gap_is_filled_with_its_rows_and_the_row_before_them(runs, row_bytes, bytes_max, data):
+    history, rows = stored(runs, row_bytes)
+    first = data.draw(st.integers(0, len(rows)))
+    last = data.draw(st.integers(first, len(rows)))
+    names, _ = fill(history, first, last, bytes_max)
+    before = {name for key, name in dict(rows[:first]).items() if key in dict(rows[first:last])}
+    assert names == sorted(set(names))
+    assert before | {name for _, name in rows[first:last]} <= set(names) <= {name for _, name in rows[:last]}
+
+
+def test_the_cost_of_a_gap_hardly_depends_on_the_history_before_it():
+    def read_bytes(length):
+        history, rows = stored([(key, 0, length) for key in "abc"] + [("b", 0, 5)])
+        return fill(history, len(rows) - 5, len(rows), 1 << 20)[1]
+
+    assert read_bytes(500) < 1.2 * read_bytes(50)
