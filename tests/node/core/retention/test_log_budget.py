@@ -1,6 +1,8 @@
-"""Tests that the logs of a node share one budget in bytes. The limits in entries are never reached here."""
+"""Tests that the logs of a node share one budget in bytes."""
 
 from __future__ import annotations
+
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
@@ -50,9 +52,9 @@ def test_the_fair_limit_is_the_largest_that_fits(sizes, total):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("shards", [1, 6])
-def test_the_budget_holds_for_any_number_of_shards_and_loses_nothing_in_a_restart(shards):
-    world, _ = tallies(*KEYS, shards=shards, compaction=BUDGET)
+@pytest.mark.parametrize(("shards", "every_entries"), [(1, 2048), (1, 4), (6, 4)])
+def test_the_budget_holds_for_any_number_of_shards_and_loses_nothing_in_a_restart(shards, every_entries):
+    world, _ = tallies(*KEYS, shards=shards, compaction=replace(BUDGET, every_entries=every_entries))
     assert BUDGET.bytes_max * 3 // 4 < write(world, 120) <= LIMIT
     converge(world)
     before = [world.records(key) for key in KEYS]

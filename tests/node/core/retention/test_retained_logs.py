@@ -68,6 +68,18 @@ def test_retained_entries_are_counted_but_neither_cached_nor_replayed(monkeypatc
     assert write(world, 1) == WRITES + 1
 
 
+@pytest.mark.slow
+def test_a_repair_by_snapshot_keeps_the_replay_point():
+    world = started()
+    write(world)
+    core = world.others(world.leader("a"))[0].core
+    replica = core.replicas[SHARD]
+    replica.found_unreadable("a corrupt checkpoint", core.context.turn)
+    write(world, 1)
+    world.run_until(lambda: replica.cache.generation > 0)
+    assert replica.stored.replay_point >= WRITES - 2 * EVERY
+
+
 def test_restarts_do_not_extend_the_age_of_retained_entries():
     kept_ms = 20_000
     world = started(nodes=1, core=CoreConfig(log_kept_ms=kept_ms))
