@@ -29,7 +29,11 @@ def scan_since(
 
     Return the page, the name after which the next page starts (empty at the end), and the number of bytes read.
     """
-    page: list[tuple[bytes, bytes]] = []
+    if not since:
+        page = history.scan_all(after, bytes_max)
+        return page, page[-1][0] if page else b"", sum(len(name) + len(body) for name, body in page)
+
+    page = []
     read_bytes = old_rows = old_bytes = 0
     previous: DocumentId | None = None
     rows, room = history.walk(after), bytes_max
@@ -40,7 +44,7 @@ def scan_since(
         name, body = history.unseal(*row)
         page.append((name, body))
         after, read_bytes = name, read_bytes + len(name) + len(body)
-        if not since or row_index(body[keys.HISTORY_COUNT_BYTES :]) > since:
+        if row_index(body[keys.HISTORY_COUNT_BYTES :]) > since:
             continue
 
         document = keys.history_document_of(name)

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from cluster.errors import HistoryTrimmed, StorageDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.storage import keys
-from cluster.shard.storage.engine import SCAN_PAIRS, Batch, Engine, Family, scan_bytes
+from cluster.shard.storage.engine import Batch, Engine, Family, scan_bytes, scan_lazily
 from cluster.shard.storage.history_cursor import HistoryCursor
 from cluster.shard.storage.scan_budget import ScanBudget
 
@@ -207,11 +207,7 @@ class HistoryStore:
     def walk(self, after_name: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the stored keys and values after a name, reading them only as they are consumed. See `unseal`."""
         prefix = keys.history_shard(self._shard)
-        key, previous = prefix + after_name, None
-        while key != previous:
-            previous = key
-            for key, value in self._engine.scan(_HISTORY, previous + b"\0", prefix + b"\xff", limit=SCAN_PAIRS):
-                yield key, value
+        return scan_lazily(self._engine, _HISTORY, prefix + after_name + b"\0", prefix + b"\xff")
 
     def unseal(self, key: bytes, value: bytes) -> tuple[bytes, bytes]:
         """Return the name and body of a pair from `walk`. Raises StorageDamaged."""
