@@ -6,11 +6,14 @@ began, and includes every document that is known to exist.
 
 A client that pages through an index finds each unmodified document exactly once, in sort order. A search finds only the
 caller's documents that match.
+
+A deployment that affects no export upgrades no idle document.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -22,7 +25,8 @@ from cluster.documents.runtime import Total
 from cluster.errors import CodeMissing, StorageError
 from cluster.foundation.session.operations import Counted, Kind
 from cluster.ids import DocumentId, ShardId
-from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.document import decode_record
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
@@ -49,6 +53,8 @@ class Aggregates(WorkloadChecker):
         self.names: dict[Name, None] = {}
         self.may_omit = False
         """Whether results may omit documents, because a wider aggregate was deployed."""
+        self.idle: set[str] = set()
+        """The keys of the documents that have no reason to be upgraded."""
         self._floors: dict[int, dict[str, int]] = {}
         """For each query: the documents that the result must include, with a lower bound for each value."""
         self._divided: dict[int, int] = {}
@@ -60,6 +66,19 @@ class Aggregates(WorkloadChecker):
         for command in commands if self._counted else ():
             if command.space == SPACE:
                 self.names[(SPACE, command.key)] = None
+                if command.kind == CommandKind.UPGRADE and command.key in self.idle:
+                    raise Violation("aggregates", f"a deployment that affects no export upgraded the idle {command.key}")
+
+    def expect_idle(self, code_hash: bytes) -> None:
+        """Forbid upgrades of the documents that have this code and no viewers."""
+        leaders = [replica for node in self.world.running() for replica in node.core.replicas.values() if replica.serves]
+        for replica in leaders:
+            for name in self.names:
+                if replica.cache.owns(*name) and name not in replica.fanout.documents:
+                    with suppress(StorageError):
+                        found = replica.cache.peek(*name) or replica.cache.stored(DocumentId(*name))
+                        if found and (decode_record(found) if isinstance(found, bytes) else found).code_hash == code_hash:
+                            self.idle.add(name[1])
 
     # -- leaders -----------------------------------------------------------------------------------------------------
 
@@ -74,8 +93,8 @@ class Aggregates(WorkloadChecker):
         count = replica.cache.totals._by_space.get(SPACE)
         if count is None or count.after is not None or (self.may_omit and count.withheld):
             return
-        if count.deployments != replica.services.metadata.space(SPACE).deployments:
-            return  # the space has newer code, so the next query triggers a recount
+        if count.space.deployments != replica.services.metadata.space(SPACE).deployments:
+            return  # the space has newer code, so the next query may trigger a recount
         if count.doubted_until_ms is not None:
             return  # the leader must not serve these totals, which `answered` verifies
         compared = (count, replica.applied, len(count.changed))

@@ -73,7 +73,7 @@ VARIANTS: Final = {
         "class Reader(": f"{_LATECOMER}class Reader(",
     },
     "beside a diary": {"class Totals(": f"{_DIARY}class Totals("},
-    "beside a newer diary": {"class Totals(": f"{_DIARY}# A change.\nclass Totals("},
+    "beside a newer diary": {"class Totals(": f"{_DIARY}CHANGE = 1\nclass Totals("},
     "masked and opened": {
         "-> Note:\n        return self.copied()": '-> Note:\n        return self.made("")',
         f'return who == "{OWNER}"\n\n    best': "return True\n\n    best",

@@ -51,7 +51,7 @@ Clients and operators:
     crowds.py               thousands of viewers of one document
     expensive_workload.py   expensive messages from many users, or from one greedy user
     feed_consumer.py        a client that consumes the feed of a space
-    widening.py             deploys a wider aggregate and rolls it back
+    widening.py             deploys a wider aggregate and rolls it back, then changes that affect no aggregate
     watchers.py             clients that watch aggregates and index pages
     wasm_residue.py         WebAssembly documents
     random_documents.py     document classes generated from the seed

@@ -27,6 +27,7 @@ from cluster.documents.deploy.analysis import filename_of, namespace_of
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.checks.findings import Finding, invalid
 from cluster.documents.deploy.checks.typescript_terms import spelt
+from cluster.documents.deploy.fingerprints.hashing import manifest_fingerprints
 from cluster.documents.deploy.importer import retire_code
 from cluster.documents.state import Record
 from cluster.documents.wasm.compiling import compile_module
@@ -245,6 +246,7 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
         made.exposures += typescript_exposures(made, module_of(bundle)[1])
     made.zones = found.declared.zones = zones
     made.engine = guest.engine
+    made.fingerprints = manifest_fingerprints(bundle)
     return made
 
 

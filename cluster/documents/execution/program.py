@@ -37,6 +37,7 @@ from cluster.documents.runtime import (
     HTTP_CHANNEL,
     MISSING_CHANNEL,
     UPGRADE_CHANNEL,
+    Fingerprints,
     Invocation,
     Limits,
     Outcome,
@@ -152,6 +153,11 @@ class DocumentProgram:
     def creates_missing(self) -> bool:
         """See runtime.Program."""
         return self.declaration.missing is not None
+
+    @property
+    def fingerprints(self) -> Fingerprints:
+        """See runtime.Program."""
+        return self.declaration.fingerprints or Fingerprints(self._code_hash, self._code_hash)
 
     @property
     def has_page(self) -> bool:

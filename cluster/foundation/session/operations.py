@@ -243,7 +243,7 @@ class Reply(Struct, array_like=True, gc=False):
 class Counted(Struct, frozen=True):
     """The result of an aggregate query over all documents of a space.
 
-    complete: whether every document has been upgraded to the newest code that was deployed for it, and none has a stale link.
+    complete: whether every document has received each upgrade that can change its exports, and none has a stale link.
     documents: the number of documents included.
     left_out: the number of documents excluded because their code does not define the export that the aggregate reads, or
         because computing the export failed.

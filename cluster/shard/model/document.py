@@ -216,6 +216,7 @@ class LiveDocument:
     rested: whether the stored checkpoint may be the starting state for replaying the document's truncated history. If so, the
     checkpoint must be copied into the history before it is replaced (`cluster.shard.persistence.history_truncation`).
     code_revision: the `Compilations.revision` at which the document was last found to need no upgrade.
+    shows_files: see `show_files`.
     events: the events that the latest commands emitted and that have not been sent to viewers yet.
     watchers: the document's viewers, while it has any.
     ring: recent changes as (resulting index, changes, bytes), for lagging viewers.
@@ -254,6 +255,7 @@ class LiveDocument:
         "ring_bytes",
         "sessions",
         "shown",
+        "shows_files",
         "sliced_dump",
         "stored_waiting",
         "touched_ms",
@@ -302,6 +304,7 @@ class LiveDocument:
         self.upgraded_index = 0
         self.upgrade_failed = 0
         self.code_revision = 0
+        self.shows_files = False
         self.shown: bytes | None = None
         self.rested = False
         self.weighed_bytes = 0
@@ -473,6 +476,11 @@ class LiveDocument:
     @property
     def position(self) -> Position:
         return Position(self.epoch, self.index)
+
+    def show_files(self) -> None:
+        """Record that a client watches the document or reads it over HTTP, so that new static files require an upgrade."""
+        if not self.shows_files:
+            self.shows_files, self.code_revision = True, 0
 
     def show(self) -> bytes | None:
         """Compute the document's current exports to aggregates. Return None if it does not exist."""

@@ -183,6 +183,8 @@ class LeaderTasks:
                     self.begin(kind)
         for name in cache.next_touched if cache.touched else ():
             if (live := cache.peek(*name)) is not None:
+                if name in self._replica.fanout.documents:  # a repair may have replaced it since its watches opened
+                    live.show_files()
                 self.changed(live, Occasion.USED, turn)
         if len(self.running) == 1 and alarms.at_rest and not alarms.may_be_due(time_ms):
             return []

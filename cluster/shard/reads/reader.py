@@ -308,6 +308,8 @@ class Reader:
             if live.epoch:
                 raise DocumentDeleted(f"{live.id} was deleted")
             raise UnknownDocument(f"{live.id} was never created")
+        if operation.kind == Kind.WATCH or operation.channel == HTTP_CHANNEL:
+            live.show_files()
         self._cache.read(live)
         unanswered.met_large |= live.weighed_bytes >= LARGE_BYTES
         self._start_code(live, operation, unanswered)

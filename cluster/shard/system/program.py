@@ -27,6 +27,7 @@ from cluster.documents.runtime import (
     Code,
     CodeFailure,
     DeclaredAggregate,
+    Fingerprints,
     Instance,
     Invocation,
     Limits,
@@ -221,6 +222,10 @@ class SystemProgram:
     @property
     def link_uses(self) -> LinkUses:
         return NO_LINK_USES
+
+    @property
+    def fingerprints(self) -> Fingerprints:
+        return Fingerprints(self.code_hash, self.code_hash)
 
     @property
     def has_page(self) -> bool:

@@ -17,6 +17,7 @@ from cluster.documents.runtime import (
     NO_LINK_USES,
     Code,
     CodeFailure,
+    Fingerprints,
     Instance,
     Invocation,
     Limits,
@@ -60,6 +61,10 @@ class TallyProgram:
     aggregates = NO_ENTRIES
     answers = AnswerRedactor()
     link_uses = NO_LINK_USES
+
+    @property
+    def fingerprints(self) -> Fingerprints:
+        return Fingerprints(self.code_hash, self.code_hash)
 
     @property
     def creates_missing(self) -> bool:

@@ -141,6 +141,13 @@ class Space(Struct, frozen=True, array_like=True):
                 return deployment.code_hash if deployment.code_hash != code_hash else None
         return None
 
+    def codes_after(self, code_hash: bytes, key: str | None) -> list[bytes]:
+        """Return the code that a document with listed code may yet pass through. A key of None stands for any document."""
+        walked = self.walked
+        here = max(place for place, deployment in enumerate(walked) if deployment.code_hash == code_hash)
+        end = len(walked) if key is None else self._newest(key) + 1
+        return [deployment.code_hash for deployment in walked[here + 1 : end] if not deployment.withdrawn]
+
     def lists(self, code_hash: bytes) -> bool:
         """Whether the timeline has a deployment of this code."""
         return any(deployment.code_hash == code_hash for deployment in reversed(self.walked))

@@ -9,7 +9,7 @@ from typing import Protocol
 from cluster.documents.deploy.bundle import decode
 from cluster.documents.http.static_files import is_static
 from cluster.documents.runaways import unguarded
-from cluster.documents.runtime import Loader, Program
+from cluster.documents.runtime import Fingerprints, Loader, Program
 from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamaged
 from cluster.foundation.sized_cache import SizedCache
 from cluster.shard.model.code.compilations import Compilations
@@ -23,6 +23,8 @@ BUNDLES_BYTES_MAX = 128 * 1024 * 1024
 LISTINGS_MAX = 4_096
 LISTINGS_BYTES_MAX = 16 * 1024 * 1024
 """The limits on the cached lists of the static files of bundles."""
+FINGERPRINTS_MAX = 16_384
+"""The number of bundles whose fingerprints are kept, so that comparing evicted programs does not recompile them."""
 
 
 class Bundles(Protocol):
@@ -44,6 +46,7 @@ class ProgramCache:
         self._builtin = builtin
         self._programs: SizedCache[bytes, Program] = SizedCache(BUNDLES_BYTES_MAX, PROGRAMS_MAX)
         self._listings: SizedCache[bytes, frozenset[str]] = SizedCache(LISTINGS_BYTES_MAX, LISTINGS_MAX)
+        self._fingerprints: SizedCache[bytes, Fingerprints] = SizedCache(FINGERPRINTS_MAX, FINGERPRINTS_MAX)
         self.compilations = Compilations()
         """Which nodes have compiled which code."""
         self.missing: set[bytes] = set()
@@ -89,8 +92,13 @@ class ProgramCache:
             # An earlier release accepted the deployment, so the client is not at fault.
             raise ApplyHalted(f"this release cannot run the bundle {code_hash.hex()[:12]}: {error.message}") from error
         self._programs.add(code_hash, program, len(bundle))
+        self._fingerprints.put(code_hash, program.fingerprints, 1)
         self.missing.discard(code_hash)
         return program
+
+    def fingerprints(self, code_hash: bytes) -> Fingerprints | None:
+        """Return the fingerprints of a bundle if this node has compiled it."""
+        return self._fingerprints.get(code_hash)
 
     def static_paths(self, code_hash: bytes) -> frozenset[str]:
         """Return the URL paths of a bundle's static files without compiling it. There are none if it is not on this node."""

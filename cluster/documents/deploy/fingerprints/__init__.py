@@ -1,0 +1,5 @@
+"""The fingerprints by which a leader compares deployments.
+
+hashing.py  computes the fingerprints of a bundle
+pruning.py  removes the Python functions that no export can reach
+"""
