@@ -116,7 +116,7 @@ class Proposer:
                 record = decode_record(body)
                 if since_ms in (record.erased_ms, record.ended_ms) and not record.parting:
                     doomed[document] = record
-                    size += len(body)
+                size += len(body)
                 if size >= BYTES_AT_ONCE:
                     break
             if not self._propose(doomed):

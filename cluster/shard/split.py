@@ -114,7 +114,9 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
         heir = None
     else:
         staging = prepare(replica, split)
-        if heir is None or not staging.copied or replica.stored.clears:
+        # The proposer was ready, so it has to copy only the changes of the entries that were then in flight.
+        is_ready = staging.copied if replica.proposer.proposals.has_split else staging.ready
+        if heir is None or not is_ready or replica.stored.clears:
             why = _AWAITS_RELEASE if heir is None else _AWAITS_COPIES
             replica.health = replica.health.after(HealthEvent.COPIES_MISSING, why)
             staging.awaited = True

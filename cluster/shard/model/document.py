@@ -210,6 +210,7 @@ class LiveDocument:
     unsaved_bytes: the size of the commands that the stored checkpoint does not include.
     sliced_dump: the partial encoding of the next checkpoint (`cluster.shard.persistence.slicing`).
     touched_ms: the node's clock at the last command or read, for LRU eviction.
+    key_hash: set by the cache, so that a split need not hash every cached name in one turn.
     weighed_bytes: the size that the cache has accounted for.
     epoch_floor, purged_epoch: if the document is created, its epoch must exceed these bounds from recoveries and purges.
     shown: the exports to aggregates as of the last checkpoint or evaluation, or None if the document did not exist.
@@ -243,6 +244,7 @@ class LiveDocument:
         "imported",
         "index",
         "instance",
+        "key_hash",
         "last_row",
         "lifetime",
         "pack",
@@ -268,6 +270,7 @@ class LiveDocument:
 
     def __init__(self, document: DocumentId) -> None:
         self.id = document
+        self.key_hash = 0
         self.epoch = 0
         self.created_epoch = 0
         self.epoch_floor = 0

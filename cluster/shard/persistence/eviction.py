@@ -90,6 +90,15 @@ def evict_ended(cache: DocumentCache, pinned: Container[Name], expired: Callable
     return True
 
 
+def free_moved(cache: DocumentCache, expired: Callable[[], bool]) -> bool:
+    """Free the documents that a split has dropped. Return False if time ran out."""
+    while cache.moved:
+        cache.moved.pop()
+        if expired():
+            return not cache.moved
+    return True
+
+
 def least_recently_used(documents: Mapping[Name, LiveDocument]) -> Iterator[list[Name]]:
     """Yield the names in stacks, with the least recently used on top of the first. A step that only sorts yields an empty one.
 

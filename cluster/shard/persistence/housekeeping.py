@@ -12,7 +12,7 @@ from cluster.ids import LogIndex, Name
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.persistence import slicing
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.persistence.eviction import WEIGHED_AT_ONCE, evict_ended
+from cluster.shard.persistence.eviction import WEIGHED_AT_ONCE, evict_ended, free_moved
 from cluster.shard.storage.engine import Batch
 
 IDLE_MS = 5_000.0
@@ -47,6 +47,8 @@ def housekeep(
     has_room: whether the disk accepts writes that could be deferred. The log retains whatever is not checkpointed.
     """
     if not evict_ended(cache, pinned, expired):  # first, because their checkpoints must have been written
+        return False
+    if not free_moved(cache, expired):
         return False
     current = cache.housekeeping or HousekeepingPass()
     saved = not (has_room and cache.writes_checkpoints) or current.save_due(cache, now_ms, cut, batch, expired)
@@ -85,8 +87,8 @@ class HousekeepingPass:
             live = self._saving.pop()
             if cache.unsaved.get(live.id) is live and not slicing.postpone(cache, live):
                 cache.save_soon(live, batch)
-                if expired():
-                    return not self._saving
+            if expired():
+                return not self._saving
         return True
 
     def weigh_touched(self, cache: DocumentCache, now_ms: float, expired: Callable[[], bool]) -> bool:

@@ -520,7 +520,7 @@ class Reader:
             if looked_at >= LIST_ROWS_MAX or size >= LIST_BYTES_MAX:
                 more = base64.urlsafe_b64encode(after.encode()).decode()
                 break
-            pairs, whole = self._rows(operation.space, operation.prefix, after, limit + 1, LIST_BYTES_MAX)
+            pairs, whole = self._rows(operation.space, operation.prefix, after, limit + 1, LIST_BYTES_MAX - size)
             looked_at += len(pairs)
             for key, body in pairs:
                 after = key

@@ -196,6 +196,29 @@ def test_a_new_shard_has_its_history_before_the_old_one_has_deleted_its_checkpoi
     assert node.core.replicas[PARENT].stored.clears
 
 
+def test_a_slow_follower_copies_its_changed_documents_in_slices_before_it_splits(monkeypatch: pytest.MonkeyPatch) -> None:
+    left, finish_copy = [], split_data.SplitStaging.finish
+
+    def counted(staging, batch):
+        left.append(len(staging.changed))
+        finish_copy(staging, batch)
+
+    monkeypatch.setattr(split_data.SplitStaging, "finish", counted)
+    world, client = tallies(nodes=3, shards=1)
+    client.submit_all(*[client.operation(Kind.CREATE, key) for key in MANY])
+    world.run_until(lambda: len(client.replies) >= len(MANY))
+    client.submit_all(*[client.operation(Kind.SEND, key, "add", {"amount": 1}) for key in MANY])
+    world.run_until(lambda: len(client.replies) >= 2 * len(MANY))
+
+    slow = world.others(world.leader_of(PARENT))[0]
+    with monkeypatch.context() as paused:
+        paused.setattr(slow.core.replica_set.splits, "_copy_slice", lambda *_: None)
+        world.tell_system("split", {"shard": PARENT, "at": 1})
+        world.run_until(lambda: (staging := slow.core.replicas[PARENT].split_staging) and staging.awaited)
+    world.run_until(lambda: CHILD in slow.core.replicas)
+    assert max(left) <= split_data.CHANGED_FEW
+
+
 def test_history_follows_its_document_through_two_splits_in_a_row(monkeypatch: pytest.MonkeyPatch) -> None:
     """The new shard is split before it has received its history."""
     world, third = handing_over(3, monkeypatch), ShardId(3)
