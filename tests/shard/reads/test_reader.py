@@ -82,6 +82,16 @@ def test_a_listing_shows_what_the_same_turn_created_before_its_batch_is_written(
     assert [key for keys in listed(parts, page=page) for key in keys] == ["a", "b", "c", "e", "g"]
 
 
+def test_the_scans_for_one_page_share_its_byte_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    parts = Parts()
+    for key in "abcdefghijklmn":
+        parts.apply(parts.create(key))
+        parts.apply(parts.command(CommandKind.DELETE, key))
+    sizes = [len(body) for _, body in parts.records.scan_all(0, None, 1 << 20)]
+    monkeypatch.setattr(reading, "LIST_BYTES_MAX", 3 * min(sizes))
+    assert len(listed(parts, page=1)) == 5, "each page passes three of the 14 tombstones"
+
+
 def test_a_page_with_many_deleted_documents_is_short_and_the_next_one_continues(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reading, "LIST_ROWS_MAX", 8)
     parts = Parts()

@@ -180,6 +180,19 @@ def test_a_child_shard_inherits_tombstones_and_floors(purged_first: bool) -> Non
     assert client.insist(Kind.CREATE, KEY).epoch == 2
 
 
+def test_a_step_pays_for_the_tombstones_that_it_cannot_purge(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, client = started(CoreConfig())
+    for key in "abc":
+        client.create(key)
+        erase(client, key)
+    world.run(100)
+    replica, read = world.leader_of(SHARD).core.replicas[SHARD], []
+    monkeypatch.setattr(purging, "BYTES_AT_ONCE", 1)
+    monkeypatch.setattr(purging, "decode_record", lambda body: read.append(body) or replace(decode_record(body), erased_ms=0))
+    next(purging.Proposer(replica, None, None, None).purge_erased(1 << 60))
+    assert len(read) == 1
+
+
 def test_a_feed_that_missed_a_purged_document_must_start_over() -> None:
     world, client = feed_cluster.started(shards=1, core=QUICK)
     feed_cluster.put(client, KEY, 5)
