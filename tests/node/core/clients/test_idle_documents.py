@@ -9,12 +9,33 @@ import pytest
 
 from chaos.sim.watchers import edited
 from chaos.sim.widening import UNRELATED_CHANGES, commented, restyled
-from cluster.documents.deploy.bundle import code_hash
+from cluster.documents.deploy.bundle import code_hash, from_source
 from cluster.documents.runtime import HTTP_CHANNEL
+from cluster.errors import CodeMissing
 from cluster.foundation.session.operations import Counted, Kind
+from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.clients.feed_cluster import CODE, KEYS, SCORE, put, started
 
 TOTAL = sum(range(len(KEYS) + 1))
+LINKED = """
+from moot import Aggregate, Document, Record, anyone, link, measure, read
+class Team(Document, space="teams"):
+    gate = anyone
+    @read.export
+    def size(self) -> int:
+        return 3
+class Row(Record):
+    size: int
+class Score(Document, space="linked"):
+    gate = anyone
+    team = link(Team.size, key=lambda self: "red")
+    @read.export
+    def row(self) -> Row:
+        return Row(self.team.get(0))
+class Scores(Aggregate, source=Score.row):
+    gate = anyone
+    total = measure.sum("size")
+"""
 
 
 def doubled(bundle):
@@ -29,11 +50,11 @@ def codes(world):
     return [cache_of(world).find("score", key).code_hash for key in KEYS]
 
 
-def total(world, client):
+def total(world, client, space="score"):
     """Query the space, give its leader time to upgrade documents, and return the complete result."""
     for _ in range(8):
         world.run(1_000)
-        counted = msgspec.json.decode(client.insist(Kind.QUERY, "", "Scores", b"", **SCORE).payload, type=Counted)
+        counted = msgspec.json.decode(client.insist(Kind.QUERY, "", "Scores", b"", space=space).payload, type=Counted)
     assert counted.complete
     return counted.value["total"]
 
@@ -90,3 +111,39 @@ def test_new_files_upgrade_only_the_documents_that_show_them():
     served = client.insist(Kind.READ, "k2", HTTP_CHANNEL, {"method": "GET", "path": "/static/1.css"}, **SCORE)
     assert served.failure is None
     assert codes(world) == [code_hash(restyled(CODE))] * 3 + [code_hash(CODE)] * 5
+
+
+def test_confirming_a_link_upgrades_nothing():
+    world, client = started(shards=1, nodes=1)
+    bundle = from_source(LINKED, entry="document:Score").encode()
+    client.deploy("teams", from_source(LINKED, entry="document:Team").encode())
+    client.deploy("linked", bundle)
+    for space in ("teams", "linked"):
+        client.result(Kind.CREATE, "red", space=space)
+    assert total(world, client, "linked") == 3
+
+    client.deploy("linked", commented(bundle))
+    world.restart_all()
+    assert total(world, world.client(), "linked") == 3
+    assert cache_of(world).find("linked", "red").code_hash == code_hash(bundle)
+
+
+def test_a_scan_that_precedes_compilation_upgrades_nothing(monkeypatch):
+    world, client = started(shards=1, nodes=1)
+    slow, load = commented(CODE), AnyLoader.load
+    client.deploy("score", slow)
+    client.deploy("score", restyled(slow))
+
+    def load_others(loader, bundle):
+        if bundle == slow:
+            raise CodeMissing("it is being compiled")
+        return load(loader, bundle)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(AnyLoader, "load", load_others)
+        world.restart_all()
+        client = world.client()
+        assert not msgspec.json.decode(client.insist(Kind.QUERY, "", "Scores", b"", **SCORE).payload)["complete"]
+        world.run(8_000)
+    assert total(world, client) == TOTAL
+    assert set(codes(world)) == {code_hash(CODE)}

@@ -108,6 +108,10 @@ def idle(world: World) -> None:
 
 
 def redeploy(world: World) -> None:
+    world.client().deploy("diary", from_source(f"{SOURCE}CHANGED = 1\n").encode())
+
+
+def add_comment(world: World) -> None:
     world.client().deploy("diary", from_source(f"{SOURCE}# changed\n").encode())
 
 
@@ -118,7 +122,7 @@ REMOVALS = {
 }
 
 
-@pytest.mark.parametrize("interrupt", [lambda world: None, idle, redeploy])
+@pytest.mark.parametrize("interrupt", [lambda world: None, idle, redeploy, add_comment])
 @pytest.mark.parametrize("removal", REMOVALS)
 def test_rows_and_their_removal_are_delivered(removal: str, interrupt) -> None:
     world, consumer = secure()
