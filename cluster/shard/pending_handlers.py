@@ -2,68 +2,58 @@
 
 The search reads many checkpoints, so only a shard's leader runs it, and only for a deployment.
 
-Invariant: the result includes every handler that an existing document of the shard will call, unless there are too many
-documents. In that case `complete` is False, and no handler may be considered unused. Frozen documents are skipped, because no
-index lists them. If one is waiting for a removed handler, its upgrade fails and it keeps its code.
+Invariant: the result includes every handler that a document waits for throughout the search. Frozen documents are skipped,
+because no index lists them. If a document is waiting for a removed handler after all, its upgrade fails and it keeps its code.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from typing import Final
 
+from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.alarms import waits_of
 from cluster.ids import DocumentId
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.space_scan import SpaceScan
 from cluster.shard.storage.keys import document_of, due_of
 
-LOOKED_AT_MAX = 10_000
-PAGE = 256
-_LAST_MS = (1 << 63) - 1
+INDEXED_MAX: Final = 2_048
+"""The number of index rows that are read at once. Beyond it, the search reads the whole space instead: the index is ordered by
+time, so a document could move behind a cursor between two slices.
+"""
+_LAST_MS: Final = (1 << 63) - 1
 
 
-@dataclass(frozen=True, slots=True)
-class HandlerScan:
-    """The result of searching a shard for handlers that a pending alarm or ask will call.
+class HandlerScan(SpaceScan):
+    """An incremental search of one shard for the handlers that a space's documents will call. Raises StorageDamaged."""
 
-    handlers: the requested handlers that have pending calls.
-    complete: whether all documents were searched.
-    """
+    def __init__(self, cache: DocumentCache, space: str, wanted: frozenset[str], after: str = "") -> None:
+        super().__init__(space, wanted, after)
+        self._keys = _waiting_keys(cache, space)
 
-    handlers: frozenset[str]
-    complete: bool
+    def _read(self, cache: DocumentCache) -> Iterator[tuple[str, bytes]]:
+        if self._keys is None:
+            return super()._read(cache)
+        bodies = ((key, cache.stored(DocumentId(self._space, key))) for key in self._keys if key > self.after)
+        return ((key, body) for key, body in bodies if body is not None)
 
-
-def pending(cache: DocumentCache, space: str, wanted: frozenset[str]) -> HandlerScan:
-    """Return those `wanted` handlers that the documents of a space will call. Raises StorageDamaged."""
-    found: set[str] = set()
-    in_memory = set()
-    for live in cache.living():
-        if live.id.space == space:
-            in_memory.add(live.id)
-            if live.instance is not None and (live.due_ms is not None or live.sends):
-                found |= wanted & waits_of(live.instance.dump()).handlers
-    looked_at = 0
-    for document in _waiting(cache):
-        if found == wanted:
-            break
-        if document.space == space and document not in in_memory:
-            if looked_at == LOOKED_AT_MAX:
-                return HandlerScan(frozenset(found), False)
-            looked_at += 1
-            body = cache.stored(document)
-            found |= wanted & waits_of(decode_record(body).state).handlers if body is not None else frozenset()
-    return HandlerScan(frozenset(found), True)
+    def _examine(self, cache: DocumentCache, document: DocumentId, body: bytes) -> frozenset[str]:
+        live = cache.peek(*document)
+        if live is not None and isinstance(live.instance, DocumentInstance):
+            return frozenset() if live.frozen else live.instance.pending_handlers()
+        record = decode_record(body)
+        return frozenset() if record.frozen else waits_of(record.state).handlers
 
 
-def _waiting(cache: DocumentCache) -> Iterator[DocumentId]:
-    """Yield the documents whose checkpoints have alarms, asks or undelivered messages."""
-    names = [b""]
-    while names:
-        names = cache.due(names[-1], _LAST_MS, PAGE)
-        yield from (due_of(name)[1] for name in names)
-    names = [b""]
-    while names:
-        names = cache.sending(names[-1], PAGE)
-        yield from map(document_of, names)
+def _waiting_keys(cache: DocumentCache, space: str) -> list[str] | None:
+    """Return the sorted keys of the documents that may have pending work, or None if the shard has too many."""
+    due = cache.due(b"", _LAST_MS, INDEXED_MAX)
+    if len(due) == INDEXED_MAX:
+        return None
+    sending = cache.sending(b"", INDEXED_MAX - len(due))
+    if len(due) + len(sending) == INDEXED_MAX:
+        return None
+    names = [*(due_of(row)[1] for row in due), *map(document_of, sending), *cache.unsaved]
+    return sorted({name[1] for name in names if name[0] == space})

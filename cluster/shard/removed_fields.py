@@ -2,8 +2,7 @@
 
 The search reads many checkpoints, so only a shard's leader runs it, and only when new code removes fields.
 
-Invariant: the result includes every field that holds a value, or that a pending upgrade of some document may fill. A field
-that cannot be checked quickly counts as holding one.
+Invariant: the result includes every field that holds a value, or that a pending upgrade of some document may fill.
 """
 
 from __future__ import annotations
@@ -17,65 +16,43 @@ from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.state import Record
 from cluster.documents.state.values.record import record_type_of
-from cluster.errors import CodeMissing
+from cluster.errors import Unavailable
 from cluster.ids import DocumentId
 from cluster.shard.model.code.deployments import Deployment, Plan, Space
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.persistence.snapshot import Piece
-from cluster.shard.storage.keys import checkpoint_name, document_of
+from cluster.shard.space_scan import SpaceScan
 
-LOOKED_AT_MAX: Final = 10_000
-"""The maximum number of documents to search. After that, all remaining fields count as holding values."""
-PIECE_BYTES: Final = 64 * 1024
-"""The number of checkpoint bytes to search without yielding."""
 _NOTHING: Final = object()
 _NEW_CODE: Final = b""
 """A placeholder for the hash of the code that is being deployed."""
 
 
-class FieldValueScan:
+class FieldValueScan(SpaceScan):
     """An incremental search of one shard for documents in which certain fields hold non-default values.
 
-    Call `take` until `complete`, and then `check_upgrade` while `has_upgrades`.
+    After `advance`, call `check_upgrade` while `has_upgrades`. `advance` raises like `ProgramCache.get`, or Unavailable at a
+    cold document.
 
     wanted: the names of the fields. A field of a `Record` type is written as `Bid.cents`.
-    found: the wanted fields that hold a non-default value.
-    after: the name of the last checkpoint that was examined.
-    complete: whether the search of the checkpoints has finished.
     """
 
-    def __init__(self, space: Space, wanted: frozenset[str], plan: Plan, programs: ProgramCache) -> None:
+    # Loading a document and converting it to JSON costs far more than reading it.
+    row_cost = 16 * 1024
+    byte_cost = 16
+
+    def __init__(self, space: Space, wanted: frozenset[str], plan: Plan, programs: ProgramCache, after: str = "") -> None:
+        super().__init__(space.name, wanted, after)
         self._programs = programs
-        self.found: frozenset[str] = frozenset()
-        self.complete = not wanted
-        self._space = space.name
         # On its way to the new code, a document also passes the deployments whose plans excluded it.
         self._timeline = replace(space, timeline=(*space.walked, Deployment(_NEW_CODE, space.version_max + 1, "", 0)))
         self._served = space.served_codes
         self._followed: set[bytes] = set()
         self._upgrades: set[tuple[bytes, bytes]] = set()
         """The pending upgrades that are still unchecked, as the old and the new code hash."""
-        self._wanted = wanted
         self._plan = plan
-        self.after = checkpoint_name(DocumentId(space.name, ""))
-        self._looked_at = 0
         self._defaults: dict[bytes, dict[str, Any]] = {}
-
-    def take(self, cache: DocumentCache, pieces: list[Piece]) -> None:
-        """Examine the checkpoints that follow `after`. An empty list ends the search. Raises StorageDamaged."""
-        for name, body in pieces:
-            document = document_of(name)
-            if document.space != self._space:
-                self.complete = True
-                return
-            if self._plan.includes(self._space, document.key):
-                self._look(cache, document, body)
-            if self.complete:
-                return
-        self.complete = not pieces
-        self.after = pieces[-1][0] if pieces else self.after
 
     @property
     def has_upgrades(self) -> bool:
@@ -105,34 +82,28 @@ class FieldValueScan:
                 self._upgrades.add((code, target))
                 pending.append(target)
 
-    def _look(self, cache: DocumentCache, document: DocumentId, body: bytes) -> None:
-        self._looked_at += 1
-        live = cache.peek(document.space, document.key)
-        try:
-            if live is not None:
-                program, instance, failed = live.program, live.instance, live.upgrade_failed
-            else:
-                record = decode_record(body)
-                if not record.alive:
-                    return
-                program, failed = self._programs.get(record.code_hash), record.upgrade_failed
-                instance = None if record.pack else program.load(document, record.state)
-        except CodeMissing:
-            self._give_up()
-            return
-        if live is not None and instance is None:
-            return  # the document was deleted
-        if isinstance(instance, DocumentInstance) and isinstance(program, DocumentProgram):
-            self.found |= self._held(program, document, instance.state())
-            self._note_upgrades(program, has_failed=bool(failed))
-            self.complete = self.found == self._wanted
-        else:
-            self._give_up()  # the document is cold
-        if self._looked_at == LOOKED_AT_MAX:
-            self._give_up()
+    def _examine(self, cache: DocumentCache, document: DocumentId, body: bytes) -> frozenset[str]:
+        if not self._plan.includes(*document):
+            return frozenset()
 
-    def _give_up(self) -> None:
-        self.found, self.complete = self._wanted, True
+        if (live := cache.peek(*document)) is not None:
+            if live.instance is None:
+                return frozenset()  # the document was deleted
+            program, failed = live.program, live.upgrade_failed
+            instance = live.instance
+        else:
+            record = decode_record(body)
+            if not record.alive:
+                return frozenset()
+            if record.pack:
+                raise Unavailable("some documents are in cold storage")
+            program, failed = self._programs.get(record.code_hash), record.upgrade_failed
+            instance = program.load(document, record.state)
+        if not isinstance(instance, DocumentInstance) or not isinstance(program, DocumentProgram):
+            raise Unavailable("some documents run code that declares no fields")
+
+        self._note_upgrades(program, has_failed=bool(failed))
+        return frozenset(self._held(program, document, instance.state()))
 
     def _held(self, program: DocumentProgram, document: DocumentId, state: dict[str, Any]) -> set[str]:
         defaults = self._defaults.get(program.code_hash)

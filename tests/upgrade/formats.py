@@ -160,6 +160,10 @@ _SINCE_6: Mapping[str, str] = {
 _SINCE_7: Mapping[str, str] = {
     "ShardMetadata.replay_point": "0.7.0: older releases replay the whole log, and drop it when they truncate the log",
     "ShardMetadata.log_outline": "0.7.0: likewise",
+    **dict.fromkeys(
+        ("FindPendingRequest.after", "FindPendingResponse.after", "FindHeldRequest.after", "FindHeldResponse.after"),
+        "0.7.0: older releases ignore it or omit it; one call then answers for the whole shard",
+    ),
     "Introduction.claim": "0.7.0: older releases ignore it, and do not detect a second cluster",
     "Introduction.probe": "0.7.0: older releases see a request to start, which changes nothing",
 }

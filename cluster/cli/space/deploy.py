@@ -29,8 +29,8 @@ Hosts = Annotated[
     list[str] | None,
     typer.Option("--host", help="Host name at whose root the public page is served. Can be repeated.", metavar="NAME"),
 ]
-CALL_TIMEOUT_MS: Final = 30_000
-"""A node responds within this time even if it is still compiling."""
+CALL_TIMEOUT_MS: Final = 300_000
+"""The check for a removed field or handler may read every document of the space."""
 COMPILING_S_MAX: Final = 600
 """A node stops compiling after 120 seconds of CPU time, which can take longer on a busy machine."""
 LOST_MAX: Final = 20

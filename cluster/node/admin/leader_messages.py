@@ -68,18 +68,21 @@ class FindPendingRequest(Struct, frozen=True, omit_defaults=True):
     """A query that asks which of `handlers` are the target of a pending alarm or ask in some document of `space`.
 
     end: the end of the shard's hash range in the caller's shard map.
+    after: the key after which to continue the search. If it is UNSET, the leader searches the whole shard in this call.
     """
 
     shard_id: int = 0
     space: str = ""
     handlers: tuple[str, ...] = ()
     end: int = 0
+    after: str | UnsetType = UNSET
 
 
 class FindPendingResponse(Struct, frozen=True):
-    """The queried handlers that are the target of a pending alarm or ask."""
+    """The queried handlers that are the target of a pending alarm or ask. after: where to continue, if documents remain."""
 
     handlers: tuple[str, ...] = ()
+    after: str | UnsetType = UNSET
 
 
 class FindHeldRequest(Struct, frozen=True):
@@ -87,6 +90,7 @@ class FindHeldRequest(Struct, frozen=True):
 
     keys, prefix, percent: the rollout plan of the deployment that is being checked.
     deployments: `Space.deployments` in the caller's metadata.
+    after: see `FindPendingRequest`.
     end: the end of the shard's hash range in the caller's shard map.
     """
 
@@ -98,12 +102,14 @@ class FindHeldRequest(Struct, frozen=True):
     percent: int = 100
     end: int = 0
     deployments: int | UnsetType = UNSET
+    after: str | UnsetType = UNSET
 
 
 class FindHeldResponse(Struct, frozen=True):
-    """The queried fields that hold a value in at least one document."""
+    """The queried fields that hold a value in at least one document. after: where to continue, if documents remain."""
 
     fields: tuple[str, ...] = ()
+    after: str | UnsetType = UNSET
 
 
 class FindPurgedRequest(Struct, frozen=True):

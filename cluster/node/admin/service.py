@@ -30,7 +30,7 @@ from cluster.node.admin import (
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.node_calls import call_node, serve_node_calls
 from cluster.node.admin.shards import document_time, listing, moves, placement, recovery, retired_copies, safety_copy, splits
-from cluster.node.admin.spaces import deletion, deployments, documents, held_alarms, transfer
+from cluster.node.admin.spaces import deletion, deployments, documents, held_alarms, searches, transfer
 
 
 async def _change_standing(context: AdminContext, request: Row) -> Row:
@@ -122,8 +122,8 @@ class AdminService:
         serve = context.leaders.serve
         serve(leader_messages.MOVE_REPLICA, partial(moves.move_replica_as_leader, context))
         serve(leader_messages.TRANSFER_LEADER, partial(moves.transfer_leader_as_leader, context))
-        serve(leader_messages.FIND_PENDING, partial(deployments.find_pending_as_leader, context))
-        serve(leader_messages.FIND_HELD, partial(deployments.find_held_as_leader, context))
+        serve(leader_messages.FIND_PENDING, partial(searches.find_pending_as_leader, context))
+        serve(leader_messages.FIND_HELD, partial(searches.find_held_as_leader, context))
         serve(leader_messages.FIND_PURGED, partial(deletion.find_purged_as_leader, context))
         serve(leader_messages.FIND_MIDDLE, partial(splits.find_middle_as_leader, context))
         serve(leader_messages.SET_MAINTENANCE, partial(maintenance.set_maintenance_as_leader, context))

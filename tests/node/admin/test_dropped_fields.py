@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -13,7 +14,7 @@ from msgspec.structs import replace
 from cluster.client import connect
 from cluster.errors import InvalidBundle, Unavailable
 from cluster.node.admin.leader_messages import FIND_HELD
-from cluster.node.admin.spaces import deployments
+from cluster.node.admin.spaces import searches
 from cluster.shard import removed_fields
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.code.deployments import Plan
@@ -37,8 +38,10 @@ async def test_a_deployment_that_drops_stored_data_needs_confirmation(tmp_path: 
         await deploy(FIRST)
         await client.send("notes", "empty", "touch")
         assert await deploy(RENAMED, check_only=True) == [], "no document holds anything"
-        monkeypatch.setattr(removed_fields, "LOOKED_AT_MAX", 1)
-        assert await deploy(RENAMED, check_only=True) == ["name", "Item.title"], "what cannot be known counts as held"
+        monkeypatch.setattr(removed_fields.FieldValueScan, "advance", Mock(side_effect=Unavailable("no leader")))
+        assert await deploy(RENAMED, check_only=True) == ["name", "Item.title"], "what cannot be checked needs confirmation"
+        with pytest.raises(InvalidBundle, match=r"could not be checked for values in it \(no leader\)"):
+            await deploy(RENAMED)
         monkeypatch.undo()
         await client.send("notes", "a", "add", {"text": "precious"})
         with pytest.raises(InvalidBundle, match='write was="name" on label') as refused:
@@ -116,19 +119,24 @@ async def test_a_node_that_is_unaware_of_a_split_misses_nothing_in_the_new_shard
         await comes(lambda: len(node.core.routing.map.shards) > len(before.shards))
         await client.read("notes", "a")
 
+        async def run_long(work: Any) -> Any:
+            return node.loop.run_long(work)
+
         async def call(method: Any, _shard: int, request: Any) -> Any:
-            answer: Any = deployments.find_held_as_leader if method is FIND_HELD else deployments.find_pending_as_leader
-            return await answer(cast(Any, SimpleNamespace(core=node.core, loop=node.loop)), request)
+            answer: Any = searches.find_held_as_leader if method is FIND_HELD else searches.find_pending_as_leader
+            return await answer(cast(Any, SimpleNamespace(core=node.core, code=SimpleNamespace(run_long=run_long))), request)
 
         behind: Any = SimpleNamespace(
             core=SimpleNamespace(routing=SimpleNamespace(map=before)), leaders=SimpleNamespace(call=call)
         )
-        assert await deployments._held(behind, node.core.metadata.space("notes"), ["name"], Plan()) == ["name"]
         with pytest.raises(Unavailable, match="was just split"):
-            await deployments._pending_handlers(behind, "notes", frozenset({"remind"}))
+            await searches.find_held(behind, node.core.metadata.space("notes"), ["name"], Plan())
+        with pytest.raises(Unavailable, match="was just split"):
+            await searches.find_pending(behind, "notes", frozenset({"remind"}))
         behind.core.routing.map = node.core.routing.map
-        assert await deployments._pending_handlers(behind, "notes", frozenset({"remind"})) == frozenset()
+        assert await searches.find_pending(behind, "notes", frozenset({"remind"})) == frozenset()
         known = node.core.metadata.space("notes")
-        assert await deployments._held(behind, known, ["label"], Plan()) == []
+        assert await searches.find_held(behind, known, ["label"], Plan()) == []
         newer = replace(known, deployments=known.deployments + 1)
-        assert await deployments._held(behind, newer, ["label"], Plan()) == ["label"], "the leader may have missed a rename"
+        with pytest.raises(Unavailable, match="latest deployment"):  # the leader may have missed a rename
+            await searches.find_held(behind, newer, ["label"], Plan())

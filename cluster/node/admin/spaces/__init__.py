@@ -1,6 +1,7 @@
 """The admin calls that act on spaces and their documents.
 
 deployments.py  deploys and rolls back the code of spaces
+searches.py     searches documents for the handlers and fields that a deployment would remove
 documents.py    reads the history of a document, and inspects, repairs, thaws, forks or erases it
 held_alarms.py  releases the alarms and asks of a restored cluster
 deletion.py     deletes spaces

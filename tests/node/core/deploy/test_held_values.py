@@ -8,7 +8,7 @@ from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind
 from cluster.shard.model.code import deployments
 from cluster.shard.model.code.deployments import Plan
-from cluster.shard.removed_fields import PIECE_BYTES, FieldValueScan
+from cluster.shard.removed_fields import FieldValueScan
 from tests.node.core.alarm_cluster import authored
 
 SOURCE = """
@@ -69,7 +69,7 @@ def held(*versions: tuple[str, str]) -> frozenset[str]:
     replica = core.replicas[core.routing.shard_of("room", "a")]
     search = FieldValueScan(core.metadata.space("room"), frozenset(BOTH), Plan(), core.programs)
     while not search.complete:
-        search.take(replica.cache, replica.stored.read(replica.cache.generation, search.after, PIECE_BYTES))
+        search.advance(replica.cache)
     while search.has_upgrades:
         search.check_upgrade()
     return search.found
