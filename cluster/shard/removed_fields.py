@@ -39,8 +39,8 @@ class FieldValueScan(SpaceScan):
     """
 
     # Loading a document and converting it to JSON costs far more than reading it.
-    row_cost = 16 * 1024
-    byte_cost = 16
+    row_cost = 8 * 1024
+    byte_cost = 8
 
     def __init__(self, space: Space, wanted: frozenset[str], plan: Plan, programs: ProgramCache, after: str = "") -> None:
         super().__init__(space.name, wanted, after)

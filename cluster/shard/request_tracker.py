@@ -164,25 +164,26 @@ class RequestTracker:
         """Handle the operations that are not commands, and return the commands."""
         self._only_commands = True
         commands: list[tuple[StreamKey, list[Operation]]] = []
+        orders = sum(operation.kind == Kind.WORK for _, operations in arrived for operation in operations)
         for stream, operations in arrived:
             wanted = [operation for operation in operations if operation.kind in COMMAND_KINDS]
             if wanted:
                 commands.append((stream, wanted))
             for operation in operations if len(wanted) < len(operations) else ():
                 if operation.kind == Kind.WORK:
-                    self._take_work(stream, operation, turn, time_ms)
+                    self._take_work(stream, operation, turn, time_ms, orders)
                 elif operation.kind not in COMMAND_KINDS:
                     if operation.kind == Kind.UPLOAD:
                         operation.arrived_ms = time_ms
                     self._replica.read_server.take(stream, operation, turn, now_ms)
         return commands
 
-    def _take_work(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, time_ms: int) -> None:
+    def _take_work(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, time_ms: int, orders: int) -> None:
         replica = self._replica
         if operation.space in replica.services.metadata.deleted:
             refuse(stream, operation, space_deleted(operation.space), turn)
         elif (refusal := replica.proposer.refusal()) is None:
-            replica.leader_tasks.get(Asks).run(stream, operation, time_ms, turn)
+            replica.leader_tasks.get(Asks).run(stream, operation, time_ms, turn, replica.cache.begin_slice(orders))
         else:
             refuse(stream, operation, refusal, turn)
             if replica.serves and (asks := replica.leader_tasks.find(Asks)) is not None:

@@ -10,22 +10,23 @@ from collections.abc import Callable
 from typing import Final
 
 ROWS_MAX: Final = 256
-BYTES_MAX: Final = 1024 * 1024
-"""The limits of a slice. Either takes on the order of 10 ms."""
+BYTES_MAX: Final = 512 * 1024
+"""The limits of a slice. Either takes 10 to 20 ms."""
 
 
 class SliceBudget:
     """The rows that a slice may still visit, and the bytes that it may still read.
 
     read_bytes: returns a counter of the bytes read, which never decreases.
+    shares: the number of requests that divide the slice evenly. This is the budget of one.
     """
 
     __slots__ = ("_end_bytes", "_read_bytes", "_rows_left")
 
-    def __init__(self, read_bytes: Callable[[], int]) -> None:
+    def __init__(self, read_bytes: Callable[[], int], shares: int = 1) -> None:
         self._read_bytes = read_bytes
-        self._end_bytes = read_bytes() + BYTES_MAX
-        self._rows_left = ROWS_MAX
+        self._end_bytes = read_bytes() + max(1, BYTES_MAX // shares)
+        self._rows_left = max(1, ROWS_MAX // shares)
 
     @property
     def is_spent(self) -> bool:

@@ -426,3 +426,12 @@ def test_a_large_payload_that_does_not_fit_is_decoded_once(decoded: list[int]) -
     parts = ready()
     ((reply,), _) = parts.make_entries(parts.operation(Kind.SEND, "a", "add", MANY.replace(b"}", b',"x":""}')))
     assert (failure_of(reply).reason, len(decoded)) == ("INVALID_PAYLOAD", 1)
+
+
+def test_operations_that_are_rejected_pay_for_their_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slice_budget, "BYTES_MAX", 1)
+    parts = Parts()
+    operations = [parts.operation(Kind.SEND, key, "add") for key in "abc"]
+    made = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder())
+    assert made.refused == [(STREAM, operations[0])], "the document does not exist"
+    assert made.left == [(STREAM, operations[1:])]

@@ -84,3 +84,9 @@ def test_code_that_stays_missing_does_not_block_other_documents(monkeypatch, lis
     backlog.world.run(2 * asks.LATER_MS)
     assert backlog.is_notified
     assert sorted(backlog.drain()) == KEYS[:-1], "skipped documents are examined again"
+
+
+def test_workers_that_arrive_together_share_one_slice_evenly(monkeypatch):
+    worker = Backlog(monkeypatch, ()).worker
+    orders = [worker.order(take=100) for _ in range(ROWS)]
+    assert [len(msgspec.json.decode(worker.reply(order).payload)["work"]) for order in orders] == [1] * ROWS
