@@ -41,7 +41,6 @@ split.py             applies the entry that splits a shard
 purging.py           the jobs that purge documents and reclaim their disk space
 size_estimate.py     measures a shard and finds its split point
 divergence.py        finds and repairs documents that differ between replicas
-space_scan.py        scans the documents of a space in slices
 pending_handlers.py  finds the handlers that new code must keep
 removed_fields.py    finds the fields whose removal would lose data
 """

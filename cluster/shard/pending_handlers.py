@@ -16,7 +16,7 @@ from cluster.documents.handlers.alarms import waits_of
 from cluster.ids import DocumentId
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.space_scan import SpaceScan
+from cluster.shard.persistence.space_scan import SpaceScan
 from cluster.shard.storage.keys import document_of, due_of
 
 INDEXED_MAX: Final = 2_048

@@ -22,7 +22,7 @@ from cluster.shard.model.code.deployments import Deployment, Plan, Space
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.space_scan import SpaceScan
+from cluster.shard.persistence.space_scan import SpaceScan
 
 _NOTHING: Final = object()
 _NEW_CODE: Final = b""

@@ -26,9 +26,9 @@ from cluster.node.admin.leader_messages import (
 from cluster.node.core.node_core import NodeCore
 from cluster.shard.model.code.deployments import Plan, Space
 from cluster.shard.pending_handlers import HandlerScan
+from cluster.shard.persistence.space_scan import SpaceScan
 from cluster.shard.removed_fields import FieldValueScan
 from cluster.shard.replica import ShardReplica
-from cluster.shard.space_scan import SpaceScan
 
 SLICES_PER_CALL: Final = 32
 """Even with a busy turn after each slice, this takes a fraction of `leader_calls.LEADER_TIMEOUT_MS`."""
