@@ -5,6 +5,7 @@ Each change is a command to the document, which this node sends on the operator'
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Iterable
 from contextlib import suppress
@@ -243,7 +244,11 @@ async def _bring_back(context: AdminContext, replica: ShardReplica, document: Do
 
 async def checkpoint(context: AdminContext, request: Row) -> Row:
     """AdminService.Checkpoint: write the checkpoints of changed documents to disk, for one shard or all."""
-    records = context.loop.run_long(lambda: context.core.replica_set.save_records(request["shard_id"]))
+    records, slices = 0, context.core.replica_set.save_in_slices(request["shard_id"])
+    while (saved := context.loop.run_long(lambda: next(slices, None))) is not None:
+        records += saved
+        context.loop.wake()
+        await asyncio.sleep(0)
     await make_durable(context)
     return {"records": records}
 

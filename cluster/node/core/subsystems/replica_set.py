@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from cluster.ids import ShardId
@@ -138,6 +138,25 @@ class ReplicaSet:
             with context.work_for(replica):
                 replica.save_all(context.turn)
         return records
+
+    def save_in_slices(self, shard: ShardId | None) -> Iterator[int]:
+        """Like `save_records`, but yield the number saved after each time slice, so that the caller can let a turn run."""
+        context = self._context
+        saved, expired = 0, context.slice()
+        for each in [each for each in context.replicas if shard in (None, each)]:
+            for name in list(context.replicas[each].cache.unsaved) if each in context.replicas else ():
+                replica = context.replicas.get(each)  # a turn may have removed or replaced it
+                if replica is None or replica.health.damaged or replica.health.failed:
+                    break
+                if (live := replica.cache.unsaved.get(name)) is not None:
+                    with context.work_for(replica):
+                        replica.cache.save(live, context.turn.batch)
+                    saved += 1
+                if expired():
+                    yield saved
+                    saved, expired = 0, context.slice()
+
+        yield saved + self.save_records(shard)  # the documents that have changed meanwhile
 
     def forget_failed(self, replica: ShardReplica) -> None:
         """Drop the state of a replica that raised an unexpected exception, including its unsent messages."""
