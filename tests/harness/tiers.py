@@ -15,6 +15,7 @@ SLOW_DIRECTORIES = (
     "tests/chaos/live",
     "tests/chaos/mutants",
     "tests/chaos/play",
+    "tests/costs",
     "tests/editors",
     "tests/end_to_end",
     "tests/foreign",

@@ -28,7 +28,7 @@ from cluster.node.core.peers.lanes import Lane
 from cluster.raft.config import RaftConfig
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.map import nodes as registry
-from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.entries import COMMANDS_MAX, LogCommand
 from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
 from cluster.shard.storage.memory import MemoryEngine
@@ -191,7 +191,7 @@ class SimulatedNode:
                 loader=world.loader(self),
                 marker=self.marker,
                 on_failure=self.failures.append,
-                clock=lambda: world.now_ms,
+                clock=self.clock_ms,
                 entropy=world.random.randbytes,
                 random=world.random,
                 cache_bytes_max=world.cache_bytes_max,
@@ -199,6 +199,7 @@ class SimulatedNode:
                 raft=world.raft,
                 core=world.core,
                 compaction=world.compaction,
+                commands_max=world.commands_max,
                 watch_group_limits=world.watch_group_limits,
                 cluster_id=world.cluster_id,
             )
@@ -216,6 +217,10 @@ class SimulatedNode:
             if other.up and other is not self:
                 self.core.network.on_connected(other.name, world.now_ms)
                 other.core.network.on_connected(self.name, world.now_ms)
+
+    def clock_ms(self) -> float:
+        """The clock that ends time slices. It stands still during a turn."""
+        return self.world.now_ms
 
     def crash(self, *, lose_unsynced: bool = True, keep_batches: int = 0, refused: bool = True) -> None:
         """End the process. The first `keep_batches` unsynced batches survive."""
@@ -304,7 +309,9 @@ class World:
         registry: bool = False,
         watch_group_limits: WatchGroupLimits = DEFAULT_GROUP_LIMITS,
         cluster_id: bytes = b"",
+        commands_max: int = COMMANDS_MAX,
     ) -> None:
+        self.commands_max = commands_max
         self.cluster_id = cluster_id
         self.watch_group_limits = watch_group_limits
         self.registry = registry or (core is not None and core.placement is not None)
@@ -332,9 +339,13 @@ class World:
         self.first = list(self.names)
         self.cut: set[tuple[NodeId, NodeId]] = set()
         self.loss = 0.0
-        self.nodes = {name: SimulatedNode(self, name) for name in self.names}
+        self.nodes = {name: self.new_node(name) for name in self.names}
         for node in self.nodes.values():
             node.boot()
+
+    def new_node(self, name: NodeId) -> SimulatedNode:
+        """Create a node, without starting it."""
+        return SimulatedNode(self, name)
 
     def listed(self, name: NodeId) -> dict[str, object]:
         """A node's entry for the system document."""
@@ -345,7 +356,7 @@ class World:
     def join(self, name: str, client: Client) -> SimulatedNode:
         """Add a node with an empty directory: it is registered, and starts with what the client's node knows then."""
         number = NodeId(name)
-        node = SimulatedNode(self, number)
+        node = self.new_node(number)
         store = self.random.randbytes(16)
         fields = {**self.listed(number), "directory": store.hex()}
         assert client.decide("node", **fields).failure is None
@@ -466,6 +477,13 @@ class World:
 
     def start(self, *keys: str) -> Client:
         """Elect leaders, create the system document, deploy the tally and create these. Returns a client at n1."""
+        client = self.bootstrap()
+        client.deploy("tally", BUNDLE)
+        client.create(*keys)
+        return client
+
+    def bootstrap(self) -> Client:
+        """Elect leaders, and create the system document. Returns a client at n1."""
         self.run_until(self.settled)
         client = self.client("n1")
         payload: dict[str, object] = {
@@ -475,8 +493,6 @@ class World:
         }
         system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
         assert client.insist(Kind.CREATE, SYSTEM_KEY, "", payload, **system).failure is None
-        client.deploy("tally", BUNDLE)
-        client.create(*keys)
         return client
 
     def tell_system(self, channel: str, payload: dict[str, object]) -> None:

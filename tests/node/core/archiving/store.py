@@ -46,8 +46,12 @@ class Store:
             self.world.run(min(10.0, ends_ms - self.world.now_ms), **more)
             for node in self.world.nodes.values():
                 if node.up and node.core.archiver is not None:
-                    self._serve(node.core.archiver.take_uploads(), node.core.archiver.uploads)
-                    self.answer(node, *node.core.archiver.take_downloads())
+                    self.serve(node)
+
+    def serve(self, node: SimulatedNode) -> None:
+        """Complete a node's uploads and downloads."""
+        self._serve(node.core.archiver.take_uploads(), node.core.archiver.uploads)
+        self.answer(node, *node.core.archiver.take_downloads())
 
     def answer(self, node: SimulatedNode, *downloads: Download) -> None:
         """Give a node what it has asked for."""
