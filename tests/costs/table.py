@@ -64,7 +64,7 @@ TABLE = [
     Row("leadership transfer", CONSTANT, scenarios.transfer_leader, ("TransferLeader",)),
     Row("catch-up from the log", result(), scenarios.catch_up),
     Row("catch-up from a snapshot", CHECKPOINTS, scenarios.catch_up_by_snapshot),
-    Row("filling a history gap", CHECKPOINTS, scenarios.fill_history_gap),
+    Row("filling a history gap", result(), scenarios.fill_history_gap),
     Row("move", EVERYTHING, scenarios.move, ("MoveReplica",)),
     Row("split", EVERYTHING, scenarios.split, ("SplitShard",)),
     Row("estimating the size", CHECKPOINTS, scenarios.estimate_size),

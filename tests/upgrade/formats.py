@@ -164,6 +164,7 @@ _SINCE_7: Mapping[str, str] = {
         ("FindPendingRequest.after", "FindPendingResponse.after", "FindHeldRequest.after", "FindHeldResponse.after"),
         "0.7.0: older releases ignore it or omit it; one call then answers for the whole shard",
     ),
+    "HistoryPull.documents": "0.7.0: older releases ignore it, and read the history of every document",
     "Introduction.claim": "0.7.0: older releases ignore it, and do not detect a second cluster",
     "Introduction.probe": "0.7.0: older releases see a request to start, which changes nothing",
 }

@@ -337,6 +337,7 @@ class HistoryPull(Struct, frozen=True, array_like=True, tag=18):
     The response starts after the row whose stored name is `after`.
 
     partial: whether a receiver that is missing some of these rows should send the others instead of refusing.
+    documents: the checkpoint names of the next documents that have such rows, or None if the sender does not know them.
     """
 
     shard: ShardId
@@ -346,6 +347,7 @@ class HistoryPull(Struct, frozen=True, array_like=True, tag=18):
     last: LogIndex
     after: bytes
     partial: bool = False
+    documents: list[bytes] | None = None
 
 
 class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):

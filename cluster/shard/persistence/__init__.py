@@ -10,6 +10,7 @@ slice_budget.py        the rows and bytes that one slice of a task may read
 pending_work.py        scans incrementally for documents with pending work
 space_scan.py          scans the documents of a space in slices
 snapshot.py            a replica's stored state as a whole: sending, receiving and installing snapshots
+changed_documents.py   the documents whose history a replica is missing after a snapshot
 history_scan.py        finds the history rows since a log entry, for a peer that is missing them
 history_truncation.py  truncates histories so that the remainder can still be replayed
 last_rows.py           offloads the last history row of a cold document to the archive

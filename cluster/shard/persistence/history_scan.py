@@ -7,13 +7,14 @@ Invariant: of each document, the scan returns at least the first row, the last o
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, LogIndex
 from cluster.shard.model.entries import row_index
 from cluster.shard.storage import keys
-from cluster.shard.storage.history import HistoryStore
+from cluster.shard.storage.history import HistoryStore, end_of_rows
 
 SEEK_ROWS = 8
 SEEK_BYTES = 4096
@@ -23,11 +24,13 @@ Position = tuple[int, int]
 
 
 def scan_since(
-    history: HistoryStore, since: LogIndex, after: bytes, bytes_max: int
+    history: HistoryStore, since: LogIndex, after: bytes, bytes_max: int, documents: Sequence[bytes] | None = None
 ) -> tuple[list[tuple[bytes, bytes]], bytes, int]:
     """Like `HistoryStore.scan_all`, but omit most rows of the entries up to `since`. Raises StorageDamaged.
 
     Return the page, the name after which the next page starts (empty at the end), and the number of bytes read.
+
+    documents: the next documents to visit, if the caller knows which have changed. The scan ends with an empty list.
     """
     if not since:
         page = history.scan_all(after, bytes_max)
@@ -36,8 +39,12 @@ def scan_since(
     page = []
     read_bytes = old_rows = old_bytes = 0
     previous: DocumentId | None = None
-    rows, room = history.walk(after), bytes_max
-    while (room > 0 or not page) and (row := next(rows, None)) is not None:
+    rows, room = history.walk(after, documents), bytes_max
+    while room > 0 or not page:
+        if (row := next(rows, None)) is None:
+            if documents:
+                return page, end_of_rows(documents[-1]), read_bytes
+            break
         room -= sum(map(len, row))
         if page and room < 0:
             break
@@ -56,7 +63,7 @@ def scan_since(
             previous, read_bytes = None, read_bytes + searched_bytes
             room -= searched_bytes
             after = max(name, history.name_at(document, epoch, max(0, index - 1)))
-            rows = history.walk(after)
+            rows = history.walk(after, documents)
     return page, after if page else b"", read_bytes
 
 

@@ -31,6 +31,7 @@ from cluster.shard.model.document import decode_head, waiting_of
 from cluster.shard.model.entries import Isolation, decode_first_row, is_cut, row_index
 from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord, merged
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.changed_documents import ChangedDocuments
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
 from cluster.shard.persistence.history_scan import scan_since
 from cluster.shard.persistence.history_truncation import HistoryTruncator
@@ -106,6 +107,7 @@ class StoredShard:
 
     partial: the progress of an unfinished snapshot, if any.
     lacking: the history that must be fetched, if any.
+    changed: the only documents whose history is missing, if they are known.
     damaged: why the current set of checkpoints is unusable, or empty if it is usable.
     leaving: the remaining data of documents that a split has moved, if any.
     old_history: maintains the starting checkpoints of truncated histories. None if all histories are complete.
@@ -117,6 +119,7 @@ class StoredShard:
 
     __slots__ = (
         "_cache",
+        "_collected",
         "_cut",
         "_files",
         "_history",
@@ -126,6 +129,7 @@ class StoredShard:
         "_replay_point",
         "_stale_after",
         "asked_in_vain",
+        "changed",
         "damaged",
         "history_arrivals",
         "inherits_until_ms",
@@ -154,6 +158,8 @@ class StoredShard:
         self._replay_point = point if point <= min(cache.written_through, log.last_index) else LogIndex(0)
         self.partial = self._load_partial()
         self.lacking = self._load_lacking()
+        self.changed: ChangedDocuments | None = None
+        self._collected: ChangedDocuments | None = None
         cache.awaits_history = self.lacking is not None
         self.asked_in_vain = False
         self.history_arrivals = 0
@@ -338,9 +344,11 @@ class StoredShard:
         """Return the next checkpoints in name order, or an empty list at the end. Raises StorageDamaged."""
         return self._records.scan_all(generation, after, bytes_max)
 
-    def read_history(self, lacking: MissingHistory, bytes_max: int) -> tuple[list[Piece], bytes, int]:
+    def read_history(
+        self, lacking: MissingHistory, bytes_max: int, documents: list[bytes] | None = None
+    ) -> tuple[list[Piece], bytes, int]:
         """See `read_history`."""
-        return read_history(self._history, lacking, bytes_max)
+        return read_history(self._history, lacking, bytes_max, documents)
 
     def read_intact_history(self, lacking: MissingHistory, bytes_max: int) -> tuple[list[Piece], bytes, int]:
         """Like `read_history`, but skip corrupt rows. Raises StorageDamaged if the storage engine cannot read a block."""
@@ -353,8 +361,12 @@ class StoredShard:
 
     # -- receiving ---------------------------------------------------------------------------------------------------
 
-    def begin(self, point: LogIndex, turn: ReadyBuilder) -> None:
-        """Start an empty generation for a snapshot at `point`, erasing the remains of any earlier transfer."""
+    def begin(self, point: LogIndex, turn: ReadyBuilder, applied: int = 0) -> None:
+        """Start an empty generation for a snapshot at `point`, erasing the remains of any earlier transfer.
+
+        applied: the entry up to which this replica has written its own history.
+        """
+        self._collected = ChangedDocuments(LogIndex(applied))
         generation = self._cache.generation + 1
         self._records.drop_generation(turn.batch, generation)
         self._note(PartialSnapshot(generation, point, point, b""), turn.batch)
@@ -393,11 +405,15 @@ class StoredShard:
             if not (self._cache.owns(document.space, document.key) or owned[0] <= key_hash(*document) < owned[1]):
                 continue  # the sender has not applied a split yet, and nothing would clean up this checkpoint
             self._records.put_named(turn.batch, partial.generation, name, body)
+            changed_at = None  # a tombstone's erasure is always fetched; see `read_history`
             with suppress(StorageDamaged):  # a later use of the checkpoint reports the corruption
                 head = decode_head(body)
                 through = max(through, LogIndex(head.applied_through))
                 if head.alive:
                     self._programs.name_code(head.code_hash, turn.batch)
+                    changed_at = head.applied_through
+            if self._collected is not None:
+                self._collected.add(name, changed_at)
             waiting = waiting_of(body)
             if waiting != NOT_WAITING:
                 self._records.index(turn.batch, partial.generation, document, NOT_WAITING, waiting)
@@ -427,7 +443,9 @@ class StoredShard:
         """
         partial = self.partial
         assert partial is not None, "a snapshot was received"
-        old = self._cache.generation
+        # The checkpoints say nothing about an earlier gap, or about the entries of another timeline.
+        is_comparable = self.lacking is None and not partial.doubted and meta.configuration.lineage == self._cache.lineage
+        collected, old = self._collected, self._cache.generation
         self._records.set_generation(turn.batch, partial.generation)
         self._records.drop_generation(turn.batch, old)
         self.save_metadata(metadata, turn)
@@ -438,6 +456,8 @@ class StoredShard:
         self._cache.on_change = None
         self._note(None, turn.batch)
         self._lack(applied, max(meta.index, partial.through), metadata.now_ms, turn.batch)
+        if self.lacking is not None and is_comparable and collected is not None and collected.covers(applied):
+            self.changed = collected
 
     def adopt_floors(self, floors: dict[str, PurgeBounds], batch: Batch) -> None:
         """Adopt the floors of an installed snapshot, through which this replica may have skipped purges."""
@@ -519,7 +539,7 @@ class StoredShard:
         """Mark a range of history as missing. It is merged with any earlier range, so rows that already arrived are fetched
         again.
         """
-        before = self.lacking
+        before, self.changed = self.lacking, None
         if before is not None:
             first, last = min(first, before.first), max(last, before.last)
         if first < last:
@@ -527,11 +547,15 @@ class StoredShard:
 
     def _note(self, partial: PartialSnapshot | None, batch: Batch) -> None:
         self.partial = partial
+        if partial is None:
+            self._collected = None
         body = None if partial is None else msgspec.msgpack.encode(partial)
         self._records.put_transfer_note(batch, keys.SHARD_PARTIAL, body)
 
     def _note_lacking(self, lacking: MissingHistory | None, batch: Batch) -> None:
         self.lacking = lacking
+        if lacking is None:
+            self.changed = None
         self.history_arrivals += 1
         self._cache.awaits_history = lacking is not None
         purged = self._cache.purged  # the rows may come from a peer that has not applied a purge
@@ -566,7 +590,9 @@ class StoredShard:
             return MissingHistory(LogIndex(0), self._log.snapshot.index, b"")
 
 
-def read_history(history: HistoryStore, lacking: MissingHistory, bytes_max: int) -> tuple[list[Piece], bytes, int]:
+def read_history(
+    history: HistoryStore, lacking: MissingHistory, bytes_max: int, documents: list[bytes] | None = None
+) -> tuple[list[Piece], bytes, int]:
     """Return the next rows that a peer is missing, the name after which to continue, and the number of bytes read.
 
     An empty name means that no rows follow. Raises StorageDamaged. Three kinds of rows outside the requested range are
@@ -576,10 +602,12 @@ def read_history(history: HistoryStore, lacking: MissingHistory, bytes_max: int)
     - The row just before a document's requested rows, which the peer is missing if it was offline when the row was restored
       from the archive.
     - Every erasure, which may have existed only in the archive when the peer requested its entry. It is a first row.
+
+    documents: see `scan_since`.
     """
     rows: list[Piece] = []
     before: Piece | None = None
-    looked_at, through, read_bytes = scan_since(history, lacking.first, lacking.after, bytes_max)
+    looked_at, through, read_bytes = scan_since(history, lacking.first, lacking.after, bytes_max, documents)
     for piece in looked_at:
         row = _row_of(piece[1])
         index = row_index(row)

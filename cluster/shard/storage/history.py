@@ -12,7 +12,7 @@ Invariant: `read` returns consecutive commands of one epoch. A gap raises Histor
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from cluster.errors import HistoryTrimmed, StorageDamaged
@@ -204,10 +204,15 @@ class HistoryStore:
         pairs = scan_bytes(self._engine, _HISTORY, start, prefix + b"\xff", limit_bytes)
         return [(key[len(prefix) :], keys.unseal(_HISTORY, key, value)) for key, value in pairs]
 
-    def walk(self, after_name: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the stored keys and values after a name, reading them only as they are consumed. See `unseal`."""
+    def walk(self, after_name: bytes, documents: Sequence[bytes] | None = None) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the stored keys and values after a name, reading them only as they are consumed. See `unseal`.
+
+        documents: the checkpoint names of the only documents to visit, in order.
+        """
         prefix = keys.history_shard(self._shard)
-        return scan_lazily(self._engine, _HISTORY, prefix + after_name + b"\0", prefix + b"\xff")
+        for start, end in [(b"", b"\xff")] if documents is None else [(each, end_of_rows(each)) for each in documents]:
+            if after_name < end:
+                yield from scan_lazily(self._engine, _HISTORY, prefix + max(start, after_name) + b"\0", prefix + end)
 
     def unseal(self, key: bytes, value: bytes) -> tuple[bytes, bytes]:
         """Return the name and body of a pair from `walk`. Raises StorageDamaged."""
@@ -307,6 +312,11 @@ def stored_commands(key: bytes, body: bytes) -> StoredCommands:
     if len(body) < _COUNT.size:
         raise StorageDamaged(f"the history row at {key.hex()} has no command count", family=_HISTORY.value)
     return StoredCommands(*keys.history_position(key), _COUNT.unpack_from(body)[0], body[_COUNT.size :])
+
+
+def end_of_rows(checkpoint_name: bytes) -> bytes:
+    """Return a name that sorts after all rows of a document, and before those of the next one."""
+    return checkpoint_name + b"\x01"
 
 
 def erase_history(shard: ShardId, batch: Batch) -> None:

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+from unittest.mock import patch
+
 import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.ids import DocumentId
+from cluster.shard.persistence import changed_documents
+from cluster.shard.persistence.changed_documents import ChangedDocuments
 from cluster.shard.persistence.snapshot import MissingHistory, read_history
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
 
-RUNS = st.lists(st.tuples(st.sampled_from("abc"), st.sampled_from([0, 0, 1, 1 << 40]), st.integers(1, 30)), max_size=8)
+RUNS = st.lists(
+    st.tuples(st.sampled_from(["a", "ab", "b", "c"]), st.sampled_from([0, 0, 1, 1 << 40]), st.integers(1, 30)), max_size=8
+)
 
 
 def stored(runs, row_bytes=0):
@@ -30,10 +36,12 @@ def stored(runs, row_bytes=0):
     return history, rows
 
 
-def fill(history, first, last, bytes_max):
+def fill(history, first, last, bytes_max, changed=None):
     names, after, total = [], b"", 0
     while True:
-        rows, through, read_bytes = read_history(history, MissingHistory(first, last, after), bytes_max)
+        rows, through, read_bytes = read_history(
+            history, MissingHistory(first, last, after), bytes_max, changed and changed.list_after(after)
+        )
         names, total = names + [name for name, _ in rows], total + read_bytes
         if not through:
             return names, total
@@ -50,6 +58,30 @@ def test_a_gap_is_filled_with_its_rows_and_the_row_before_them(runs, row_bytes, 
     before = {name for key, name in dict(rows[:first]).items() if key in dict(rows[first:last])}
     assert names == sorted(set(names))
     assert before | {name for _, name in rows[first:last]} <= set(names) <= {name for _, name in rows[:last]}
+
+
+@given(RUNS.filter(bool), st.sampled_from([1, 500, 20_000]), st.integers(1, 3), st.data())
+def test_the_list_of_changed_documents_yields_their_rows_and_no_others(runs, bytes_max, requested_max, data):
+    history, rows = stored(runs)
+    first = data.draw(st.integers(1, len(rows)))
+    changed = ChangedDocuments(first)
+    last_entries = {key: entry for entry, (key, _) in enumerate(rows, 1)} | {"aa": None}  # a tombstone without rows
+    for key, entry in sorted(last_entries.items()):
+        changed.add(b"s\0" + key.encode(), entry)
+
+    with patch.object(changed_documents, "REQUESTED_MAX", requested_max):
+        names, _ = fill(history, first, len(rows), bytes_max, changed)
+    assert names == sorted(set(names))
+    assert {name for _, name in rows[first:]} <= set(names) <= {name for key, name in rows if key in dict(rows[first:])}
+
+
+def test_the_list_is_not_used_for_an_earlier_gap_or_once_it_has_overflowed(monkeypatch):
+    monkeypatch.setattr(changed_documents, "COLLECTED_MAX", 1)
+    changed = ChangedDocuments(5)
+    changed.add(b"s\0a", 6)
+    assert [changed.covers(first) for first in (4, 5, 6)] == [False, True, True]
+    changed.add(b"s\0b", 6)
+    assert not changed.covers(5)
 
 
 def test_the_cost_of_a_gap_hardly_depends_on_the_history_before_it():

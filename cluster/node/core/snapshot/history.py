@@ -258,7 +258,9 @@ class HistoryPuller:
         if node is not None:
             head = (replica.id, replica.replica, peer)
             after = (search.copy or lacking).after
-            turn.send_after_sync(node, HistoryPull(*head, lacking.first, lacking.last, after, partial=search.copy is not None))
+            partial, changed = search.copy is not None, replica.stored.changed
+            documents = None if partial or changed is None else changed.list_after(after)
+            turn.send_after_sync(node, HistoryPull(*head, lacking.first, lacking.last, after, partial, documents))
 
     def _refused(self, search: _Search, now_ms: float) -> None:
         assert search.peer is not None, "a request must be outstanding"

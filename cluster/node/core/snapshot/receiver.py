@@ -121,7 +121,7 @@ class SnapshotReceiver:
             if max(least, opening.floor) <= point:
                 replica.stored.lower(point, turn)
                 return True
-        replica.stored.begin(opening.point, turn)
+        replica.stored.begin(opening.point, turn, replica.settled)
         return True
 
     def _pull(self, incoming: _Incoming, now_ms: float, turn: ReadyBuilder, *, again: bool = False) -> None:

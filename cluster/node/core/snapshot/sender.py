@@ -343,9 +343,11 @@ class SnapshotSender:
             offer = gap if can_send else None
             turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, later=later, gap=offer))
             return
-        read = replica.stored.read_intact_history if pull.partial else replica.stored.read_history
         try:
-            rows, through, read_bytes = read(wanted, self._chunk_bytes)
+            if pull.partial:
+                rows, through, read_bytes = replica.stored.read_intact_history(wanted, self._chunk_bytes)
+            else:
+                rows, through, read_bytes = replica.stored.read_history(wanted, self._chunk_bytes, pull.documents)
         except StorageDamaged:
             turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, gap=None if pull.partial else gap))
             return

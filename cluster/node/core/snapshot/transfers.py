@@ -43,6 +43,7 @@ from cluster.shard.messages.ready import (
     SnapshotRequest,
     TransferItem,
 )
+from cluster.shard.persistence.changed_documents import REQUESTED_MAX
 from cluster.shard.replica import ShardReplica
 
 NUMBER_MAX = 1 << 62
@@ -172,5 +173,7 @@ def check_item(item: TransferItem | PullItem) -> None:
         numbers = [item.transfer]
     elif isinstance(item, HistoryPull):
         numbers = [item.first, item.last]
+        if len(item.documents or ()) > REQUESTED_MAX:
+            raise InvalidRequest(f"a request for history must list at most {REQUESTED_MAX} documents")
     if any(not 0 <= number <= NUMBER_MAX for number in numbers):
         raise InvalidRequest(f"numeric fields of a snapshot message must be between 0 and {NUMBER_MAX}")
