@@ -35,6 +35,7 @@ def test_a_bound_names_all_modules_that_import_it() -> None:
 def test_bounds_end_with_their_run() -> None:
     places = [(module, bound) for bound in (*ALWAYS, *BOUNDS) for module in bound.modules]
     real = [getattr(module, bound.name) for module, bound in places]
+    wanted = {(module, bound.name): bound.value for module, bound in places}  # a drawn bound overrides a permanent one
     with bounded(BOUNDS):
-        assert all(getattr(module, bound.name) == bound.value for module, bound in places)
+        assert {place: getattr(*place) for place in wanted} == wanted
     assert [getattr(module, bound.name) for module, bound in places] == real

@@ -11,6 +11,7 @@ from cluster.documents.runtime import Code, Invocation, Program
 from cluster.errors import ApplyHalted, InvalidBundle, InvalidName, InvalidPayload, RejectedError, UnknownChannel, UnknownSpace
 from cluster.ids import NodeId, Principal
 from cluster.node.membership.join_server import required_version
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MIN
 from cluster.shard.map.map import MapState, bootstrap
 from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, HeldAlarms
 from cluster.shard.model.code import program_cache
@@ -229,7 +230,7 @@ def test_log_version_4_begins_when_protocol_4_is_required() -> None:
     program, instance = fresh()
     run(program, instance, "", shard_map=code(MAP.encode()))
     assert run(program, instance, "require", protocol=4) is Code.OK
-    assert (instance.metadata.semantics, required_version(instance.metadata)) == (4, 4)
+    assert (instance.metadata.semantics, required_version(instance.metadata)) == (4, PROTOCOL_VERSION_MIN)
     assert [ClusterMetadata(bundle_format=number).semantics for number in (1, 2, 3, 4)] == [1, 2, 3, 4]
     assert ClusterMetadata(protocol=3).semantics == 3
     with pytest.raises(InvalidPayload):

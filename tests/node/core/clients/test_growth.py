@@ -72,6 +72,7 @@ class Lacks:
 
     looked_at = 0
     ahead_of_log = False
+    changed = None
 
     @property
     def lacking(self) -> MissingHistory:
