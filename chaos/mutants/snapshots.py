@@ -17,6 +17,7 @@ from cluster.raft.effects import Role
 from cluster.raft.state import State
 from cluster.shard.log_size import LogSize
 from cluster.shard.persistence import history_truncation
+from cluster.shard.persistence.changed_documents import ChangedDocuments
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.engine import Batch, Engine
 from cluster.shard.storage.history import HistoryStore
@@ -66,6 +67,14 @@ def followers_retain_no_log(patch: Patch) -> None:
         original(replica, now_ms, turn, old if replica.leads else replica.applied)
 
     original = patch.set(ShardReplica, "compact", compact)
+
+
+@mutant("a replica does not fetch the history of one document that changed in its gap", focused("forced_snapshot"))
+def changed_document_omitted(patch: Patch) -> None:
+    def list_after(changed: ChangedDocuments, row_name: bytes) -> list[bytes]:
+        return original(changed, row_name)[1:]
+
+    original = patch.set(ChangedDocuments, "list_after", list_after)
 
 
 @mutant("an installed snapshot discards the acknowledged entries after it (trap 48)", focused("forced_snapshot"))
