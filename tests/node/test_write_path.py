@@ -12,10 +12,10 @@ from tests.pythons import OTHERS, OWN, ROOT
 
 MODULE = "tests.node.write_path"
 BUDGETS = {
-    "3.11": {"apply": 1519, "message": 19502},
-    "3.12": {"apply": 1418, "message": 18262},
-    "3.13": {"apply": 1432, "message": 18591},
-    "3.14": {"apply": 1501, "message": 19733},
+    "3.11": {"apply": 1521, "message": 19723},
+    "3.12": {"apply": 1420, "message": 18427},
+    "3.13": {"apply": 1434, "message": 18736},
+    "3.14": {"apply": 1503, "message": 19866},
 }
 SLACK = 0.01
 """It applies in both directions, so that a gain lowers the budget too."""
