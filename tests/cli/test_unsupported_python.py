@@ -63,7 +63,7 @@ for name, command in get_command(app).commands.items():
 """
     done = run(program, cwd=tmp_path)
     assert done.returncode == 0, done.stderr
-    assert "node start invite" in done.stdout
+    assert "node init start invite" in done.stdout
 
 
 async def test_a_client_command_works(tmp_path: Path) -> None:
