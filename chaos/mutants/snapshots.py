@@ -72,7 +72,7 @@ def followers_retain_no_log(patch: Patch) -> None:
 @mutant("a replica does not fetch the history of one document that changed in its gap", focused("forced_snapshot"))
 def changed_document_omitted(patch: Patch) -> None:
     def list_after(changed: ChangedDocuments, row_name: bytes) -> list[bytes]:
-        return original(changed, row_name)[1:]
+        return list(original(changed, row_name))[1:]
 
     original = patch.set(ChangedDocuments, "list_after", list_after)
 
