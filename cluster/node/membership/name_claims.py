@@ -6,7 +6,7 @@ introduction carries the sender's registry entry for the receiver, which is call
 Invariants:
 - Of two serving clusters that list the same node, one side stops.
 - A cluster that has registered a directory for the name never stops because of that name.
-- A leftover node of an abandoned cluster stops no node of a cluster with another ID.
+- A node without a leader, such as a leftover of an abandoned cluster, stops no node of a cluster with another ID.
 """
 
 from __future__ import annotations

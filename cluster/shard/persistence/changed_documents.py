@@ -13,7 +13,7 @@ from cluster.ids import LogIndex
 from cluster.shard.storage.history import end_of_rows
 
 COLLECTED_MAX: Final = 65_536
-"""Bounds the memory. If more documents have changed, a scan of all documents costs at most a small multiple of their seeks."""
+"""The longest list, which bounds its memory. If more documents have changed, the peer visits every document."""
 REQUESTED_MAX: Final = 128
 """The number of documents in one request, for each of which the peer seeks."""
 

@@ -1,4 +1,4 @@
-"""A cursor over the history rows of a whole shard. Reading on is several times cheaper than a seek for each document."""
+"""A cursor over the history rows of a whole shard. A sequential read is cheaper than a seek for each document."""
 
 from __future__ import annotations
 
