@@ -63,13 +63,15 @@ class _Round:
     question: QueryKey
     merged: MergedResult
     askers: list[Requester]
+    hides_count: bool
     missing: int = 0
     complete: bool = True
     left_out: int = 0
 
     def answer(self) -> bytes:
         """Encode the response for clients. An aggregate's result supplies its own `left_out`."""
-        return msgspec.json.encode({"complete": self.complete, "left_out": self.left_out, **self.merged.result()})
+        left_out = min(self.left_out, 1) if self.hides_count else self.left_out
+        return msgspec.json.encode({"complete": self.complete, "left_out": left_out, **self.merged.result()})
 
 
 class Aggregates:
@@ -188,7 +190,7 @@ class Aggregates:
             return
         self._running.add(question)
         number = self._streams.open(self._keep)
-        asked = self._rounds[number] = _Round(question, merged, askers)
+        asked = self._rounds[number] = _Round(question, merged, askers, aggregate.hides_count)
         for shard, wanted in parts:
             asked.missing += 1
             part = Operation(asked.missing, Kind.QUERY, space, "", who)

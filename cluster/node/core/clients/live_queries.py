@@ -405,7 +405,7 @@ class LiveQueries:
         shows = now_ms >= live.next_ms and not live.late
         early = b""
         if live.parts.changed and (shows or comes):
-            about = live.parts.merge(answer)
+            about = live.parts.merge(answer, aggregate.hides_count)
             patch = answer.changes(live.answer) if live.answer is not None else []
             patch += [
                 {"op": "replace", "path": f"/{name}", "value": value}

@@ -156,9 +156,10 @@ class PartialResults:
         shard.term, shard.awaited, shard.ask_ms = reply.epoch, False, max(now_ms, next_ms)
         return None
 
-    def merge(self, answer: LiveResult) -> dict[str, Any]:
+    def merge(self, answer: LiveResult, hides_count: bool) -> dict[str, Any]:
         """Add all partial results to `answer`. Returns the remaining fields of the response (see `Found`)."""
         shards = self._shards.values()
         for shard in shards:
             answer.add(shard.read)
-        return {"complete": all(shard.complete for shard in shards), "left_out": sum([shard.left_out for shard in shards])}
+        left_out = sum([shard.left_out for shard in shards])
+        return {"complete": all(shard.complete for shard in shards), "left_out": min(left_out, 1) if hides_count else left_out}
