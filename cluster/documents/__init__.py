@@ -26,7 +26,7 @@ quarantine.py         temporarily rejects reads that were interrupted
 source.py             helpers for parsing and inspecting author source code
 refusal.py            the exceptions that represent refusals in clients and tests
 sent_values.py        encodes the values that Python clients, workers and tests send
-words.py              splits text into the words that a search compares
+words.py              splits text into the terms that a search compares
 canonical_json.py     strict JSON decoding and canonical encoding
 header_parameters.py  a parser for the parameters of media types and multipart headers
 

@@ -1,13 +1,14 @@
-"""Splits text into the words that a search compares.
+"""Splits documents and queries into the terms that a search compares.
 
-Leaders apply this to both documents and queries, so clients need no implementation of their own. The result is the same on
-every supported Python: characters newer than Unicode 14 are separators, and Unicode never changes the decomposition, case
-folding or combining class of an assigned character.
+Invariant: a word or phrase of a text finds both that text and its distinct `words`, which workers may store in its place.
+Every supported Python gives the same terms: characters newer than Unicode 14 are separators, and Unicode never changes the
+decomposition, case folding or combining class of an assigned character.
 """
 
 from __future__ import annotations
 
 import re
+from itertools import pairwise, product
 from typing import Final
 from unicodedata import category, combining, normalize
 
@@ -21,7 +22,21 @@ _ACCENT_CLASSES: Final = frozenset([*range(1, 8), *range(10, 37), *range(200, 25
 _SEPARATORS: Final = re.compile("[\0\ufdfa\ufdfb]")
 """NUL, and two ligatures that would expand to whole phrases."""
 _INVISIBLE: Final = re.compile("[\xad\u200c\u200d\u2060\ufe00-\ufe0f]")
-_IDEOGRAPH: Final = re.compile("([\u3400-\u9fff\U00020000-\U0003ffff])")
+_HAN: Final = "\u3400-\u9fff\U00020000-\U0003ffff"
+_IDEOGRAPH: Final = re.compile(f"([{_HAN}])")
+_UNSPACED: Final = "\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff\u1950-\u1b7f\u3005-\u31ff\ua000-\ua48f\ua980-\ua9ff\uaa60-\uaadf"
+"""The other scripts without spaces: Thai, Lao, Myanmar, Khmer, Tai, Buginese, Balinese, kana, Bopomofo, Yi and Javanese."""
+UNSPACED_LETTER: Final = re.compile(f"[{_HAN}{_UNSPACED}]")
+_RUN: Final = re.compile(f"([{_HAN}]+)|([{_UNSPACED}]+)|([\u1100-\u11ff]+|[^ \u1100-\u11ff{_HAN}{_UNSPACED}]+)")
+"""A run of ideographs, a run in another script without spaces, or a word. Hangul also ends a word, as in "Python으로"."""
+_VARIANTS: Final = str.maketrans("کیىةہھەٱʻʼ", "كييهههها  ", "\u0640")
+"""Unifies Arabic, Persian and Urdu keyboards, splits at letters that are apostrophes, and deletes the tatweel."""
+_JOINER: Final = re.compile("['\xb4\u02bb\u02bc\u2018\u2019\u200b]")
+_BROKEN_PAIR: Final = re.compile(f"([{_HAN}])[\\s\U000e0100-\U000e01ef]+(?=([{_HAN}]))")
+_NAME: Final = re.compile(r"[CFcf](?<!\w.)(?:\+\+|#)", re.ASCII)
+_INITIAL: Final = re.compile(r"[cf](?<!\w.)(?!\S)", re.ASCII)
+_PAIR_CLASSES: Final = 64
+"""Pairs of ideographs are compared modulo this number. `words` loses all pairs, so its result needs every possible one."""
 
 
 def words(text: str) -> list[str]:
@@ -29,13 +44,52 @@ def words(text: str) -> list[str]:
 
     A word is a run of letters and digits, or a single Chinese character.
     """
+    return " ".join(_IDEOGRAPH.split(_fold(text))).split()
+
+
+def document_terms(text: str) -> list[str]:
+    """Return the terms by which a text is found, including other spellings of its words. Terms may repeat."""
+    # A "c" or an ideograph that stands alone may have lost its neighbors to `words`.
+    names = [f"{letter}++ {letter}#" for letter in _INITIAL.findall(text)]
     if text.isascii():
-        return text.translate(_ASCII).split()
+        return split_terms(" ".join([text, text.replace("'", "") if "'" in text else "", *names]), is_query=False)
+    classes = sorted({ord(each) % _PAIR_CLASSES for each in filter(_IDEOGRAPH.fullmatch, text.split())})
+    pairs = [*product(classes, classes), *(map(ord, each) for each in _BROKEN_PAIR.findall(text))]
+
+    symbols = {ord(each): f" {each} " for each in set(text) if category(each) in ("No", "Sc", "So") and _fold(each).strip()}
+    apart = (text.translate(symbols) if symbols else text).replace("\u200c", " ")
+    spellings = dict.fromkeys(" ".join([text, apart, _JOINER.sub("", apart), *names]).split())
+    return split_terms(" ".join(spellings), is_query=False) + [_pair(*each) for each in pairs]
+
+
+def split_terms(text: str, *, is_query: bool) -> list[str]:
+    """Return the words of a text, and its characters and pairs in scripts without spaces. The last term ends the text."""
+    folded = _fold(text)
+    terms = [name for name in dict.fromkeys(map(str.lower, _NAME.findall(text))) if name[0] in _INITIAL.findall(folded)]
+    if folded.isascii():
+        return terms + folded.split()
+    digits = {ord(each): ord("0") + int(each) for each in set(folded) if each.isdecimal()}
+    for ideographs, letters, word in _RUN.findall(folded.translate({**_VARIANTS, **digits})):
+        if letters:
+            units = re.findall(r".\W*", letters)  # each letter with its marks
+            pairs = list(map("".join, pairwise(units)))
+            terms += pairs if pairs and is_query else units + pairs
+        else:
+            terms += [word] if word else [*(_pair(*each) for each in pairwise(map(ord, ideographs))), *ideographs]
+    return terms
+
+
+def _pair(first: int, second: int) -> str:
+    return f"+{first % _PAIR_CLASSES:02x}{second % _PAIR_CLASSES:02x}"
+
+
+def _fold(text: str) -> str:
+    if text.isascii():
+        return text.translate(_ASCII)
     # Normalization sorts adjacent marks in quadratic time, so a NUL keeps the characters apart.
     separated = "\0".join(_SEPARATORS.sub(" ", without_newer(text)))
     folded = _INVISIBLE.sub("", normalize("NFKD", normalize("NFKD", separated).casefold()).replace("\0", ""))
-    plain = folded.translate({ord(each): _plain(each) for each in set(folded)})
-    return " ".join(_IDEOGRAPH.split(plain)).split()
+    return folded.translate({ord(each): _plain(each) for each in set(folded)})
 
 
 def _plain(character: str) -> str:

@@ -1,6 +1,6 @@
 """Encodes the words and tags of documents and queries as terms.
 
-A term is a word in UTF-8, or a tag as a JSON string, so it has no newline. A document's terms are packed into one byte string,
+A term is UTF-8 from words.py, or a tag in JSON, so it has no newline. A document's terms are packed into one byte string,
 with a newline on both sides of each. A query is a tuple of patterns, which are substrings that the packed terms must contain:
 a term between newlines, or a prefix after one.
 """
@@ -13,9 +13,13 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from cluster.documents.words import words
+from cluster.documents.words import UNSPACED_LETTER, document_terms, split_terms, words
 
+TERMS_VERSION: Final = 1
+"""The version of the rules that produce terms. Stored indexes of another version must be rebuilt."""
 QUERY_TERMS_MAX: Final = 16
+TEXT_PATTERNS_MAX: Final = 64
+"""Bounds the cost of a long phrase without spaces, whose further characters and pairs are not compared."""
 SEPARATOR: Final = b"\n"
 
 Patterns = tuple[bytes, ...]
@@ -35,7 +39,7 @@ class SearchFields(NamedTuple):
         """Return the distinct terms of an exported value in JSON form."""
         text = " ".join(_strings(value[self.words])) if self.words else ""
         tags = _strings(value[self.tags]) if self.tags else []
-        terms = dict.fromkeys([*map(str.encode, words(text)), *map(msgspec.json.encode, tags)])
+        terms = dict.fromkeys([*map(str.encode, document_terms(text)), *map(msgspec.json.encode, tags)])
         return SEPARATOR.join([b"", *terms, b""])
 
     def patterns(self, where: Mapping[str, Any]) -> Patterns:
@@ -47,14 +51,17 @@ class SearchFields(NamedTuple):
         for name, given in zip(self, (text, tags), strict=True):
             if not isinstance(given, str | list) or not all(isinstance(each, str) for each in _strings(given)):
                 raise ValueError(f"{name} must be a string or a list of strings")
-        text = " ".join(_strings(text))
-        found = [SEPARATOR + word.encode() + SEPARATOR for word in words(text)]
+        text, tagged = " ".join(_strings(text)).strip(), set(map(msgspec.json.encode, _strings(tags)))
+        spaced = {word for word in words(text) if not UNSPACED_LETTER.search(word)}
+        if len(spaced | tagged) > QUERY_TERMS_MAX:
+            raise ValueError(f"a search may have at most {QUERY_TERMS_MAX} words and tags, not {len(spaced | tagged)}")
+
+        terms = split_terms(text, is_query=True) or (["?"] if text.strip("*") else [])  # no document has the term "?"
+        found = [SEPARATOR + term.encode() + SEPARATOR for term in terms]
         if found and text.endswith("*"):
             found[-1] = found[-1].removesuffix(SEPARATOR)
-        distinct = {*found, *(SEPARATOR + msgspec.json.encode(tag) + SEPARATOR for tag in _strings(tags))}
-        if len(distinct) > QUERY_TERMS_MAX:
-            raise ValueError(f"a search may have at most {QUERY_TERMS_MAX} words and tags, not {len(distinct)}")
-        return tuple(sorted(distinct))
+        words_first = sorted(dict.fromkeys(found), key=lambda pattern: pattern.strip().decode() not in spaced)
+        return tuple(sorted([*words_first[:TEXT_PATTERNS_MAX], *(SEPARATOR + tag + SEPARATOR for tag in tagged)]))
 
 
 NO_SEARCH: Final = SearchFields()

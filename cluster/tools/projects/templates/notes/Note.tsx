@@ -51,6 +51,7 @@ export function Note({ note, provider }: { note: NoteDocument; provider: MootPro
           </details>
         )}
         <p role="alert">{problem}</p>
+        {view.partly_indexed && <small>This note is so long that search covers only its beginning.</small>}
         <input
           key={view.title}
           aria-label="Title"
