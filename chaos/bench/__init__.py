@@ -19,7 +19,7 @@ scale/        how a node's traffic, CPU time and memory grow with the number of 
 grow.py       how costs scale with the number of stored documents
 gossip.py     failure detection time, optionally compared with serf
 aggregate.py  the latency of aggregate queries over many documents
-search.py     the latency and memory of searches by word
+search/       first and warm queries over many notes, and the cost of their index, compared with SQLite
 transfer.py   the rate and peak memory of exporting a space and importing it into another cluster
 crowd.py      the cost of many users in one process: a connection each, a stream each, or one shared stream
 overload.py   goodput under overload: `moot bench crowd --overload`

@@ -4,7 +4,6 @@ ledger.py, ledger_second.py, ledger_third.py   numbers that were sent, in order;
 clock.py     alarms and questions               hands.py   cards that only some may see
 lobby.py     who is connected                   notes.py   events and presence
 mirror.py    what others of its kind export       purse.py   coins that go from one to another
-wiki.py      a text that its members can search
 score.py     numbers that aggregates count          till.py    its space pays for what it does
 errand.py    functions that wait                album.py   large files
 work.py      takes as long as its messages say    club.py   admits only its members

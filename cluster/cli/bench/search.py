@@ -1,4 +1,4 @@
-"""`moot bench search`: measures searches by word. The benchmark is in chaos/bench/search.py."""
+"""`moot bench search`: measures searches by word. The benchmark is in chaos/bench/search."""
 
 from __future__ import annotations
 
@@ -8,39 +8,39 @@ import typer
 
 from cluster.cli.bench.commands import InFolder, measured
 from cluster.cli.output import command, out, table
+from cluster.foundation.command_errors import WrongUsage
 
-FIGURES: Final = {
-    "p50_ms": "two words, median (ms)",
-    "p99_ms": "two words, p99 (ms)",
-    "letter_ms": "one-letter prefix, median (ms)",
-    "common_ms": "most common words, median (ms)",
-    "first_ms": "first search (ms)",
-    "failover_ms": "first search after a failover (ms)",
-    "edit_cpu_ms": "CPU time per edit, all nodes (ms)",
-    "longest_turn_ms": "longest turn (ms)",
-    "index_mib": "index, all nodes (MiB)",
-    "node_mib": "largest node (MiB)",
-    "load_average": "load average",
-}
+SIZES: Final = (10_000, 100_000)
 
 
 @command
 def search(
-    documents: Annotated[int, typer.Option("--documents", help="Number of notes of 300 distinct words.", min=10)] = 10_000,
+    documents: Annotated[
+        list[int] | None,
+        typer.Option("--documents", help="Number of notes. Can be repeated. Default: 10,000 and 100,000.", min=10),
+    ] = None,
+    nodes: Annotated[int, typer.Option("--nodes", help="Number of nodes: 3, or 1 to run without failovers.")] = 3,
     shards: Annotated[int, typer.Option("--shards", help="Number of shards.", min=1, max=256)] = 8,
-    searches: Annotated[int, typer.Option("--searches", help="Number of searches, and of edits.", min=1, max=1000)] = 200,
+    searches: Annotated[int, typer.Option("--searches", help="Number of searches, and of writes.", min=1, max=1000)] = 200,
+    rounds: Annotated[int, typer.Option("--rounds", help="Number of samples of each first query.", min=1, max=20)] = 3,
     folder: InFolder = None,
 ) -> None:
-    """Measure searches by word on three nodes, and verify their results.
+    """Measure first and warm queries, and compare them with SQLite FTS5.
+
+    Each note has 300 distinct words. Latencies are medians, and every result must equal SQLite's.
 
     Exit codes: 0 success. 1 a result was wrong, a node used more memory than the sizing guide allows, or the run failed.
+    2 invalid usage.
 
     Example: moot bench search --documents 1000
     """
-    from chaos.bench.search import bench_search
+    from chaos.bench.search.report import LABELS
+    from chaos.bench.search.runs import Plan, bench_search
 
-    found = measured(bench_search, folder, documents=documents, shards=shards, searches=searches)
-    shown = table("figure", ">value")
-    for name, label in FIGURES.items():
-        shown.add(label, f"{found[name]:,.1f}")
-    out.print(shown)
+    if nodes not in (1, 3):
+        raise WrongUsage(f"--nodes must be 1 or 3, not {nodes}", state="nothing was measured")
+    for run in measured(bench_search, folder, sizes=documents or SIZES, plan=Plan(nodes, shards, searches, rounds))["runs"]:
+        shown = table(f"{run['documents']:,} notes", ">Moot", ">SQLite")
+        for name in filter(run["moot"].__contains__, LABELS):
+            shown.add(LABELS[name], *(f"{each[name]:,.2f}" if name in each else "" for each in (run["moot"], run["sqlite"])))
+        out.print(shown)

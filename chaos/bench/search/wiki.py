@@ -8,6 +8,7 @@ class Entry(Record):
     title: str
     text: str = field.private()
     members: list[Principal] = field.private()
+    length: int = 0
 
 
 class Page(Document, version=1):
@@ -31,10 +32,11 @@ class Page(Document, version=1):
 
     @read.export
     def entry(self) -> Entry:
-        return Entry(self.title, self.text, list(self.members))
+        return Entry(self.title, self.text, list(self.members), len(self.text))
 
 
 class Pages(Aggregate, source=Page.entry):
     gate = anyone
 
     mine = measure.index("title", of="members", words="text", disclose=True)
+    length = measure.sum("length")
