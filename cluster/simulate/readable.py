@@ -1,4 +1,4 @@
-"""Reads everything that a viewer may read from a simulated node without choosing a parameter.
+"""Reads everything that a viewer may read from a simulated node without choosing a parameter, and all that it can search for.
 
 The reads go through the node, as a client's do. Only their content is kept: positions and page tokens count commands, which no
 policy hides. A denied read leaves no trace, so documents that the viewer cannot enter may differ in any way.
@@ -17,6 +17,7 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.calls import Requests
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.documents.views.indexes import PAGE_SIZE_MAX, IndexQuery
+from cluster.documents.views.terms import SearchFields
 from cluster.errors import PermissionDenied
 from cluster.foundation.session.failures import error_of
 from cluster.foundation.session.operations import Kind, Operation
@@ -81,8 +82,12 @@ class Reader:
             yield "keys", sorted(each.key for each in self._node.documents if each.space == space and self._exists(each))
         for name, aggregate in program.aggregates.items():
             yield f"result of {name}", self._read(Kind.QUERY, DocumentId(space, ""), name)
-            for index in aggregate.indexes:
-                yield f"rows of {name}.{index}", self._rows(space, f"{name}.{index}")
+            for order in aggregate.indexes.values():
+                yield f"rows of {order.name}", (rows := self._rows(space, order.name))
+                if order.search.names:
+                    found = [DocumentId(space, row["document"]) for row in rows]
+                    terms = {each.key: self._terms(each, aggregate.export, order.search) for each in found}
+                    yield f"searchable words and tags of {order.name}", terms
             if may_list:
                 yield f"feed of {name}", self._feed(space, name)
 
@@ -97,6 +102,13 @@ class Reader:
             rows += page.get("rows", [])
             if not (after := page.get("next", "")):
                 return rows
+
+    def _terms(self, document: DocumentId, export: str, search: SearchFields) -> list[str]:
+        """Return the terms that find a document. Repeated searches reveal all of them, but not their order in the text."""
+        instance = self._node.document(document).instance
+        assert instance is not None
+        assert instance.exports is not None, "the document has a row"
+        return sorted(search.pack(msgspec.json.decode(instance.exports.shown())[export]).decode().strip("\n").split("\n"))
 
     def _feed(self, space: str, aggregate: str) -> dict[str, Any]:
         values: dict[str, Any] = {}
