@@ -123,7 +123,7 @@ def test_keys_are_listed_only_for_principals_that_the_class_allows(cluster: Path
         assert client.aggregate("closed", "Diaries").value == {"number": 1}
     assert {space for space, error in refused.items() if error is None} == spaces
     told = [error for error in refused.values() if error is not None]
-    assert all(type(error) is PermissionDenied and "`listing = anyone`" in error.message for error in told)
+    assert all(type(error) is PermissionDenied and "`listing = anyone`) sees all keys" in error.message for error in told)
 
 
 def outcomes(client: Client, key: str) -> dict[str, tuple[object, ...]]:

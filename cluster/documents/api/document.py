@@ -268,7 +268,8 @@ class _Read:
         """Decides who may list the keys of the space: `(self, who) -> bool`.
 
         The method cannot read any document's state, so it must decide from `who` alone. `listing = anyone` admits all
-        principals. By default, only operators and the space's owners may list the keys.
+        principals. By default, only operators and the space's owners may list the keys. Whoever may list them can also follow
+        full feeds, which carry the public fields of every document's export, regardless of an index's `of`.
         """
         return marked(function, Mark("listing"))
 

@@ -69,8 +69,10 @@ def check_may_list(metadata: MetadataCache, programs: ProgramCache, gates: State
         return
     if not gates.admits(programs.get(metadata.space(space).code_hash).lists_to, space, caller):
         raise PermissionDenied(
-            f"only owners and operators may list the documents of {space}; to allow others, add `listing = anyone` or a "
-            f"@read.listing below the gate to its class, or have an operator run: moot access grant {caller} owner:{space}",
+            f"only owners and operators may list the documents of {space}; to allow others, add a @read.listing below the "
+            "gate of its class. Whoever it admits (every user, with `listing = anyone`) sees all keys, and in feeds the public "
+            "fields of every document's export, regardless of `of` and the documents' gates. To give full control of the "
+            f"space instead, have an operator run: moot access grant {caller} owner:{space}",
             by="listing",
         )
 
