@@ -41,6 +41,7 @@ class Request(Struct, frozen=True, forbid_unknown_fields=True):
     path: a project or file other than the default one.
     key: the key of a new document.
     force: see Simulation.deploy.
+    whole: whether a query returns every field of its result. Packages up to release 0.6 expect fewer.
 
     Three actions test for privacy leaks. The action `world` starts one run of the test's scenario and records what `who`
     receives. The action `compare` checks that those runs leaked none of the secrets, which are passed in `value`. The action
@@ -57,6 +58,7 @@ class Request(Struct, frozen=True, forbid_unknown_fields=True):
     path: str = ""
     key: str = KEY
     force: bool = False
+    whole: bool = False
     ms: int = 0
     seed: int = 0
 
@@ -141,10 +143,11 @@ class TestKit:
             case "replay":
                 return simulation.replay().equal
             case "aggregate":
-                return simulation.aggregate(request.name, by=request.who).value
+                counted = simulation.aggregate(request.name, by=request.who)
+                return counted if request.whole else counted.value
             case "find":
                 found = simulation.find(request.name, **request.args, by=request.who)
-                return {"rows": found.rows, "next": found.next}
+                return found if request.whole else {"rows": found.rows, "next": found.next}
             case "webhook":
                 return _response(simulation.webhook(request.name, **_sent(request.args)))
             case "present":

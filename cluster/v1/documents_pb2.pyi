@@ -699,10 +699,10 @@ class AggregateResponse(_message.Message):
     complete: _builtins.bool
     """Whether all documents run the latest code deployed for them. It is false for some time after a deployment."""
     documents: _builtins.int
-    """The number of documents included in the result."""
+    """The number of documents included in the result, or 0 if an index with `of` hides it."""
     left_out: _builtins.int
     """The number of documents that are omitted, either because their code does not declare the aggregate's export yet, or because
-    computing the export failed.
+    computing the export failed. At most 1 if `documents` is hidden.
     """
     def __init__(
         self,
@@ -773,7 +773,9 @@ class FindResponse(_message.Message):
     complete: _builtins.bool
     """Whether all documents run the latest code deployed for them. It is false for some time after a deployment."""
     left_out: _builtins.int
-    """The number of documents in the space that appear on no page because their export failed or is too large."""
+    """The number of documents in the space that appear on no page because their export failed or is too large. At most 1 if an
+    index with `of` hides the number of documents.
+    """
     def __init__(
         self,
         *,

@@ -683,3 +683,7 @@ def test_a_page_learns_why_a_login_failed_and_can_retry() -> None:
         assert cause in told["ended"][name].pop("message"), name
         assert told["ended"][name] == {"status": "login", "isClean": True, "isLogged": name != "expired"}, name
     assert told["passing"] == ["https://id.example/token returned HTTP 503", "the keys are not known yet", "Ann"]
+
+
+def test_a_subscriber_sees_a_query_become_complete() -> None:
+    assert script_output("incomplete_query.mjs") == [None, False, True]

@@ -62,7 +62,8 @@ def _show_counted(found: Counted, print_as: Callable[[Any], None], name: str, wa
         for place, (of, each) in enumerate(_rows(value)):
             shown.add(styled("" if place else measure, "bold"), of, each)
     out.print(shown)
-    say(f"{counted(found.documents, 'document')} counted", "dim")
+    if found.documents:  # an index with `of` hides the number
+        say(f"{counted(found.documents, 'document')} counted", "dim")
     _say_what_lacks(found)
 
 
@@ -70,7 +71,7 @@ def _say_what_lacks(found: Counted | Found) -> None:
     if not found.complete:
         say(OUTDATED, "yellow")
     elif found.left_out:
-        say(f"{counted(found.left_out, 'document')} left out: their export fails, or is too large", "yellow")
+        say(f"at least {counted(found.left_out, 'document')} left out: their export fails, or is too large", "yellow")
 
 
 @command

@@ -4,6 +4,8 @@ import type { Page, Refused } from "../moot.js";
 import type { Request } from "./document.js";
 import type { AggregatesOf, CreationOf, EventsOf, Listed, Measured, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
 
+type WithComplete<R> = "complete" extends keyof R ? R : R & { readonly complete?: boolean };
+
 /** The options of `simulate`. */
 export interface Options {
   /** The principal that creates the document. Default: "creator@test". */
@@ -96,10 +98,10 @@ export interface Visitor<M> {
   view(args?: Record<string, object>): Promise<ViewOf<M>>;
   /** Subscribes to the document. */
   watch(args?: Record<string, object>): Promise<Screen<M>>;
-  /** Returns the measures of an aggregate over all documents of the space. */
-  aggregate<A extends keyof AggregatesOf<M> & string>(name: A): Promise<Measured<AggregatesOf<M>[A]>>;
+  /** Returns the measures of an aggregate over all documents of the space, and `complete` unless a measure has that name. */
+  aggregate<A extends keyof AggregatesOf<M> & string>(name: A): Promise<WithComplete<Measured<AggregatesOf<M>[A]>>>;
   /** Returns a page of an aggregate's index, such as `find("Board/mine", { limit: 20 })`. */
-  find<A extends keyof AggregatesOf<M> & string>(index: `${A}/${string}`, page?: Page): Promise<{ rows: Listed<AggregatesOf<M>[A]>; next: string }>;
+  find<A extends keyof AggregatesOf<M> & string>(index: `${A}/${string}`, page?: Page): Promise<{ rows: Listed<AggregatesOf<M>[A]>; next: string; complete?: boolean }>;
   /** Returns the open asks that are addressed to this principal. */
   asks(): Promise<{ id: string; request: any }[]>;
   /** Answers the ask with this ID, and resolves to the handler's result. */

@@ -69,6 +69,9 @@ function refused({ frames = "", ...told }) {
   return error;
 }
 
+/** Adds `complete` to a query's result, unless a measure has that name. It is not enumerable, because tests compare whole results. */
+const withComplete = (result, value) => ("complete" in result ? result : Object.defineProperty(result, "complete", { value }));
+
 export const simulate = (args, options) => created({ do: "simulate" }, args, options);
 
 let comparing = false;
@@ -115,8 +118,9 @@ async function created(how, args = {}, { by, seed, key, path } = {}) {
           close: () => on({ do: "close", screen: number }),
         };
       },
-      aggregate: (name) => on({ do: "aggregate", who, name }),
-      find: (index, args = {}) => on({ do: "find", who, name: index.replace("/", "."), args }),
+      aggregate: (name) => on({ do: "aggregate", who, name, whole: true }).then(({ value, complete }) => withComplete(value, complete)),
+      find: (index, args = {}) => on({ do: "find", who, name: index.replace("/", "."), args, whole: true })
+        .then(({ rows, next, complete }) => withComplete({ rows, next }, complete)),
       asks: () => on({ do: "asks", who }),
       answer: (name, value) => on({ do: "answer", who, name, value }),
       delete: () => on({ do: "delete", who }),

@@ -244,9 +244,9 @@ class Counted(Struct, frozen=True):
     """The result of an aggregate query over all documents of a space.
 
     complete: whether every document has received each upgrade that can change its exports, and none has a stale link.
-    documents: the number of documents included.
+    documents: the number of documents included, or 0 if an index with `of` hides it.
     left_out: the number of documents excluded because their code does not define the export that the aggregate reads, or
-        because computing the export failed.
+        because computing the export failed. It is at most 1 if `documents` is hidden.
     value: the measures, by name.
     """
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from cluster.tools.projects.npm_package import NAME, write_package
 from tests.documents.typescript.project import needs_node
+from tests.simulate.test_searchable_secrets import SOURCE as TICKETS
 
 DOCUMENT = """from datetime import timedelta
 from moot import Command, Document, anyone, field, on, read
@@ -51,16 +52,40 @@ await assert.rejects(assertHidden(writes("cat@acme"), options), /bob@acme receiv
 await assert.rejects(assertHidden(() => writes("bob@acme")("one"), options), /same states/);
 process.exit(0);
 """
+QUERIES = """import assert from "node:assert/strict";
+import { assertHidden, simulate } from "moot-client/test";
+
+const bob = (await simulate()).visitor("bob@acme");
+const page = await bob.find("Tickets/mine"), measures = await bob.aggregate("Tickets");
+assert.deepEqual([page, page.complete, measures, measures.complete], [{ rows: [], next: "" }, true, {}, true]);
+
+async function write(text) {
+  const ticket = await simulate();
+  await ticket.visitor("bob@acme").view();
+  await ticket.visitor("ann@acme").send("write", { owner: "bob@acme", text });
+}
+await assert.rejects(assertHidden(write, { secrets: ["fraud", "loyal"], viewer: "bob@acme" }), /searchable words/);
+"""
+
+
+def run_script(tmp_path, document, script):
+    write_package(tmp_path / "node_modules" / NAME)
+    (tmp_path / "note.py").write_text(document)
+    (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "note.py"\n')
+    (tmp_path / "visit.mjs").write_text(script)
+    environment = os.environ | {"MOOT": str(Path(sys.executable).with_name("moot"))}
+    done = subprocess.run(["node", "visit.mjs"], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=100)
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+@needs_node
+def test_queries_report_completeness_and_searchable_secrets_are_found(tmp_path: Path) -> None:
+    run_script(tmp_path, TICKETS, QUERIES)
 
 
 @needs_node
 def test_each_failure_is_reported_once_and_a_lone_surrogate_can_be_sent(tmp_path: Path) -> None:
-    write_package(tmp_path / "node_modules" / NAME)
-    (tmp_path / "note.py").write_text(DOCUMENT)
-    (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "note.py"\n')
-    (tmp_path / "visit.mjs").write_text(SCRIPT)
-    environment = os.environ | {"MOOT": str(Path(sys.executable).with_name("moot"))}
-    done = subprocess.run(["node", "visit.mjs"], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=100)
-    assert done.returncode == 0, done.stderr
+    done = run_script(tmp_path, DOCUMENT, SCRIPT)
     assert done.stderr.count("IndexError") == 1
     assert done.stderr.count("ValueError: no bell") == 2, "each write has set an alarm"

@@ -20,7 +20,12 @@ export class LiveQuery {
     return this.followed.view?.next;
   }
 
-  /** The number of documents omitted because their export failed or is too large. */
+  /** False while rows may be missing or outdated, as during the upgrades after a deployment. Undefined until rows arrive. */
+  get complete() {
+    return this.followed.view?.complete;
+  }
+
+  /** The number of documents omitted because their export failed or is too large. At most 1 if `of` hides the number. */
   get leftOut() {
     return this.followed.view?.left_out;
   }
