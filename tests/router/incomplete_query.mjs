@@ -9,7 +9,7 @@ const [socket] = sockets, at = (index) => ({ epoch: 1, index });
 socket.say({ opened: {} });
 for (const delta of [
   { position: at(1), view: { complete: false, left_out: 0, rows: [], next: "" } },
-  { from: at(1), position: at(2), patch: [{ op: "replace", path: "/complete", value: true }] },
+  { base: at(1), position: at(2), patch: [{ op: "replace", path: "/complete", value: true }] },
 ]) {
   const calls = seen.length;
   socket.say({ events: [{ delta: { watch: socket.operations.watch.id, ...delta } }] });

@@ -3,37 +3,14 @@
 import pytest
 
 from cluster.simulate import Leak, assert_hidden, load
+from tests.simulate.tickets import TICKETS
 
 ANN, BOB = "ann@acme", "bob@acme"
-SOURCE = """# moot: edition = "0.6"
-from moot import Aggregate, Command, Document, Principal, Record, anyone, field, measure, on, read
-
-class Entry(Record):
-    owner: Principal
-    text: str
-    tag: str = field.private()
-
-class Ticket(Document):
-    gate = anyone
-    stored: Entry | None = field.private(None)
-
-    @on.message
-    def write(self, ctx: Command, owner: Principal, text: str = "", tag: str = "") -> None:
-        self.stored = Entry(owner, text, tag)
-
-    @read.export
-    def entry(self) -> Entry | None:
-        return self.stored
-
-class Tickets(Aggregate, source=Ticket.entry):
-    gate = anyone
-    mine = measure.index(of="owner", words="text", tags="tag", disclose=True)
-"""
 
 
 @pytest.fixture(scope="module")
 def check(tmp_path_factory):
-    (file := tmp_path_factory.mktemp("tickets") / "tickets.py").write_text(SOURCE)
+    (file := tmp_path_factory.mktemp("tickets") / "tickets.py").write_text(TICKETS)
     cls = load(file)
 
     def check(owner, field, secrets):

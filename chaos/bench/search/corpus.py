@@ -61,7 +61,7 @@ class Corpus:
 
     def draw_searches(self, count: int) -> dict[str, list[Search]]:
         """Return searches by kind: `count` for two words, and at most ten of each other kind."""
-        searches = {}
+        searches: dict[str, list[Search]] = {}
         for share, who in (("all", PRINCIPAL), ("few", TEAM_MEMBER)):
             texts = {
                 "page": [""] * 10,

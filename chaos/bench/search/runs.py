@@ -8,7 +8,7 @@ import sqlite3
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, closing, contextmanager
 from dataclasses import asdict, dataclass
 from functools import partial
@@ -117,7 +117,7 @@ class _Run:
         self._sqlite: dict[str, list[float]] = defaultdict(list)
 
     async def measure(self, say: ProgressCallback) -> dict[str, dict[str, float]]:
-        phases = {
+        phases: dict[str, Callable[[], Awaitable[None]]] = {
             "seeding": partial(seed, self._live, self._fill_baseline()),
             "building the index": self._build,
             "warm queries and writes": self._serve,

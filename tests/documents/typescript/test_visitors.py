@@ -9,7 +9,7 @@ from pathlib import Path
 
 from cluster.tools.projects.npm_package import NAME, write_package
 from tests.documents.typescript.project import needs_node
-from tests.simulate.test_searchable_secrets import SOURCE as TICKETS
+from tests.simulate.tickets import TICKETS
 
 DOCUMENT = """from datetime import timedelta
 from moot import Command, Document, anyone, field, on, read
