@@ -47,6 +47,7 @@ class NegotiatedCode:
         """Yield the warnings about the edition."""
         if self.choice is not None:
             yield from self.choice.warnings()
+            yield from self.choice.advisories()
             semantics = self.choice.bundle.semantics
             if semantics < UNPINNED and not self.choice.bundle.is_pinned and self.choice.passed_over is None:
                 yield (

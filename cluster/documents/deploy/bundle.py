@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 from cluster.documents.deploy import vendoring
-from cluster.documents.deploy.editions import EDITIONS, UNPINNED, pin_in_source, pin_of_project
+from cluster.documents.deploy.editions import EDITIONS, UNPINNED, UNPINNED_FORMAT, pin_in_source, pin_of_project
 from cluster.documents.deploy.project import PACKAGE_JSON, PYPROJECT, read_description, source_in_typescript, split_class
 from cluster.documents.deploy.project_files import Listing, in_every_edition, is_authors, is_servable, with_site
 from cluster.documents.deploy.vendoring import module_name
@@ -79,7 +79,7 @@ class Bundle:
 
     entry: str
     files: tuple[tuple[str, bytes], ...]
-    format: int = FORMAT
+    format: int = UNPINNED_FORMAT
 
     def encode(self) -> bytes:
         """Return the canonical bytes. Raises TooLarge or InvalidBundle."""

@@ -35,6 +35,7 @@ class EditionChange(NamedTuple):
     is_feature: whether the affected lines load in earlier formats, but fail when they run.
     before: the earlier behavior, if correct programs exist that need either one. Unpinned code is then warned.
     protects: whether the earlier behavior discloses data or admits strangers.
+    advisory: the earlier behavior, if it loses work. Each deployment that has it is then warned.
     """
 
     since: int
@@ -43,6 +44,7 @@ class EditionChange(NamedTuple):
     is_feature: bool = False
     before: str = ""
     protects: bool = False
+    advisory: str = ""
 
     def places(self, program: DocumentProgram) -> list[SourceLine]:
         """Return the lines of a program that the change may affect, in order."""
@@ -96,6 +98,10 @@ def _adoptions(program: DocumentProgram) -> list[SourceLine]:
     if not program.admits_guests or program.declaration.gate is anyone:
         return []
     return [*_nodes(ast.Attribute, r"on\.adopt$", containing="adopt")(program), *_manifest(r'"adopt": ?\{')(program)]
+
+
+def _indexed_exports(program: DocumentProgram) -> list[SourceLine]:
+    return [program.place_of(each.export) for each in program.declaration.aggregates.values() if each.indexes]
 
 
 def _restricted_presence(program: DocumentProgram) -> list[SourceLine]:
@@ -186,12 +192,18 @@ CHANGES: Final = (
     EditionChange(
         5,
         "a write that makes an export too large for its index fails",
-        lambda program: [program.place_of(each.export) for each in program.declaration.aggregates.values() if each.indexes],
+        _indexed_exports,
         before="a write that makes an export too large for its index succeeds, and the document leaves the index",
     ),
     EditionChange(6, "only the viewers that may see a presence field appear in it", _restricted_presence),
     EditionChange(6, "the recipient of an ask loses it when the gate no longer admits them", _asks_behind_a_gate),
     EditionChange(6, "`values()` of a table, `update` of a stored dict and `maketrans` cost more steps", _repriced_calls),
+    EditionChange(
+        7,
+        "an index limit fails only a client's write; after any other command, the document leaves the index",
+        lambda program: _indexed_exports(program) if program.declaration.conflict_semantics >= 5 else [],
+        advisory="an alarm, an answer or another document's message is lost if it leaves this export too large for its index",
+    ),
 )
 
 

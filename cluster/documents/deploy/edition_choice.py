@@ -13,21 +13,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from typing import Final, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from cluster.documents.api.policies import RESOLVING_SEMANTICS
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle
 from cluster.documents.deploy.checks.findings import Finding, invalid
 from cluster.documents.deploy.edition_changes import CHANGES, EditionChange, missing_features
-from cluster.documents.deploy.editions import EDITIONS, UNPINNED, how_to_pin
+from cluster.documents.deploy.editions import EDITIONS, UNPINNED, UNPINNED_FORMAT, how_to_pin
 from cluster.documents.deploy.version_check import author_file
 from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import InvalidBundle
 
 Loaded = TypeVar("Loaded", bound=DocumentProgram)
-
-UNPINNED_FORMAT: Final = 6
-"""The format of unpinned code in edition 0.5. A later one would exclude more nodes, and change nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +50,13 @@ class Choice(Generic[Loaded]):
         """Return the recommendation to pin the newest edition, or an empty string if the code has a pin."""
         edition = EDITIONS[self.bundle.semantics]
         return "" if self.bundle.is_pinned else f"without a pin, the code stays in edition {edition}; {self.how_to_pin(FORMAT)}"
+
+    def advisories(self) -> Iterator[str]:
+        """Yield the ways in which the code may lose work in this edition, each with the pin that prevents it."""
+        for change in CHANGES:
+            if change.advisory and not change.applies_to(self.bundle) and (places := self._places(change)):
+                edition = EDITIONS[self.bundle.semantics]
+                yield f"{places}: in edition {edition}, {change.advisory}. To get the fix, {self.how_to_pin(change.since)}"
 
     def lost_protections(self) -> list[str]:
         """Return the ways in which the code may expose data that a later edition protects."""

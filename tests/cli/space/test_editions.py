@@ -40,7 +40,7 @@ def test_a_check_lists_what_the_newest_edition_changes_fixes_and_rejects(tmp_pat
     assert found.json["fixed"] == ["other documents that add to sold receive its sum"]
     shown = checked(tmp_path, OLD + WHO).out
     assert "it rejects:\n  hall.py:12: signature: callers of the view of could choose `who`" in shown
-    assert 'add `edition = "0.6"`' in shown
+    assert 'add `edition = "0.7"`' in shown
 
 
 @pytest.mark.parametrize(("source", "flags"), [(PLAIN, ()), (OLD, ("--edition", "0.3"))])
@@ -51,6 +51,25 @@ def test_a_check_succeeds_if_nothing_changes(tmp_path, source, flags):
 @pytest.mark.parametrize("edition", ["0.2", "2021"])
 def test_a_check_rejects_an_older_or_unknown_edition(tmp_path, edition):
     assert checked(tmp_path, OLD, "--edition", edition).code == Exit.USAGE
+
+
+INDEXED = """    @read.export
+    def size(self) -> int:
+        return 0
+class Notes(Aggregate, source=Note.size):
+    gate = anyone
+    every = measure.index()
+"""
+
+
+@pytest.mark.parametrize("edition", [None, "0.4", "0.5", "0.6", "0.7"])
+async def test_a_deployment_warns_if_an_index_limit_can_cancel_work(node, tmp_path, edition):
+    pin = f'# moot: edition = "{edition}"\n' if edition else ""
+    (tmp_path / "note.py").write_text(f"{pin}from moot import Aggregate, measure, read\n{PLAIN}{INDEXED}")
+    node.answers["GetSpace"] = [UnknownSpace()]
+    node.answers["DeploySpace"] = [{"space": {"name": "note"}}]
+    done = await typed(node, tmp_path, "space", "deploy", "note", "note.py")
+    assert (done.code, 'To get the fix, add `edition = "0.7"`' in done.out) == (Exit.DONE, edition in ("0.5", "0.6"))
 
 
 def too_new():

@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from cluster.client import connect
-from cluster.documents.deploy.bundle import FORMAT, code_hash, from_source
+from cluster.documents.deploy.bundle import code_hash, from_source
 from cluster.errors import CodeMissing, InvalidRequest
 from cluster.shard.storage.engine import Batch, Family
 from cluster.tools.status import lost_code
@@ -40,7 +40,7 @@ async def test_code_of_an_earlier_release_is_restored_without_a_deployment(tmp_p
             findings = (await moot("status")).json["findings"]
             return {each["severity"]: each["text"] for each in findings if each["about"] == "lost_code"}
 
-        bundles = [replace(from_source(SOURCE.format(each), name="note"), format=FORMAT - 1).encode() for each in (1, 2)]
+        bundles = [replace(from_source(SOURCE.format(each), name="note"), format=5).encode() for each in (1, 2)]
         old, new = map(code_hash, bundles)
         for bundle in bundles:
             await client.admin("DeploySpace", space="notes", bundle=bundle)

@@ -84,7 +84,7 @@ def test_a_broken_package_json_is_named(tmp_path: Path) -> None:
 def test_code_keeps_the_rules_that_it_was_deployed_with() -> None:
     old = bundle.Bundle("document", bundle.from_source(DOCUMENT).files, format=1).encode()
     new = bundle.from_source(DOCUMENT).encode()
-    assert [bundle.format_of(each) for each in (old, new)] == [1, bundle.FORMAT]
+    assert [bundle.format_of(each) for each in (old, new)] == [1, 6]
     assert [BundleLoader().load(each).semantics for each in (old, new)] == [1, 5]
     assert bundle.decode(old).encode() == old
     with pytest.raises(InvalidBundle, match="a newer release"):

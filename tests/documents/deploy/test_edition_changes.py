@@ -61,6 +61,7 @@ SAMPLES = {
     "cost more steps": "        self.rows.values()\n        {}.values()\n    rows: Table[Open] = field.private()\n",
     "an adoption": PASS + "    @on.adopt\n    def take(self, ctx: Command, guest: Principal) -> None:\n" + PASS,
 }
+SAMPLES["an index limit"] = SAMPLES["too large for its index"]
 (RECORD_STRINGS,) = [change for change in CHANGES if "string of a record" in change.what]
 IN_PYTHON = [change for change in CHANGES if "TypeScript" not in change.what]
 

@@ -44,7 +44,7 @@ def test_every_format_has_an_edition():
 )
 def test_the_nearest_pin_applies(tmp_path, files, pinned):
     bundle = bundled(tmp_path, files)
-    assert (bundle.is_pinned, bundle.format) == (pinned is not None, pinned or FORMAT)
+    assert (bundle.is_pinned, bundle.format) == (pinned is not None, pinned or 6)
 
 
 def test_a_pin_applies_to_a_package_but_not_to_installed_code(tmp_path):

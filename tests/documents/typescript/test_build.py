@@ -194,6 +194,20 @@ def test_an_index_can_be_searched_and_its_rows_omit_the_text(installed: Path) ->
     assert note.find("Notes.all", {"text": "gr"}).rows == []
 
 
+REMINDED = """export const grow = note.alarm({ run(doc) { doc.text = "tea ".repeat(17_000); } });
+export const arm = note.message({ run(doc, ctx) { ctx.after(minutes(1), grow); } });
+"""
+
+
+def test_an_index_limit_does_not_cancel_an_alarm(installed: Path) -> None:
+    made = project(installed, "reminded", SEARCHED.replace("measure, ", "measure, minutes, ") + REMINDED)
+    (made / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "reminded.ts", "edition": "0.7"}}))
+    note = load(made).simulate()
+    note.visitor("ann@acme").arm()
+    note.advance(timedelta(minutes=2))
+    assert (len(note.state["text"]), note.find("Notes.all").left_out) == (68_000, 1)
+
+
 PEOPLE = """from moot import Command, Document, anyone, field, on, read
 
 class Person(Document, space="people"):
