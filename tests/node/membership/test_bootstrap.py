@@ -274,12 +274,12 @@ async def test_clock_skew_blocks_a_join(tmp_path: Path, monkeypatch: pytest.Monk
 async def test_a_release_without_a_common_protocol_is_refused_and_the_numbers_are_named(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         host, port = address.split(":")
-        future = Introduction(7, 9, "9.0", "", "n2", "ab" * 16, "127.0.0.1", 1, 2, 3, "", "", wall_ms())
+        future = Introduction(97, 99, "9.0", "", "n2", "ab" * 16, "127.0.0.1", 1, 2, 3, "", "", wall_ms())
         answer, _ = await introduce(host, int(port), future)
         assert answer.failure is not None
         error = error_of(answer.failure)
         assert isinstance(error, ReleaseMismatch)
-        assert "7 to 9" in error.message
+        assert "97 to 99" in error.message
         assert registry.find(n1.core.metadata.current.nodes, "n2") is None
 
 

@@ -397,7 +397,7 @@ async def test_a_frame_whose_rest_never_came_is_not_delivered() -> None:
         (HEADER.pack(5, 1) + b"wrong", Refusal.CHECKSUM_MISMATCH),
         (hello_bytes("n1", cluster="cluster-two"), Refusal.WRONG_CLUSTER),
         (hello_bytes("n7"), Refusal.WRONG_NODE),
-        (encode_opening(Hello(7, 9, CLUSTER, "n9", "n1", 1, 1, 1)), Refusal.VERSION_MISMATCH),
+        (encode_opening(Hello(97, 99, CLUSTER, "n9", "n1", 1, 1, 1)), Refusal.VERSION_MISMATCH),
         (hello_bytes("n1") + HEADER.pack(FRAME_BYTES_MAX + 1, 0), Refusal.FRAME_TOO_LARGE),
         (hello_bytes("n1") + framed(b"early"), Refusal.MALFORMED),
     ],
