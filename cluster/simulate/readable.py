@@ -85,8 +85,8 @@ class Reader:
             for order in aggregate.indexes.values():
                 yield f"rows of {order.name}", (rows := self._rows(space, order.name))
                 if order.search.names:
-                    found = [DocumentId(space, row["document"]) for row in rows]
-                    terms = {each.key: self._terms(each, aggregate.export, order.search) for each in found}
+                    keys = [row["document"] for row in rows]
+                    terms = {key: self._terms(DocumentId(space, key), aggregate.export, order.search) for key in keys}
                     yield f"searchable words and tags of {order.name}", terms
             if may_list:
                 yield f"feed of {name}", self._feed(space, name)
@@ -105,10 +105,9 @@ class Reader:
 
     def _terms(self, document: DocumentId, export: str, search: SearchFields) -> list[str]:
         """Return the terms that find a document. Repeated searches reveal all of them, but not their order in the text."""
-        instance = self._node.document(document).instance
-        assert instance is not None
-        assert instance.exports is not None, "the document has a row"
-        return sorted(search.pack(msgspec.json.decode(instance.exports.shown())[export]).decode().strip("\n").split("\n"))
+        exports = instance.exports if (instance := self._node.document(document).instance) is not None else None
+        assert exports is not None, "the document has a row"
+        return sorted(search.pack(msgspec.json.decode(exports.shown())[export]).decode().strip("\n").split("\n"))
 
     def _feed(self, space: str, aggregate: str) -> dict[str, Any]:
         values: dict[str, Any] = {}
