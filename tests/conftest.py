@@ -29,6 +29,10 @@ pytest.register_assert_rewrite(
     "tests.node.core.example_clients",
     "tests.node.core.storm",
     "tests.node.restore.split_cluster",
+    "tests.queries.consumers",
+    "tests.queries.driver",
+    "tests.queries.episodes",
+    "tests.queries.sites",
     "tests.shard.system.access_cluster",
     "tests.simulate.lifetimes",
 )

@@ -1,0 +1,197 @@
+"""The application under test, in all its versions, and random notes and queries for it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+USERS = ["alice@acme", "alice@acme2", "ben@acme"]
+LISTER = "lister@acme"
+"""The only principal that the `listing` policy admits."""
+KEYS = [f"note{number}" for number in range(16)]
+
+WORDS = ["t", "te", "tea", "Team", "steam", "café", "CAFE", "самовар", "Сам", "42"]
+"""Words that Moot and SQLite's tokenizer fold alike."""
+LABELS = ["work", "Work", "work out", "tea", 'a"b\n']
+VALUES = {
+    "rank": [-(2**40), -256, -1, 0, 1, 2, 255, 256, 2**40],
+    "title": ["", "a", "a\x00", "a\x00b", "a\x01", "ab", "B", "é", "\uffff", "😀"],
+    "price": ["-100", "-1.55", "-1.5", "-0.001", "0", "0.00", "0.1", "1.5", "1.50", "1.55", "9", "10", "123456789012.125"],
+    "weight": [-1e300, -2.5, -5e-324, -0.0, 0.0, 5e-324, 0.1, 2.0, 10.0, 1e300],
+    "due": [-1, 0, 7],
+}
+"""The values of the sort fields. They are few, so that ties are common, and easy to misorder in an encoding."""
+
+
+class Index(NamedTuple):
+    by: tuple[str, ...]
+    personal: bool = False
+    searchable: bool = False
+
+    @property
+    def source(self):
+        options = ['of="members"'] * self.personal + ['words="text", tags="labels", disclose=True'] * self.searchable
+        return f"measure.index({', '.join([*map(repr, self.by), *options])})"
+
+
+INDEXES = {
+    "mine": Index(("rank",), personal=True, searchable=True),
+    "agenda": Index(("due", "price")),
+    "my_titles": Index(("title", "weight"), personal=True),
+    "my_keys": Index((), personal=True),
+    "my_prices": Index(("price", "due"), personal=True, searchable=True),
+    "catalog": Index(("weight",), searchable=True),
+    "due_titles": Index(("title", "due"), searchable=True),
+}
+MEASURES = {
+    "notes": "measure.count()",
+    "ranks": 'measure.sum("rank")',
+    "dues": 'measure.sum("due")',
+    "prices": 'measure.sum("price")',
+    "lightest": 'measure.min("weight")',
+    "first_due": 'measure.min("due")',
+    "last_title": 'measure.max("title")',
+    "dearest": 'measure.top(2, by="price")',
+    "lowest": 'measure.top(2, by="rank", lowest=True)',
+    "per_title": 'measure.group("title")',
+    "ranks_per_due": 'measure.group("due", measure.sum("rank"))',
+    "prices_per_rank": 'measure.group("rank", measure.sum("price"))',
+}
+PERMANENT = frozenset({"mine", "agenda", "notes"})
+"""What every version declares. The public feed needs an index without `of`."""
+
+SOURCE = """# moot: edition = "0.6"
+# Revision {code.revision}
+from decimal import Decimal
+
+from moot import Aggregate, Command, Document, Principal, Record, anyone, field, measure, on, read
+
+class Entry(Record):
+    rank: int
+    title: str
+    price: Decimal
+    weight: float
+    due: int | None
+    labels: list[str] = field.{labels}()
+    text: str = field.private()
+    members: list[Principal] = field.private()
+
+class Note(Document):
+    gate = anyone
+    saved: Entry | None = field.private(None)
+    draft: bool = field.private(False)
+
+    @read.listing
+    def may_list(self, who: Principal) -> bool:
+        return who.agent == "lister"
+
+    @on.message
+    def put(
+        self, ctx: Command, rank: int, title: str, price: Decimal, weight: float, due: int | None,
+        labels: list[str], text: str, members: list[Principal], draft: bool,
+    ) -> None:
+        self.saved, self.draft = Entry(rank, title, price, weight, due, labels, text, members), draft
+
+    @on.delete
+    def close(self, ctx: Command) -> bool:
+        return True
+
+    @read.export
+    def entry(self) -> Entry | None:
+        it = self.saved
+        if it is None or (self.draft and not {code.exports_drafts}):
+            return None
+        return Entry(it.rank + {code.bonus}, it.title, it.price, it.weight, it.due, list(it.labels), it.text, list(it.members))
+
+class Notes(Aggregate, source=Note.entry):
+    gate = anyone
+"""
+
+
+@dataclass(frozen=True)
+class Code:
+    """One version of the application.
+
+    declared: the names of its indexes and measures.
+    revision: a number in a comment.
+    bonus: what the export adds to a note's rank.
+    """
+
+    declared: frozenset[str]
+    revision: int = 0
+    bonus: int = 0
+    exports_drafts: bool = False
+    shows_labels: bool = True
+
+    @property
+    def indexes(self):
+        return [name for name in INDEXES if name in self.declared]
+
+    @property
+    def measures(self):
+        return [name for name in MEASURES if name in self.declared]
+
+    @property
+    def source(self):
+        lines = [f"    {name} = {INDEXES[name].source}\n" for name in self.indexes]
+        lines += [f"    {name} = {MEASURES[name]}\n" for name in self.measures]
+        return SOURCE.format(code=self, labels="public" if self.shows_labels else "private") + "".join(lines)
+
+
+@dataclass(frozen=True)
+class Query:
+    """A query for one page of an index, or for the measures if `index` is empty."""
+
+    index: str = ""
+    who: str = USERS[0]
+    page: dict = field(default_factory=dict)
+
+    @property
+    def name(self):
+        return f"Notes.{self.index}" if self.index else "Notes"
+
+    def asking(self, **changes):
+        return replace(self, page=self.page | changes)
+
+
+def secret_of(key):
+    """A word that only the note with this key ever contains."""
+    return f"hush{KEYS.index(key):02}"
+
+
+def draw_code(random):
+    """Draw a first version, which lacks two indexes and two measures."""
+    optional = [[name for name in names if name not in PERMANENT] for names in (INDEXES, MEASURES)]
+    return Code(frozenset([*INDEXES, *MEASURES]).difference(*(random.sample(names, 2) for names in optional)))
+
+
+def draw_note(random, key):
+    secret = secret_of(key)
+    return {name: random.choice(values) for name, values in VALUES.items()} | {
+        "title": random.choice([*VALUES["title"], secret, secret]),
+        "due": random.choice([*VALUES["due"], None]),
+        "labels": random.choices([*LABELS, secret], k=random.randrange(5)),
+        "text": random.choice([" ", ", ", "\n"]).join([*random.choices(WORDS, k=random.randrange(9)), secret]),
+        "members": random.choices(USERS, k=random.randrange(6)),
+        "draft": random.random() < 0.15,
+    }
+
+
+def draw_query(random, name):
+    """Draw a query for the first page of an index."""
+    index = INDEXES[name]
+    fixed = random.randint(0, len(index.by)) if random.random() < 0.4 else 0
+    where = {each: random.choice(VALUES[each]) for each in index.by[:fixed]}
+
+    if index.searchable and random.random() < 0.7:
+        words = random.sample([*WORDS, secret_of(random.choice(KEYS))], random.choice((1, 1, 2, 3)))
+        if random.random() < 0.4:
+            words[-1] = words[-1][: random.randint(1, 5)] + "*"
+        where["text"] = " ".join(words)
+    if index.searchable and random.random() < 0.3:
+        where["labels"] = random.sample(LABELS, random.choice((1, 1, 2)))
+
+    bounded = VALUES[index.by[fixed]] if fixed < len(index.by) else KEYS
+    bounds = {bound: random.choice(bounded) for bound in ("start", "stop") if random.random() < 0.25}
+    page = {"where": where, "reverse": random.random() < 0.5, "limit": random.choice((1, 2, 3, 5, 100)), **bounds}
+    return Query(name, random.choice(USERS), page)

@@ -1,0 +1,58 @@
+"""Compares pages, measures, feeds and live queries with SQLite in generated runs of a simulated cluster."""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing, nullcontext
+from random import Random
+
+import pytest
+
+from chaos.sim.bounds import BOUNDS, TINY, bounded
+from tests.queries.driver import Driver
+from tests.queries.episodes import draw_episodes, erase_all
+from tests.queries.model import Model
+from tests.queries.notes import KEYS
+from tests.queries.sites import Site
+from tests.seeds import first_seed, share
+
+pytestmark = pytest.mark.slow
+
+SEEDS_IN_CI = 10
+SEEDS_IN_FULL = 200
+
+
+def chosen_seeds():
+    """The seeds in `QUERY_SEEDS`, such as `7,100-199`, or else those of the tiers."""
+    ranges = [part.split("-") for part in os.environ.get("QUERY_SEEDS", "").split(",") if part]
+    named = [seed for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
+    return named or share(range(first_seed(), first_seed() + SEEDS_IN_FULL), SEEDS_IN_CI)
+
+
+def step_sizes(seed, random):
+    """The limits of production, those of every simulator run, or many tiny ones too."""
+    tiny = tuple(bound for bound in BOUNDS if random.random() < TINY)
+    return (nullcontext(), bounded(()), bounded(tiny))[seed % 3]
+
+
+@pytest.mark.parametrize("seed", chosen_seeds())
+def test_queries_answer_as_sqlite_does(seed):
+    print(f"QUERY_SEEDS={seed} .venv/bin/pytest tests/queries")
+    random, archives, purges = Random(seed), bool(seed & 1), bool(seed & 2)
+    with step_sizes(seed, Random(f"bounds {seed}")), closing(Model()) as model:
+        driver = Driver(random, Site(random, archives=archives, purges=purges), model)
+        for key in KEYS:
+            driver.put(key)
+        driver.check()
+
+        for episode in draw_episodes(seed, random, archives=archives):
+            driver.write(2)
+            random.choice(driver.mirrors).read_page()
+            driver.write(2)
+            driver.log(episode.__name__)
+            episode(driver)
+            driver.check()
+            driver.site.world.boot_all()
+
+        driver.check_unseen()
+        erase_all(driver)
