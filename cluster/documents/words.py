@@ -8,7 +8,7 @@ decomposition, case folding or combining class of an assigned character.
 from __future__ import annotations
 
 import re
-from itertools import pairwise, product
+from itertools import pairwise
 from typing import Final
 from unicodedata import category, combining, normalize
 
@@ -35,8 +35,8 @@ _JOINER: Final = re.compile("['\xb4\u02bb\u02bc\u2018\u2019\u200b]")
 _BROKEN_PAIR: Final = re.compile(f"([{_HAN}])[\\s\U000e0100-\U000e01ef]+(?=([{_HAN}]))")
 _NAME: Final = re.compile(r"[CFcf](?<!\w.)(?:\+\+|#)", re.ASCII)
 _INITIAL: Final = re.compile(r"[cf](?<!\w.)(?!\S)", re.ASCII)
-_PAIR_CLASSES: Final = 64
-"""Pairs of ideographs are compared modulo this number. `words` loses all pairs, so its result needs every possible one."""
+PAIR: Final = "+"
+"""The start of the term for two adjacent ideographs. With only one, the term stands for every pair that starts with it."""
 
 
 def words(text: str) -> list[str]:
@@ -53,13 +53,12 @@ def document_terms(text: str) -> list[str]:
     names = [f"{letter}++ {letter}#" for letter in _INITIAL.findall(text)]
     if text.isascii():
         return split_terms(" ".join([text, text.replace("'", "") if "'" in text else "", *names]), is_query=False)
-    classes = sorted({ord(each) % _PAIR_CLASSES for each in filter(_IDEOGRAPH.fullmatch, text.split())})
-    pairs = [*product(classes, classes), *(map(ord, each) for each in _BROKEN_PAIR.findall(text))]
+    pairs = [*filter(_IDEOGRAPH.fullmatch, text.split()), *map("".join, _BROKEN_PAIR.findall(text))]
 
     symbols = {ord(each): f" {each} " for each in set(text) if category(each) in ("No", "Sc", "So") and _fold(each).strip()}
     apart = (text.translate(symbols) if symbols else text).replace("\u200c", " ")
     spellings = dict.fromkeys(" ".join([text, apart, _JOINER.sub("", apart), *names]).split())
-    return split_terms(" ".join(spellings), is_query=False) + [_pair(*each) for each in pairs]
+    return split_terms(" ".join(spellings), is_query=False) + [PAIR + each for each in pairs]
 
 
 def split_terms(text: str, *, is_query: bool) -> list[str]:
@@ -75,12 +74,8 @@ def split_terms(text: str, *, is_query: bool) -> list[str]:
             pairs = list(map("".join, pairwise(units)))
             terms += pairs if pairs and is_query else units + pairs
         else:
-            terms += [word] if word else [*(_pair(*each) for each in pairwise(map(ord, ideographs))), *ideographs]
+            terms += [word] if word else [*(PAIR + "".join(each) for each in pairwise(ideographs)), *ideographs]
     return terms
-
-
-def _pair(first: int, second: int) -> str:
-    return f"+{first % _PAIR_CLASSES:02x}{second % _PAIR_CLASSES:02x}"
 
 
 def _fold(text: str) -> str:

@@ -244,6 +244,7 @@ class Sweeper:
     def _free(self, space: str) -> Job:
         shard = self._replica.id
         self._replica.stored.history.delete_space(self._turn.batch, space)
+        self._replica.cache.indexer.drop(self._turn.batch, space)
         yield PAUSE_MS
         generation = keys.checkpoints_prefix(shard, self._generation)
         prefixes = {

@@ -30,7 +30,10 @@ BUDGETS = {
     "shard.proposals.links": {"OPENED_AT_ONCE": ROWS},
     "shard.purging": {"AT_ONCE": ROWS, "BYTES_AT_ONCE": BYTES},
     "shard.reads.reader": {"LIST_BYTES_MAX": 6 * BYTES},
-    "shard.reads.totals": {"SLICE_BYTES": BYTES, "CHANGED_AT_ONCE": ROWS, "UPGRADED_AT_ONCE": 4 * ROWS},
+    "shard.reads.totals": {"CHANGED_AT_ONCE": ROWS},
+    "shard.reads.changes": {"PAGE_BYTES": BYTES},
+    "shard.reads.outdated": {"UPGRADED_AT_ONCE": 4 * ROWS},
+    "shard.indexes.indexer": {"SLICE_ROWS": ROWS, "SLICE_BYTES": BYTES},
     "shard.storage.history": {"ONE_BY_ONE_BYTES": BYTES, "SHORT_ROWS": ROWS},
     "shard.storage.log": {"TAIL_VERIFIED_ENTRIES": ROWS},
 }

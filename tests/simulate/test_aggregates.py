@@ -7,8 +7,9 @@ from datetime import timedelta
 import pytest
 
 from cluster.errors import InvalidRequest, PermissionDenied
+from cluster.shard.indexes import indexer
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.reads import totals
+from cluster.shard.reads import outdated, totals
 from cluster.simulate import Simulation
 from tests.simulate.conftest import Define
 
@@ -239,9 +240,9 @@ def test_documents_are_not_counted_indefinitely_after_one_query(define: Define, 
 
 @pytest.mark.slow
 def test_idle_documents_get_the_code_of_a_new_aggregate(define: Define, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(totals, "UPGRADED_AT_ONCE", 2)
-    monkeypatch.setattr(totals, "OUTDATED_MAX", 3)
-    monkeypatch.setattr(totals, "SLICE_BYTES", 1)
+    monkeypatch.setattr(outdated, "UPGRADED_AT_ONCE", 2)
+    monkeypatch.setattr(outdated, "OUTDATED_MAX", 3)
+    monkeypatch.setattr(indexer, "SLICE_ROWS", 1)
     before, after = define(GAMES), define((GAMES + BOARD).replace("class Game(Document)", "class Game(Document, version=2)"))
     game = before.Game.simulate(by="ann@acme", key="0")
     for key in range(8):

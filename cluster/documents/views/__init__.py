@@ -12,10 +12,9 @@ windows.py           the range of table rows that a viewer requests
 visible_rows.py      caches which rows of a table each viewer may see
 visible_blobs.py     finds a blob in a view without building the view
 exports.py           evaluates exports for other documents and aggregates
-measures.py          aggregates the exports of documents incrementally
+contributions.py     what a document contributes to an aggregate, in its stored form
+measures.py          counts, sums, groups and rankings over the exports of documents
 indexes.py           ordered, paginated indexes over the exports of documents
-search.py            filters the rows of an index by words and tags
 terms.py             encodes the words and tags of documents and queries
-postings.py          the inverted index from terms to documents
 arguments.py         validates the arguments of views and windows
 """

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from cluster.documents.words import UNSPACED_LETTER, document_terms, split_terms, words
+from cluster.documents.words import PAIR, UNSPACED_LETTER, document_terms, split_terms, words
 
 TERMS_VERSION: Final = 1
 """The version of the rules that produce terms. Stored indexes of another version must be rebuilt."""
@@ -21,6 +21,7 @@ QUERY_TERMS_MAX: Final = 16
 TEXT_PATTERNS_MAX: Final = 64
 """Bounds the cost of a long phrase without spaces, whose further characters and pairs are not compared."""
 SEPARATOR: Final = b"\n"
+_PAIR: Final = SEPARATOR + PAIR.encode()
 
 Patterns = tuple[bytes, ...]
 
@@ -69,7 +70,12 @@ NO_SEARCH: Final = SearchFields()
 
 def matches(packed: bytes, patterns: Patterns) -> bool:
     """Return whether a document's terms satisfy a query."""
-    return all(map(packed.__contains__, patterns))
+    return all(each in packed or (each.startswith(_PAIR) and spellings(each)[1] in packed) for each in patterns)
+
+
+def spellings(pattern: bytes) -> Patterns:
+    """Return the substrings of which packed terms must contain one to satisfy a pattern."""
+    return (pattern, pattern.decode()[:3].encode() + SEPARATOR) if pattern.startswith(_PAIR) else (pattern,)
 
 
 def _strings(value: str | list[str] | None) -> list[str]:

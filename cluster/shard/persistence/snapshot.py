@@ -280,7 +280,7 @@ class StoredShard:
     def clear_away(self, batch: Batch, may_delete: MayDelete) -> None:
         """Clean up the next slice of the data that a split has moved. Raises StorageDamaged."""
         assert self.leaving is not None, "a split has left data to clean up"
-        if self.leaving.step(self._cache.generation, self._cache.interval, batch, may_delete):
+        if self.leaving.step(self._cache.generation, self._cache.interval, self._cache.indexer, batch, may_delete):
             self.leaving = None
             self._records.interval = None
 

@@ -13,7 +13,10 @@ presence.py         the ephemeral values that a document's connections share
 totals.py           computes one shard's part of each aggregate
 stateless_gates.py  runs the gates of aggregates and listings, and records their failures
 live_queries.py     queries that wait until their result changes
-changes.py          orders documents by their last change, for feeds
+changes.py          reads the pages of feeds
+index_pages.py      reads the pages of indexes and searches
+outdated.py         finds and upgrades the idle documents whose exports newer code may change
+counted_links.py    withholds documents from aggregates while their links are stale
 waiting_watches.py  tracks watches that are not yet open, so that they can be cancelled
 create_on_use.py    creates documents on first use
 """

@@ -1,18 +1,18 @@
-"""The index behind a feed: the documents of one shard, ordered by their last change to an aggregate.
+"""Reads the pages of a feed: the documents of one shard, ordered by their last change.
 
 The shard stores no consumer progress. A consumer presents a `Cursor` and receives the current value of each document after it.
 A slow consumer therefore costs nothing, and any consumer can resume on the next leader.
 
-Invariant: a document is placed at the log entry of its last change, or at an earlier entry for which no cursor has been issued
-yet. A leader that rebuilds the index places it at the last entry that changed the document in any way, which is no earlier. A
-document may therefore be delivered twice, but is never skipped.
+Invariant: the stored index places a document at the last log entry that changed it in any way. A leader may *pin* it to an
+earlier place: where it was, if its value is the same, or else at an entry for which no cursor has been issued yet. Without the
+pin, a document may be delivered twice, but is never skipped.
 
 A document contributes either the value that its own code declares, which only a log entry changes, or nothing because it is
 *masked*: the latest code withholds or cannot read that value. A deployment or an arriving bundle changes which documents are
 masked without a log entry. A cursor therefore records the masking under which it was issued, and rewinds if that has changed.
 
 A consumer that may not list the space gets the *public feed*, which has only the documents that a public index shows. A
-checkpoint does not say whether a document was ever shown, so the leader remembers that (`PublishedDocuments`).
+checkpoint does not say whether a document was ever shown, so the leader remembers the documents that have left.
 
 Invariant: the public feed names a document only if this leader has seen it in a public index. If the consumer may hold any
 other document, because an earlier leader delivered it, the cursor is rejected. A removal is therefore never skipped silently.
@@ -20,24 +20,32 @@ other document, because an earlier leader delivered it, the cursor is rejected. 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections import OrderedDict
+from functools import cache, partial
 from hashlib import blake2b
 from heapq import merge
 from typing import Final
 
+import msgspec
 from msgspec import Raw, Struct
 from sortedcontainers import SortedList  # type: ignore[import-untyped]
 
 from cluster.documents.runtime import DeclaredAggregate
+from cluster.documents.views.contributions import decode_outline
 from cluster.errors import HistoryTrimmed, InvalidRequest
 from cluster.raft.lineage import TIMELINE_MAX
+from cluster.shard.indexes.store import EMPTY, NO_ENTRY, Census, Entry, IndexStore, decode_entry
 from cluster.shard.model.decoders import of_json
+from cluster.shard.storage.keys import INDEX_MAX
 
 PUBLIC: Final = "*"
 """The suffix of an aggregate's name that selects its public feed."""
+PAGE_BYTES = 256 * 1024
+"""The size of the entries after which a page ends. Reading them takes a few milliseconds."""
+REMEMBERED_MAX = 16_384
+"""The maximum number of pins, and of removals from the public indexes, that a leader remembers for one feed."""
 
-ChangeKey = tuple[int, str, bool]
-"""The log index of a document's last change, its key, and whether it contributes to the aggregate or is masked."""
+_MISSED: Final = "the feed may have missed a removal that only `listing` would reveal; start it over"
 _TIMELINES: Final = 1 << TIMELINE_MAX.bit_length()
 _MASKINGS: Final = (1 << 63) // _TIMELINES
 
@@ -65,18 +73,23 @@ class Cursor(Struct, frozen=True, array_like=True):
         """The last log entry whose removals the consumer has received or does not need."""
         return max(self.index - 1, self.since)
 
-    def resumed(self, basis: int, last: int, purged: int) -> Cursor:
+    def resumed(self, basis: int, last: int, purged: int, fork: int = 0) -> Cursor:
         """Return the position from which to continue on the leader's basis. Raises HistoryTrimmed.
 
         last: the last entry that can be delivered.
         purged: the last entry that changed a purged document.
+        fork: the entry at which the timeline began. Leaders before release 0.7 place all older documents there.
         """
+        if not 0 <= self.index <= INDEX_MAX:
+            raise InvalidRequest("invalid cursor")
         if not self.index:
             return Cursor(basis, since=last)
         if self.basis % _TIMELINES != basis % _TIMELINES:
             return Cursor(basis)
-        if self.seen < purged:
+        if max(self.seen, fork - 1) < purged:
             raise HistoryTrimmed("the feed has missed an erased document whose key is no longer stored; start it over")
+        if self.index == fork and self.key:
+            return Cursor(basis, since=self.since)
         return self if self.basis == basis else Cursor(basis, since=self.seen)
 
 
@@ -98,129 +111,153 @@ class ChangePage(Struct, frozen=True, array_like=True):
     changes: list[Raw]
 
 
-class ChangeIndex:
-    """An index that orders a shard's documents by their last change to one aggregate.
+class Feed:
+    """A leader's state of one aggregate's full feed.
 
-    unasked: the number of housekeeping rounds since the last query.
-    passed: a log entry that cursors move past even if it changed no contribution.
-    masked: whether this index has ever held a masked document. It stays set, so that the last upgrade rewinds no cursor.
+    known_from: the log entry after which `note` sees every change.
     """
 
-    __slots__ = ("_others", "_places", "_taking", "aggregate", "masked", "passed", "unasked")
+    def __init__(self, name: str, aggregate: DeclaredAggregate, known_from: int) -> None:
+        self._name = name
+        self.known_from = known_from
+        self._pins: OrderedDict[str, tuple[int, str, bytes]] = OrderedDict()
+        self._pinned = SortedList()
+        self.adopt(aggregate)
 
-    def __init__(self, aggregate: DeclaredAggregate) -> None:
+    def adopt(self, aggregate: DeclaredAggregate) -> None:
+        """Continue under the aggregate's latest declaration."""
         self.aggregate = aggregate
-        self.unasked = 0
-        self.passed = 0
-        self.masked = False
-        self._places: dict[str, ChangeKey] = {}
-        self._taking = SortedList()
-        self._others = SortedList()
+        self._includes = cache(partial(aggregate.includes, feed=True))
+        self._was_masked = False  # it stays set, so that the last upgrade rewinds no cursor
+        self.unpin_all()
 
-    def basis(self, timeline: int, code_hash: bytes, unloaded: Iterable[bytes]) -> int:
-        """Return the `Cursor.basis` for a timeline, the latest code, and the code versions that the leader lacks."""
-        if not self.masked:
+    def unpin_all(self) -> None:
+        self._pins.clear()
+        self._pinned.clear()
+
+    def note(self, old: Entry, new: Entry, first_change: int) -> None:
+        """Record a change of the index. first_change: the first log entry that `old` lacks, or 0 if that is unknown."""
+        if (pin := self._pins.pop(old.key, None)) is not None:
+            self._pinned.remove(pin)
+        if new is not NO_ENTRY and first_change > self.known_from:
+            place = (pin[0] if pin else old.position) if self._state_of(old) == self._state_of(new) else first_change
+            self._pins[new.key] = place, new.key, new.number
+            self._pinned.add(self._pins[new.key])
+        if len(self._pins) > REMEMBERED_MAX:
+            self._pinned.remove(self._pins.popitem(last=False)[1])
+
+    def _state_of(self, entry: Entry) -> object:
+        part = entry.parts.get(self._name)
+        return (part.outline, self._value_of(entry)) if part and part.value else None
+
+    def _value_of(self, entry: Entry) -> bytes:
+        part = entry.parts.get(self._name)
+        return part.value if part and self._includes(part.outline) else b""
+
+    def _masks(self, outline: bytes) -> bool:
+        return not self._includes(outline)
+
+    def _reports_absence(self, entry: Entry, is_recent: bool) -> bool:
+        """Return whether to deliver a document without a value. is_recent: whether it has changed after `Cursor.since`."""
+        return is_recent or not entry.digest or self._state_of(entry) is not None
+
+    def basis(self, timeline: int, census: Census, lacking: list[bytes]) -> int:
+        """Return the `Cursor.basis` for a timeline and the code versions that the index lacks."""
+        outlines = [each.outline for each in census.cohorts if each.sums.keys() - {EMPTY}]
+        self._was_masked |= any(decode_outline(each).name == self._name and self._masks(each) for each in outlines)
+        if not (self._was_masked or lacking):
             return timeline
-        digest = blake2b(b"".join([code_hash, *sorted(unloaded)]), digest_size=8).digest()
+        digest = blake2b(b"".join([self.aggregate.outline, *sorted(lacking)]), digest_size=8).digest()
         return timeline + _TIMELINES * (int.from_bytes(digest) % _MASKINGS or 1)
-
-    def given(self, shown: bytes | None, aggregate: DeclaredAggregate | None = None) -> bytes | None:
-        """Return the value that this feed delivers for a document's exports, by default under the latest code."""
-        return (aggregate or self.aggregate).given(shown)
 
     def check(self, cursor: Cursor, basis: int) -> None:
         """Raise HistoryTrimmed if this feed cannot name all documents that were removed after a cursor."""
 
-    def record(self, key: str, index: int, *, included: bool, masked: bool) -> None:
-        """Place a document that has a value in this feed, is masked, or neither, as of log entry `index`."""
-        self.masked |= masked
-        self.place(key, index, takes_part=included or masked)
+    def read(self, store: IndexStore, cursor: Cursor, last: int, end: int, fork: int) -> ChangePage:
+        """Return the changes after a cursor and up to entry `last`. Raises HistoryTrimmed or IndexDamaged.
 
-    def takes_part(self, key: str) -> bool:
-        """Return whether a document was last placed as contributing or masked."""
-        return key in self._places and self._places[key][2]
-
-    def place(self, key: str, index: int, *, takes_part: bool) -> None:
-        """Record that log entry `index` changed a document."""
-        self.remove(key)
-        place = self._places[key] = (index, key, takes_part)
-        self._listing(place).add(place)
-
-    def remove(self, key: str) -> None:
-        """Remove a document, if it is listed."""
-        before = self._places.pop(key, None)
-        if before is not None:
-            self._listing(before).remove(before)
-
-    def _listing(self, place: ChangeKey) -> SortedList:
-        return self._taking if place[2] else self._others
-
-    @property
-    def newest(self) -> int:
-        """The index of the last entry that changed a document."""
-        indexes: list[int] = [listing[-1][0] for listing in (self._taking, self._others) if listing]
-        return max([self.passed, *indexes])
-
-    def between(self, cursor: Cursor, last: int) -> Iterator[ChangeKey]:
-        """Return the changes after a cursor and up to entry `last`, in order."""
-        after, end = (cursor.index, cursor.key, True), (last + 1,)
-        others_after = max(after, (cursor.since + 1,))
-        return merge(self._taking.irange(after, end, (False, False)), self._others.irange(others_after, end, (False, False)))
+        end, fork: see `ChangePage` and `Cursor.resumed`.
+        """
+        stored = (each for each in store.changes(cursor.index, cursor.key) if each[1] not in self._pins)
+        found: list[Raw] = []
+        size, previous, was_named = 0, (cursor.index, cursor.key), False
+        for position, key, number in merge(stored, self._pinned.irange((cursor.index, f"{cursor.key}\0"))):
+            if position > last:
+                break
+            # The consumer can read the cursor, so it has a key only if that document was delivered.
+            if size >= PAGE_BYTES and (previous[0] < position or (was_named and position != fork)):
+                key = "" if previous[0] < position else previous[1]
+                return ChangePage(end, Cursor(cursor.basis, position, key, cursor.since), True, found)
+            if not (body := store.encoded_entry(number)):
+                continue  # this turn has created and pinned it
+            entry = decode_entry(body)
+            value = self._value_of(entry)
+            was_named = entry.segment < end and (bool(value) or self._reports_absence(entry, position > cursor.since))
+            if was_named:
+                found.append(Raw(msgspec.json.encode({"document": key, "value": Raw(value or b"null")})))
+            size, previous = size + len(body), (position, key)
+        return ChangePage(
+            end, Cursor(cursor.basis, last + 1, "", cursor.since) if cursor.index <= last else cursor, False, found
+        )
 
 
-class PublishedDocuments:
-    """A leader's memory of the documents that the public indexes of one aggregate have shown. It outlives rescans.
+class PublicFeed(Feed):
+    """A leader's state of one aggregate's public feed. Documents that were never published only move its cursors."""
 
-    code_hash, is_open: the latest code that has used it, and whether that code's gate is `anyone`.
-    keys: the documents that this leader has seen in a public index.
-    complete: whether the first scan has ended.
-    unknown: the last log entry that changed any other document before that scan, or 0. It may have been a removal.
-    """
+    def __init__(self, name: str, aggregate: DeclaredAggregate, known_from: int) -> None:
+        self._published: dict[bytes, frozenset[str]] = {}
+        """The IDs of the indexes through which this leader has published the contributions with each outline."""
+        self._removed: OrderedDict[str, int] = OrderedDict()
+        """The documents that have left the public indexes, with their positions."""
+        self._unknown = 0
+        """The last log entry that may have been a removal which neither `_removed` nor the index shows."""
+        self._maskings: set[int] = set()
+        super().__init__(name, aggregate, known_from)
 
-    __slots__ = ("code_hash", "complete", "is_open", "keys", "unknown")
+    def note(self, old: Entry, new: Entry, first_change: int) -> None:
+        """See Feed."""
+        super().note(old, new, first_change)
+        if new is NO_ENTRY or self._value_of(new):
+            self._removed.pop(old.key, None)
+        elif self._was_published(old):
+            self._removed.setdefault(new.key, new.position)
+        elif first_change <= self.known_from:
+            self._unknown = max(self._unknown, min(new.position, self.known_from))
+        elif old.position <= self.known_from:
+            self._unknown = max(self._unknown, old.position)
+        if len(self._removed) > REMEMBERED_MAX:
+            self._unknown = max(self._unknown, self._removed.popitem(last=False)[1])
 
-    def __init__(self) -> None:
-        self.code_hash = b""
-        self.is_open = False
-        self.keys: set[str] = set()
-        self.complete = False
-        self.unknown = 0
+    def _was_published(self, entry: Entry) -> bool:
+        part = entry.parts.get(self._name)
+        was_listed = part is not None and not part.listings.keys().isdisjoint(self._published.get(part.outline, ()))
+        return was_listed or entry.key in self._removed or bool(self._value_of(entry))
 
+    def _value_of(self, entry: Entry) -> bytes:
+        value, public = super()._value_of(entry), decode_outline(self.aggregate.outline).public_indexes
+        return value if value and not public.isdisjoint(entry.parts[self._name].listings) else b""
 
-class PublicChangeIndex(ChangeIndex):
-    """The index behind a public feed. Documents that were never published only move its cursors."""
+    def _masks(self, outline: bytes) -> bool:
+        public = decode_outline(self.aggregate.outline).public_indexes
+        return super()._masks(outline) or not decode_outline(outline).public_indexes <= public
 
-    __slots__ = ("published",)
+    def _reports_absence(self, entry: Entry, is_recent: bool) -> bool:
+        if self._was_published(entry):
+            return is_recent or entry.key not in self._removed
+        if is_recent and entry.position <= self.known_from:
+            raise HistoryTrimmed(_MISSED)
+        return False
 
-    def __init__(self, aggregate: DeclaredAggregate, published: PublishedDocuments) -> None:
-        super().__init__(aggregate)
-        self.published = published
-
-    def basis(self, timeline: int, code_hash: bytes, unloaded: Iterable[bytes]) -> int:
-        """See Changes. A cursor of the full feed stays valid only if both feeds have the same documents."""
-        return super().basis(timeline, code_hash, unloaded) ^ (0 if self.aggregate.lists_all else _TIMELINES)
-
-    def given(self, shown: bytes | None, aggregate: DeclaredAggregate | None = None) -> bytes | None:
-        """See Changes."""
-        return (aggregate or self.aggregate).listed(shown)
+    def basis(self, timeline: int, census: Census, lacking: list[bytes]) -> int:
+        """See Feed. A cursor of the full feed stays valid only if both feeds have the same documents."""
+        public = decode_outline(self.aggregate.outline).public_indexes
+        for outline in filter(self._includes, [each.outline for each in census.cohorts]):
+            self._published[outline] = public.union(self._published.get(outline, ()))
+        return super().basis(timeline, census, lacking) ^ (0 if self.aggregate.lists_all else _TIMELINES)
 
     def check(self, cursor: Cursor, basis: int) -> None:
-        """See Changes. If the basis differs, documents may have left the index without a log entry."""
-        unknown = self.published.unknown
-        if cursor.index and unknown and (cursor.seen < unknown or cursor.basis != basis):
-            raise HistoryTrimmed("the feed may have missed a removal that only `listing` would reveal; start it over")
-
-    def record(self, key: str, index: int, *, included: bool, masked: bool) -> None:
-        """See Changes."""
-        published = self.published
-        if included:
-            published.keys.add(key)
-        elif not published.complete and key not in published.keys:
-            published.unknown = max(published.unknown, index)
-        super().record(key, index, included=included, masked=masked)
-
-    def place(self, key: str, index: int, *, takes_part: bool) -> None:
-        """See Changes."""
-        self.passed = max(self.passed, index)
-        if key in self.published.keys:
-            super().place(key, index, takes_part=takes_part)
+        """See Feed. Under a masking that this leader has not served, the consumer may have received other documents."""
+        self._maskings.add(basis // _TIMELINES)
+        seen = cursor.seen if cursor.basis % _TIMELINES == basis % _TIMELINES else 0
+        if cursor.index and (seen < self._unknown or cursor.basis // _TIMELINES not in self._maskings):
+            raise HistoryTrimmed(_MISSED)

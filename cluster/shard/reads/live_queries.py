@@ -8,10 +8,14 @@ Correctness does not depend on this module: a node that misses a response repeat
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
+from cluster.documents.runtime import DeclaredAggregate
 from cluster.documents.views.indexes import AffectedRange, Row
+from cluster.documents.views.terms import SEPARATOR
 from cluster.foundation.session.operations import Operation
+from cluster.shard.indexes.store import Entry
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.reads.waiting_watches import Waiting
 
@@ -25,6 +29,12 @@ class _LiveQuery(NamedTuple):
     operation: Operation
     place: _IndexRow
     reach: AffectedRange
+
+
+def _standing_of(entry: Entry, name: str, aggregate: DeclaredAggregate) -> tuple[bool, bytes]:
+    """Return what decides whether an aggregate counts a document as left out."""
+    part = entry.parts.get(name)
+    return entry.is_stale, part.outline if part else b"" if entry.code_hash else aggregate.outline
 
 
 class LiveQueryRegistry:
@@ -80,6 +90,23 @@ class LiveQueryRegistry:
             del lengths[len(first)]
         if not lengths:
             del self._lengths[name]
+
+    def take_affected(self, aggregates: Mapping[str, DeclaredAggregate], old: Entry, new: Entry) -> list[Waiting]:
+        """Remove and return the queries whose result may have changed with a document's entry."""
+        met: list[Waiting] = []
+        for name, aggregate in aggregates.items() if self._by_stream else ():
+            if _standing_of(old, name, aggregate) != _standing_of(new, name, aggregate):  # every response has `left_out`
+                return met + self.take_all()
+            parts = old.parts.get(name), new.parts.get(name)
+            if parts[0] == parts[1]:
+                continue
+            met += self.take_met(name, ())
+            for order in aggregate.indexes.values():
+                listings = [(part.listings[order.id], part.value) for part in parts if part and order.id in part.listings]
+                for listing, _ in listings if order.name in self._lengths and listings[:1] != listings[1:] else ():
+                    for owner in listing.owners.split(SEPARATOR)[1:-1]:
+                        met += self.take_met(order.name, (owner, *listing.place, listing.terms))
+        return met
 
     def take_met(self, name: str, row: Row) -> list[Waiting]:
         """Remove and return the queries whose result may have changed because this index row was inserted or removed."""

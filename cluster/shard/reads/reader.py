@@ -490,9 +490,7 @@ class Reader:
         """
         if self._cache.totals is None:
             shared = self._shared
-            self._cache.totals = Totals(
-                self._cache, self._cache.records, shared.metadata, shared.programs, shared.clock, shared.watched_totals
-            )
+            self._cache.totals = Totals(self._cache, shared.metadata, shared.programs, shared.clock, shared.watched_totals)
         part = self._cache.totals.answer(operation)
         if part is None:
             unanswered.outdated.append((stream, operation))

@@ -33,12 +33,13 @@ Integers are big-endian and unsigned, so keys sort numerically. A zero byte term
                                                             empty: the tombstone of an erased document awaits its purge
              shard:u32 generation:u32 0x0b space 0x00 ended_ms:u64 space 0x00 key
                                                             empty: the tombstone of an ended document awaits its purge
+             shard:u32 generation:u32 0x0c ...              the indexes of aggregates (cluster/shard/indexes/store.py)
 
 A shard ID with its highest bit set is not a real shard. Its keys hold a reserve replica that was set aside (`aside`).
 
-Invariant: every value except a bundle starts with a CRC32 over (family, key, body). This detects a corrupt or misplaced value,
-but not a missing value or a stale one under the same key. Code that expects a key must check for it, as
-cluster/shard/storage/log.py does for entries.
+Invariant: every value starts with a CRC32 over (family, key, body), except for bundles and the empty values in the indexes of
+aggregates. This detects a corrupt or misplaced value, but not a missing value or a stale one under the same key. Code that
+expects a key must check for it, as cluster/shard/storage/log.py does for entries.
 """
 
 from __future__ import annotations
@@ -270,6 +271,11 @@ def waits_repair(shard: ShardId, generation: int) -> bytes:
 def waits_erased(shard: ShardId, generation: int) -> bytes:
     """Return the WAITS prefix of the index of tombstones by erasure time. The `due_name` follows it."""
     return _SHARD_PAIR_KIND.pack(shard, generation, 10)
+
+
+def waits_indexes(shard: ShardId, generation: int) -> bytes:
+    """Return the prefix of the indexes of aggregates."""
+    return checkpoints_prefix(shard, generation) + b"\x0c"
 
 
 def waits_ended(shard: ShardId, generation: int, space: str = "") -> bytes:

@@ -101,6 +101,7 @@ class ReplicaFailures:
 
 def _drop_writes(batch: Batch, is_dropped: Callable[[ShardId, int], bool]) -> None:
     """Drop batch operations by shard and position. Node-level operations, such as bundle writes, are kept."""
+    batch.view = None
     batch.operations[:] = [
         operation
         for place, operation in enumerate(batch.operations)

@@ -16,7 +16,7 @@ from cluster.node.core.clients import feeds
 from cluster.node.core.config import CoreConfig
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.shard.map.map import Shard
-from cluster.shard.reads import totals
+from cluster.shard.reads import changes, outdated, totals
 from cluster.shard.reads.changes import ChangePage, Cursor, cursor_of
 from tests.nesting import TOO_DEEP
 from tests.node.core.clients.feed_cluster import KEYS, SCORE, SOURCE, Follower, asked, put, started
@@ -27,7 +27,7 @@ from tests.node.core.world import failure_of
 @pytest.fixture(autouse=True)
 def _pages_are_small(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each shard tells one document at a time."""
-    monkeypatch.setattr(totals, "SLICE_BYTES", 1)
+    monkeypatch.setattr(changes, "PAGE_BYTES", 1)
 
 
 @pytest.mark.slow
@@ -66,7 +66,7 @@ def test_documents_may_change_leave_and_return_between_pages() -> None:
 @pytest.mark.slow
 def test_changes_that_arrive_during_a_scan_are_not_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(totals, "CHANGED_AT_ONCE", 3)
-    monkeypatch.setattr(totals, "SLICE_BYTES", 10_000)
+    monkeypatch.setattr(changes, "PAGE_BYTES", 10_000)
     world, client = started(shards=1, nodes=1)
     follower = Follower(client)
     follower.catch_up()
@@ -135,7 +135,7 @@ def test_documents_that_new_code_excludes_are_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, outdated_max: int
 ) -> None:
     """The new code reads nothing of what they gave before, so to it they seem unchanged."""
-    monkeypatch.setattr(totals, "OUTDATED_MAX", outdated_max)
+    monkeypatch.setattr(outdated, "OUTDATED_MAX", outdated_max)
     world, client = started(shards=1, nodes=1)
     follower = Follower(client)
     follower.catch_up()

@@ -9,7 +9,7 @@ from chaos.sim.widening import wider
 from cluster.errors import HistoryTrimmed
 from cluster.foundation.session.operations import Kind
 from cluster.raft.lineage import TIMELINE_MAX
-from cluster.shard.reads import totals
+from cluster.shard.reads import changes
 from cluster.shard.reads.changes import Cursor
 from tests.node.core.clients.feed_cluster import CODE, KEYS, SCORE, Follower, put, started
 
@@ -18,7 +18,7 @@ NUMBERS = {key: number for number, key in enumerate(KEYS, 1)}
 
 @pytest.mark.parametrize("pages", [0, 3, 20])
 def test_consumers_follow_a_wider_aggregate_and_its_rollback(pages: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(totals, "SLICE_BYTES", 1)
+    monkeypatch.setattr(changes, "PAGE_BYTES", 1)
     world, client = started(shards=1, nodes=1)
     put(client, "gone", 9)
     client.result(Kind.DELETE, "gone", **SCORE)

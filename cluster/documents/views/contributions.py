@@ -1,0 +1,155 @@
+"""What one document contributes to an aggregate, in the form in which replicas store it (`cluster.shard.indexes`).
+
+A document contributes what its own code declares, so a deployment changes nothing that is stored. Each contribution has the
+`Outline` of that declaration, which tells whether a query under other code may include it.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator
+from decimal import Decimal
+from functools import lru_cache
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from cluster.documents.state.record_redaction import is_public
+from cluster.documents.state.types import MembersType, StateType
+from cluster.documents.state.values.blob import BlobType
+from cluster.documents.state.values.dicts import DictType
+from cluster.documents.state.values.lists import ListType
+from cluster.documents.state.values.scalars import EnumType, LiteralType
+from cluster.documents.state.values.sets import OrderedSetType
+from cluster.documents.state.values.table import TableType
+from cluster.documents.state.values.tuples import FixedTupleType, TupleType
+
+Amounts = dict[str, int]
+"""Named integers that add up over documents. A missing name counts as 0."""
+DOCUMENTS: Final = ""
+"""The amount that counts documents."""
+_INVERTED: Final = bytes(range(255, -1, -1))
+
+
+class Listing(Struct, frozen=True, array_like=True, gc=False):
+    """One document in one index.
+
+    owners: the principals who find it, packed like terms. The empty name stands for everyone.
+    place, place_json: its sort values and key, encoded for sorting and for a page.
+    value: the JSON that its row shows, or empty if that is `Contribution.value`.
+    terms: its packed words and tags.
+    """
+
+    owners: bytes
+    place: tuple[bytes, ...]
+    place_json: bytes
+    value: bytes
+    terms: bytes
+
+
+class Contribution(Struct, array_like=True, gc=False):
+    """One document in one aggregate. The dictionaries are keyed by the ID of a measure or index.
+
+    outline: the encoded `Outline` of the aggregate in the document's code.
+    value: the public part of the export as JSON, or empty if the document exports None.
+    sums: its `Amounts` as JSON, which unlike MessagePack has integers of any size.
+    groups: the name of its group, and its amounts there.
+    ranks: its place in a `top`, `min` or `max`, and its item in their partial results.
+    """
+
+    outline: bytes
+    value: bytes = b""
+    sums: bytes = b"{}"
+    groups: dict[str, tuple[str, bytes]] = {}
+    ranks: dict[str, tuple[bytes, bytes]] = {}
+    listings: dict[str, Listing] = {}
+
+
+class Shape(Struct, frozen=True, array_like=True):
+    """One type within an export.
+
+    form: how its values look in JSON.
+    members: the place in `Outline.shapes` of each member's type, or None for a member that is not public.
+    values: the kind of a scalar, and the options of an Enum or Literal.
+    """
+
+    form: str
+    members: dict[str, int | None]
+    values: frozenset[str]
+
+
+class Outline(Struct, frozen=True, array_like=True):
+    """What one version of an aggregate stores and reveals.
+
+    outlets: its export, its audiences, and the IDs of its measures and indexes.
+    public_indexes: the IDs of the indexes without `of`.
+    shapes: the exported type, followed by the types within it.
+    """
+
+    name: str
+    outlets: frozenset[str]
+    public_indexes: frozenset[str]
+    shapes: tuple[Shape, ...]
+
+    def fits(self, older: Outline, used: Iterable[str]) -> bool:
+        """Return whether this version shows the same fields of an older version's values, and can read the `used` ones."""
+        pending, seen = [(0, 0)], {(0, 0)}
+        while pending:
+            here, there = pending.pop()
+            new, old = self.shapes[here], older.shapes[there]
+            if new.form != old.form:
+                return False
+            for name, was in old.members.items():
+                now = new.members.get(name)
+                if (now is None) != (was is None):
+                    return False
+                if now is not None and was is not None and (now, was) not in seen:
+                    seen.add((now, was))
+                    pending.append((now, was))
+        return all(older._values(name) <= self._values(name) for name in used)
+
+    def _values(self, field: str) -> frozenset[str]:
+        place = self.shapes[0].members.get(field) if field else 0
+        return frozenset() if place is None else self.shapes[place].values
+
+
+@lru_cache(maxsize=256)
+def decode_outline(body: bytes) -> Outline:
+    return msgspec.msgpack.decode(body, type=Outline)
+
+
+def shapes_of(exported: StateType) -> Iterator[Shape]:
+    """Yield `Outline.shapes`. Each type appears once, because records may be recursive."""
+    kinds = [exported.without_none]
+    for kind in kinds:
+        form, members = _members_of(kind)
+        public = {name: each.without_none for name, each in members.items() if is_public(kind, name, viewing=True)}
+        kinds += [each for each in dict.fromkeys(public.values()) if each not in kinds]
+        options = kind.members if isinstance(kind, EnumType) else kind.options.values() if isinstance(kind, LiteralType) else ()
+        values = frozenset([type(kind).__name__, *map(repr, options)])
+        yield Shape(form, {name: kinds.index(public[name]) if name in public else None for name in members}, values)
+
+
+def _members_of(kind: StateType) -> tuple[str, dict[str, StateType]]:
+    if isinstance(kind, MembersType):
+        return "record", dict(kind.fields)
+    if isinstance(kind, DictType | TableType):
+        return "dict", {"": kind.value if isinstance(kind, DictType) else kind.row}
+    if isinstance(kind, FixedTupleType):
+        return "tuple", {str(place): each for place, each in enumerate(kind.items)}
+    if isinstance(kind, ListType | TupleType | OrderedSetType):
+        return "list", {"": kind.item}
+    return "blob" if isinstance(kind, BlobType) else "", {}
+
+
+def encode_sortable(value: Any) -> bytes:
+    """Encode a string or number so that the bytes sort as the values do. No encoding is a prefix of another."""
+    if isinstance(value, str):
+        return b"s%b\0\1" % value.encode(errors="surrogatepass").replace(b"\0", b"\0\xff")
+    number = Decimal(repr(value) if isinstance(value, float) else value)
+    if not number:
+        return b"b"
+    sign, digits, _ = number.as_tuple()
+    magnitude = struct.pack(">H", number.adjusted() + 0x8000) + bytes([1 + each for each in digits]).rstrip(b"\1") + b"\0"
+    return b"a" + magnitude.translate(_INVERTED) if sign else b"c" + magnitude

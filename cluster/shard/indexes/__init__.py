@@ -1,0 +1,7 @@
+"""The stored indexes behind aggregates, searches and feeds. See docs/internals/indexes.md.
+
+They are derived local data: each replica writes its own, in the batches that write its checkpoints, and never sends them.
+
+store.py    the keys of one space's index, and the entry of each document
+indexer.py  derives the entries, and builds an index that is missing or damaged
+"""
