@@ -17,6 +17,7 @@ from chaos.live.processes import WITHIN_S, LiveCluster
 from cluster.documents import canonical_json
 from cluster.errors import Overloaded
 from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
+from cluster.shard.indexes.validity import drop_indexes
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.document import decode_record
 from cluster.shard.storage.checkpoints import CheckpointStore
@@ -47,6 +48,7 @@ async def seed(live: LiveCluster, notes: Iterator[Note]) -> None:
         engines = [stack.enter_context(closing(RocksEngine.open(path))) for path in _store_paths(live)]
         _copy_checkpoint(engines, shard_of, DocumentId(SPACE, first.title), notes)
         for engine in engines:
+            drop_indexes(engine)  # they lack the copies
             engine.sync()
             engine.flush()
 

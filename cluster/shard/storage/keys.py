@@ -182,6 +182,11 @@ def checkpoints_prefix(shard: ShardId, generation: int) -> bytes:
     return _SHARD_PAIR.pack(shard, generation)
 
 
+def generation_of(key: bytes) -> tuple[ShardId, int]:
+    """Return the shard and generation in a RECORDS or WAITS key."""
+    return _SHARD_PAIR.unpack_from(key)
+
+
 def checkpoint(prefix: bytes, document: DocumentId) -> bytes:
     """Return the RECORDS key of a document, given its generation's prefix."""
     return b"%b%b\0%b" % (prefix, document.space.encode(), document.key.encode())
