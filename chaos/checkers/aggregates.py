@@ -1,8 +1,7 @@
 """Checks aggregates and indexes over the documents of a space.
 
-A leader's incremental total equals a full recount of its shard. For a document whose change the leader has yet to process, the
-recount uses the previous value. A query result counts each document once, with a value that it had at some time since the query
-began, and includes every document that is known to exist.
+A leader's index has the current value of each document whose changes it has processed. A query result counts each document
+once, with a value that it had at some time since the query began, and includes every document that is known to exist.
 
 A client that pages through an index finds each unmodified document exactly once, in sort order. A search finds only the
 caller's documents that match.
@@ -21,11 +20,12 @@ import msgspec
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name
 from chaos.checkers.violation import Violation
-from cluster.documents.runtime import Total
+from cluster.documents import canonical_json
+from cluster.documents.views.contributions import Contribution
 from cluster.errors import CodeMissing, StorageError
 from cluster.foundation.session.operations import Counted, Kind
 from cluster.ids import DocumentId, ShardId
-from cluster.shard.model.document import decode_record
+from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 
@@ -43,8 +43,7 @@ AGGREGATE = "Scores"
 class Aggregates(WorkloadChecker):
     """A checker for aggregates.
 
-    It compares the totals that shard leaders maintain with a full recount, and compares query results with the acknowledged
-    writes.
+    It compares the indexes of shard leaders with their documents, and query results with the acknowledged writes.
     """
 
     def __init__(self, world: World) -> None:
@@ -82,50 +81,32 @@ class Aggregates(WorkloadChecker):
 
     # -- leaders -----------------------------------------------------------------------------------------------------
 
-    def applied(self, node: SimulatedNode) -> None:
-        """Check the totals of each shard that the node leads."""
+    def turned(self, node: SimulatedNode) -> None:
+        """Check the index of each shard for which the node answers queries."""
         for replica in node.core.replicas.values() if self._counted else ():
             if replica.cache.totals is not None and replica.serves:
-                self._check(replica)
+                with suppress(CodeMissing, StorageError):
+                    self._check(replica)
 
     def _check(self, replica: ShardReplica) -> None:
-        assert replica.cache.totals is not None
-        count = replica.cache.totals._by_space.get(SPACE)
-        if count is None or count.after is not None or (self.may_omit and count.withheld):
-            return
-        if count.space.deployments != replica.services.metadata.space(SPACE).deployments:
-            return  # the space has newer code, so the next query may trigger a recount
-        if count.doubted_until_ms is not None:
-            return  # the leader must not serve these totals, which `answered` verifies
-        compared = (count, replica.applied, len(count.changed))
+        cache = replica.cache
+        assert cache.totals is not None
+        state, progress = cache.totals._by_space.get(SPACE), cache.indexer.progress.get(SPACE)
+        if state is None or state.outdated is None or progress is None or progress.after is not None:
+            return  # the leader must not serve this index, which `answered` verifies
+        compared = (state, replica.applied, len(state.changed))
         if self._compared.get(replica.id) == compared:
             return
         self._compared[replica.id] = compared
-        before = {key: shown for key, (_, shown) in count.changed.items()}
-        expected = self._recounted(replica, before)
-        if expected is not None and _summary(expected) != _summary(count.totals[AGGREGATE]):
-            what = f"the aggregate of shard {replica.id} at index {replica.applied} is {_summary(count.totals[AGGREGATE])}"
-            raise Violation("aggregates", f"{what}, but its documents add up to {_summary(expected)}")
-        self.world.marks["totals_compared"] += 1
 
-    def _recounted(self, replica: ShardReplica, before: dict[str, bytes | None]) -> Total | None:
-        """Recompute a shard's total from its documents. Returns None if a document is currently unreadable.
-
-        before: the previous exports of the documents whose changes the leader has yet to process.
-        """
-        code_hash = replica.services.metadata.space(SPACE).code_hash
-        total: Total = replica.services.programs.get(code_hash).aggregates[AGGREGATE].total()
         for name in sorted(self.names):
-            if name[1] in before:
-                total.replace(name[1], None, before[name[1]])
-            elif replica.cache.owns(*name):
-                try:
-                    live = replica.cache.peek(*name) or replica.cache._load(DocumentId(*name))
-                except (CodeMissing, StorageError):
-                    return None
-                exports = None if live.instance is None else live.instance.exports
-                total.replace(name[1], None, live.shown if exports is None else exports.shown())
-        return total
+            if cache.owns(*name) and name[1] not in state.changed:
+                entry = cache.indexer.store(SPACE).entry(name[1])
+                expected = _contribution_of(cache.peek(*name) or cache._load(DocumentId(*name)))
+                if entry.parts.get(AGGREGATE) != expected and entry.code_hash not in progress.lacking:
+                    what = f"the leader of shard {replica.id} serves {entry} at index {replica.applied}"
+                    raise Violation("aggregates", f"{what}, but {name[1]} contributes {expected}")
+        self.world.marks["totals_compared"] += 1
 
     # -- clients -----------------------------------------------------------------------------------------------------
 
@@ -210,6 +191,10 @@ def finds(index: str, principal: str, score: dict[str, Any]) -> bool:
     return index == "Scores.ranked" or score["owner"] == principal
 
 
-def _summary(total: Any) -> tuple[dict[str, Any], dict[str, Any]]:
-    """A total in comparable form: its result and the rows of all its indexes."""
-    return total.result(), {name: list(index._rows) for name, index in total._indexes.items()}
+def _contribution_of(live: LiveDocument) -> Contribution | None:
+    """Derive what a document contributes from its current state."""
+    exports = None if live.instance is None else live.instance.exports
+    shown = live.shown if exports is None else exports.shown()
+    if not shown or live.program is None:
+        return None
+    return live.program.aggregates[AGGREGATE].contribution(live.id.key, canonical_json.decode(shown))

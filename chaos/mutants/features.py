@@ -23,7 +23,7 @@ from cluster.shard.model.deduplication import DedupTable, Verdict
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.outbox_queries import Fence
 from cluster.shard.proposals.expiry import Expiry
-from cluster.shard.reads.changes import ChangeIndex
+from cluster.shard.reads.changes import Feed
 from cluster.workers.ledger import Entry
 
 MUTANTS, mutant = collector()
@@ -139,4 +139,4 @@ def row_copied(patch: Patch) -> None:
 
 @mutant("a feed's cursor stays valid when a deployment changes which documents are withheld", only("score"), checker="feeds")
 def cursor_ignores_masking(patch: Patch) -> None:
-    patch.set(ChangeIndex, "basis", lambda changes, timeline, code_hash, unloaded: timeline)
+    patch.set(Feed, "basis", lambda feed, timeline, census, lacking: timeline)

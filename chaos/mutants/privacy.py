@@ -27,7 +27,7 @@ from cluster.node.core.clients import aggregates as queries
 from cluster.shard.apply.events import EventBuffer
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.reads import fanout
-from cluster.shard.reads.changes import ChangeIndex, PublicChangeIndex
+from cluster.shard.reads.changes import Feed, PublicFeed
 from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.viewers import Viewer
 from cluster.shard.reads.watched import WatchedDocument
@@ -267,7 +267,7 @@ def new_link_served_by_old_code(patch: Patch) -> None:
 
 @mutant("a new measure exposes what old code exported", case="field/field policy/plain/aggregate/hidden write/opened aggregate")
 def old_export_in_new_measure(patch: Patch) -> None:
-    patch.set(aggregates.AggregateDeclaration, "tells_more", lambda aggregate, other, shown: False)
+    patch.set(aggregates.AggregateDeclaration, "includes", lambda aggregate, outline, index="", feed=False: True)
 
 
 @mutant("a feed ignores `listing`", case="field/field policy/plain/aggregate/hidden write/unlisted key")
@@ -279,4 +279,4 @@ def feed_ignores_listing(patch: Patch) -> None:
     "a public feed names documents that no index shows", case="field/field policy/plain/aggregate/hidden write/unlisted key"
 )
 def public_feed_names_every_document(patch: Patch) -> None:
-    patch.set(PublicChangeIndex, "place", ChangeIndex.place)
+    patch.set(PublicFeed, "_reports_absence", Feed._reports_absence)

@@ -159,7 +159,7 @@ MARKS: dict[str, str] = {
     "told_storage_full": "a request failed because a disk was full",
     "told_unavailable": "a request failed as unavailable, without any effect",
     "told_unknown_document": "a request failed because its document did not exist",
-    "totals_compared": "a leader's aggregate total was compared with a full recount",
+    "totals_compared": "a leader's index was compared with its documents in memory",
     "transfers_refused": "a snapshot chunk was rejected",
     "transfers_resumed": "an interrupted snapshot transfer was resumed",
     "upgrades": "a document was upgraded to new code",
