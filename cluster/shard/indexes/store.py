@@ -174,10 +174,9 @@ class IndexStore:
 
     def _change_keys(self, batch: Batch, start: bytes, old: set[bytes], new: set[bytes], end: bytes) -> None:
         start = self._prefix + start
-        for middle in sorted(old - new):
-            batch.delete(_WAITS, start + middle + end)
-        for middle in sorted(new - old):
-            batch.put(_WAITS, start + middle + end, b"")
+        for middles, value in ((old - new, None), (new - old, b"")):  # in bulk, because a note has hundreds
+            batch.operations += [(_WAITS, start + middle + end, value, None) for middle in sorted(middles)]
+            batch.bytes += len(middles) * len(start + end) + sum(map(len, middles))
 
     # -- queries -----------------------------------------------------------------------------------------------------
 
