@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.queries.notes import INDEXES, KEYS, MEASURES, PERMANENT, secret_of
+from tests.queries.notes import INDEXES, KEYS, MEASURES, PERMANENT, Query, draw_query, secret_of
 
 ERASED_WITHIN_MS = 60_000
 
@@ -93,15 +93,18 @@ def change_export(driver):
 
 
 def _upgrade(driver, code, intact):
-    """Deploy code, and keep writing and reading until all notes have it."""
+    """Deploy code, write and read during the upgrades, and wait for them to end."""
     old = driver.code
     driver.deploy(code)
     _maybe_crash(driver)
-    for _ in driver.site.polls("the upgrades", every_ms=1_000):
+    for _ in range(3):
         if driver.check_upgrading(old, intact):
-            break
+            return
         driver.random.choice(driver.mirrors).read_page()
-        driver.write()
+        driver.write(2)
+        driver.site.world.run(driver.random.randrange(1_000))
+    queries = [Query(), *(draw_query(driver.random, name) for name in code.indexes)]
+    driver.site.wait("the upgrades", lambda: all(driver.site.ask(each)["complete"] for each in queries), every_ms=1_000)
 
 
 def go_cold(driver):

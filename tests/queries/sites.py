@@ -13,6 +13,7 @@ from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.node_metadata import own_store
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
+from cluster.raft.config import RaftConfig
 from cluster.shard.model.document import STUB_FORMAT, decode_head
 from cluster.shard.storage.engine import Family
 from cluster.shard.system.program import JOIN_CHANNEL
@@ -54,8 +55,9 @@ class Site:
             "loader": lambda node: AnyLoader(),
             "cache_bytes_max": random.choice((1 << 14, 1 << 24)),
             "compaction": SHORT_LOGS,
+            "raft": RaftConfig(),
         }
-        core = CoreConfig(archive=ARCHIVE if archives else None, log_kept_ms=1_000)
+        core = CoreConfig(heartbeat_ms=160, archive=ARCHIVE if archives else None, log_kept_ms=1_000)
         core = replace(core, tombstones_kept_ms=1_000) if purges else core
         seed = random.getrandbits(32)
         self.world = ArchivingWorld(shards=random.randint(1, 2), seed=seed, core=core, registry=True, **self._options)
@@ -80,8 +82,8 @@ class Site:
             self.world.run(every_ms)
         raise AssertionError(f"timed out waiting for {awaited}")
 
-    def wait(self, awaited, holds):
-        next(None for _ in self.polls(awaited) if holds())
+    def wait(self, awaited, holds, every_ms=100):
+        next(None for _ in self.polls(awaited, every_ms) if holds())
 
     def ask(self, query):
         return self.client.result(Kind.QUERY, "", query.name, query.page or b"", space=SPACE, principal=query.who)

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from chaos.sim.bounds import BOUNDS, TINY, bounded
+from chaos.sim.bounds import BOUNDS, TINY, Bound, bounded
 from tests.queries.driver import Driver
 from tests.queries.episodes import draw_episodes, erase_all
 from tests.queries.model import Model
@@ -20,6 +20,8 @@ pytestmark = pytest.mark.slow
 
 SEEDS_IN_CI = 10
 SEEDS_IN_FULL = 200
+RARE_HISTORY_SCANS = Bound("node.core.retention.history", "EVERY_MS", 5_000)
+"""The simulator scans histories continually, which takes time and affects no query."""
 
 
 def chosen_seeds():
@@ -32,7 +34,7 @@ def chosen_seeds():
 def step_sizes(seed, random):
     """The limits of production, those of every simulator run, or many tiny ones too."""
     tiny = tuple(bound for bound in BOUNDS if random.random() < TINY)
-    return (nullcontext(), bounded(()), bounded(tiny))[seed % 3]
+    return (nullcontext(), bounded((RARE_HISTORY_SCANS,)), bounded((RARE_HISTORY_SCANS, *tiny)))[seed % 3]
 
 
 @pytest.mark.parametrize("seed", chosen_seeds())
