@@ -51,6 +51,7 @@ class Site:
     def __init__(self, random, *, archives, purges):
         self.purges = purges
         self._random = random
+        self._deployed_version = 0
         self._options = {
             "loader": lambda node: AnyLoader(),
             "cache_bytes_max": random.choice((1 << 14, 1 << 24)),
@@ -90,6 +91,7 @@ class Site:
 
     def deploy(self, code):
         self.client.deploy(SPACE, bundle.from_source(code.source).encode())
+        self._deployed_version = self.client.node.core.metadata.current.version
 
     def split(self):
         """Start to split the widest shard."""
@@ -104,6 +106,8 @@ class Site:
             self.world.boot_all()
         if self.client.node in nodes:
             self.client = self.world.client(self._random.choice(self.running).name)
+        # A node that lost the latest deployment with its unsynced writes serves the previous one until it catches up.
+        self.world.run_until(lambda: self.client.node.core.metadata.current.version >= self._deployed_version)
 
     def hand_over(self, shard, successor):
         for _ in self.polls(f"{successor.name} to lead"):
