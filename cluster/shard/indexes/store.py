@@ -174,9 +174,10 @@ class IndexStore:
 
     def _change_keys(self, batch: Batch, start: bytes, old: set[bytes], new: set[bytes], end: bytes) -> None:
         start = self._prefix + start
-        for middles, value in ((old - new, None), (new - old, b"")):  # in bulk, because a note has hundreds
-            batch.operations += [(_WAITS, start + middle + end, value, None) for middle in sorted(middles)]
-            batch.bytes += len(middles) * len(start + end) + sum(map(len, middles))
+        for middle in sorted(old - new):
+            batch.delete(_WAITS, start + middle + end)
+        for middle in sorted(new - old):
+            batch.put(_WAITS, start + middle + end, b"")
 
     # -- queries -----------------------------------------------------------------------------------------------------
 
