@@ -27,6 +27,7 @@ class Mirror:
         self.redeployed = False
         self._site = site
         self._after = ""
+        self._more = False
         self._terms = site.terms
 
     def read_page(self):
@@ -47,15 +48,18 @@ class Mirror:
                 self.copy.pop(change["document"], None)
             else:
                 self.copy[change["document"]] = change["value"]
-        self._after = page["after"]
-        return page["more"]
+        self._after, self._more = page["after"], page["more"]
+        return self._more
 
     def catch_up(self):
         """Read to the end of the feed. Return whether that continued from an earlier token."""
         terms, resumed = self._site.terms, True
+        # A pass over the shards that began earlier does not return to those that it has visited.
+        passes = 2 if self._more else 1
         for _ in range(1_000):
             resumed &= bool(self._after)
-            if not self.read_page():
+            passes -= not self.read_page()
+            if not passes:
                 self.may_miss_purge, self._terms = False, terms
                 return resumed
         raise AssertionError("the feed does not end")
