@@ -33,7 +33,8 @@ def chosen_seeds():
 
 def step_sizes(seed, random):
     """The limits of production, those of every simulator run, or many tiny ones too."""
-    tiny = tuple(bound for bound in BOUNDS if random.random() < TINY)
+    # With one upgrade per second, a note that was loaded for its upgrade would be cold again before its next turn.
+    tiny = tuple(bound for bound in BOUNDS if random.random() < TINY and bound.name != "UPGRADED_AT_ONCE")
     return (nullcontext(), bounded((RARE_HISTORY_SCANS,)), bounded((RARE_HISTORY_SCANS, *tiny)))[seed % 3]
 
 
