@@ -32,6 +32,7 @@ BUDGETS = {
     "shard.reads.reader": {"LIST_BYTES_MAX": 6 * BYTES},
     "shard.reads.totals": {"CHANGED_AT_ONCE": ROWS},
     "shard.reads.changes": {"PAGE_BYTES": BYTES},
+    "shard.reads.index_pages": {"ROWS_AT_ONCE": ROWS, "POSTINGS_AT_ONCE": ROWS},
     "shard.reads.outdated": {"UPGRADED_AT_ONCE": 4 * ROWS},
     "shard.indexes.indexer": {"SLICE_ROWS": ROWS, "SLICE_BYTES": BYTES},
     "shard.storage.history": {"ONE_BY_ONE_BYTES": BYTES, "SHORT_ROWS": ROWS},

@@ -13,7 +13,7 @@ ALARM_DAYS = 10
 
 HEAD = """
 from datetime import timedelta
-from moot import Aggregate, Command, Document, Maybe, Principal, anyone, field, link, measure, on, read
+from moot import Aggregate, Command, Document, Maybe, Principal, Record, anyone, field, link, measure, on, read
 """
 SPARE_FIELD = """
     spare: str = field.private("")
@@ -61,6 +61,7 @@ class Item(Document, space="items", version=1):
 class Items(Aggregate, source=Item.counted):
     gate = anyone
     items = measure.count()
+    total = measure.sum()
     ranked = measure.index()
 """
 MIRROR = f"""{ITEM}
@@ -77,6 +78,26 @@ LISTENER = f"""{MIRROR}
     @on.link(source)
     def hear(self, ctx: Command) -> None:
         self.count = self.source.get(0)
+"""
+NOTE = f"""{HEAD}
+class Summary(Record):
+    text: str
+
+class Note(Document):
+    gate = anyone
+    text: str = field.public("")
+
+    @on.construct
+    def create(self, ctx: Command, text: str) -> None:
+        self.text = text
+
+    @read.export
+    def summary(self) -> Summary:
+        return Summary(self.text)
+
+class Notes(Aggregate, source=Note.summary):
+    gate = anyone
+    every = measure.index(words="text")
 """
 ROOM = f"""{HEAD}
 class Room(Document, delete_after=timedelta(seconds=10)):
@@ -105,8 +126,9 @@ class Size(NamedTuple):
     links: int
 
 
-def deploy(world, space, source, entry=""):
+def deploy(world, space, source, entry="", format=None):
     code = from_source(source, entry=entry and f"document:{entry}")
+    code = code.pinned(format) if format else code
     return world.call("DeploySpace", space=space, bundle=code.encode())
 
 

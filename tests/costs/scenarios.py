@@ -8,7 +8,7 @@ from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.retention import history
 from cluster.shard.archive.names import PACKS
 from cluster.shard.placement.rules import PlacementRules
-from cluster.shard.storage.engine import Family
+from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.files import PART_BYTES
 from tests.costs.budgets import BYTES
 from tests.costs.contents import (
@@ -16,6 +16,7 @@ from tests.costs.contents import (
     DAY_MS,
     ITEM,
     LISTENER,
+    NOTE,
     ROOM,
     SPARE_FIELD,
     SPARE_HANDLER,
@@ -269,6 +270,33 @@ def query_again(world):
     query(world)
     write(world, "subject")
     query_first(world)
+
+
+def search_first(world):
+    deploy(world, "notes", NOTE, format=6)
+    create(world, "common", world.size.documents, "notes", text="tea")
+    create(world, "rare", PAGE, "notes", text="tea cake")
+    world.settle()
+    world.restart()
+    with world.measured():
+        for text in ("tea", "cake", "tea ca*"):
+            page = request(world, Kind.QUERY, "", "Notes.every", {"where": {"text": text}, "limit": PAGE}, "notes")
+            assert len(page["rows"]) == PAGE
+
+
+def sum_first(world):
+    with world.measured():
+        assert request(world, Kind.QUERY, "", "Items", b"")["value"]["total"] == world.size.history
+
+
+def build_index(world):
+    for node in world.holders(SHARD):
+        batch, cache = Batch(), node.core.replicas[SHARD].cache
+        cache.indexer._root.clear(batch)
+        node.engine.write(batch)
+    with world.measured():
+        world.restart()
+        assert len(query(world)["rows"]) == PAGE
 
 
 def follow_feed(world):

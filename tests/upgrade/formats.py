@@ -284,6 +284,7 @@ INTERNAL: Mapping[str, str] = {
     "cluster.router.sessions.frames": "the JSON form of documents.proto",
     "cluster.tools.supervisor.directory": "a JSON file with its own version; tests/tools/supervisor pins its bytes",
     "cluster.router.grpc.worker_leases": "the gateway's view of a format that has samples",
+    "cluster.shard.indexes": "derived local data, which a replica can rebuild from its checkpoints",
     "cluster.shard.scheduling": "queues inside one process",
     "cluster.gossip.broadcast": "classes of news inside one process",
     "cluster.gossip.messages:_Envelope": "a packet with encoded messages",

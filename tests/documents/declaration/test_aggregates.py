@@ -40,10 +40,13 @@ def test_an_aggregate_may_sum_inherited_fields() -> None:
     assert list(loaded(source, entry="document:Chess").aggregates) == ["Board"]
 
 
-def test_a_feed_omits_fields_that_only_older_code_knows() -> None:
-    board = loaded(GAME + COUNTED.format("Game")).aggregates["Board"]
-    assert board.given(b'{"result":{"player":"ann","email":"ann@example.com"}}') == b'{"player":"ann"}'
-    assert board.given(b'{"result":{"player":{"name":"ann","email":"ann@example.com"}}}') is None
+def test_a_feed_omits_documents_with_fields_that_only_older_code_knows() -> None:
+    source = GAME + COUNTED.format("Game")
+    board = loaded(source).aggregates["Board"]
+    assert board.includes(board.outline, feed=True)
+    for fields in ("player: str\n    email: str\n", "player: dict[str, str]\n"):
+        older = loaded(source.replace("player: str\n", fields)).aggregates["Board"]
+        assert not board.includes(older.outline, feed=True)
 
 
 @pytest.mark.parametrize(

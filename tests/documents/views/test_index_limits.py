@@ -7,9 +7,11 @@ import pytest
 
 from cluster.documents.execution import instance
 from cluster.documents.runtime import Code
-from cluster.documents.views import exports, indexes
+from cluster.documents.views import exports
 from cluster.errors import ApplyHalted
+from cluster.shard.storage.engine import Family
 from tests.documents.conftest import Stage
+from tests.shard.indexes.stored import StoredIndex
 
 NOTE = """
 from moot import Aggregate, Command, Document, Principal, Record, anyone, field, measure, on, read
@@ -71,8 +73,8 @@ def created(source, **options):
 
 
 def total_of(note):
-    total = note.program.declaration.aggregates["Notes"].total()
-    total.replace("one", None, note.instance.shown())
+    total = StoredIndex(note.program.aggregates["Notes"])
+    total.show("one", note.instance.shown())
     return total
 
 
@@ -118,11 +120,12 @@ def test_a_document_above_the_limit_takes_other_writes_and_can_shrink():
     assert total_of(note).left_out == 0
 
 
-def test_the_rows_of_a_document_count_its_export_once(monkeypatch):
-    monkeypatch.setattr(indexes, "INDEX_BYTES_MAX", 400_000)
+def test_the_rows_of_a_document_store_its_export_once():
     note = created(NOTE)
     last_outcome(note, [share(1000)])
-    assert b"Handbook" in total_of(note)._indexes["mine"].page(b"{}", f"{uuid.UUID(int=999)}@acme")
+    total = total_of(note)
+    assert sum(len(key + value) for key, value in total.engine.scan(Family.WAITS, b"", b"\xff")) < 400_000
+    assert b"Handbook" in total.page("mine", b"{}", f"{uuid.UUID(int=999)}@acme")
 
 
 def test_a_fault_of_the_node_in_an_export_does_not_become_an_outcome(monkeypatch):

@@ -10,19 +10,18 @@ from typing import Any
 
 import pytest
 
-from cluster.documents.state.types import OptionalType
-from cluster.documents.state.values.lists import ListType
-from cluster.documents.state.values.scalars import BoolType, DecimalType, FloatType, IntType, PrincipalType, StrType
 from cluster.documents.views import indexes
-from cluster.documents.views.indexes import Index, MergedPage, Order
-from cluster.documents.views.measures import AggregateTotal
-from cluster.errors import InvalidRequest, TooLarge
+from cluster.documents.views.contributions import encode_sortable
+from cluster.documents.views.indexes import Order
+from cluster.errors import InvalidRequest
+from cluster.shard.indexes import store
+from tests.shard.indexes.stored import StoredIndex, declare, merge_pages
 
-CLOSED, PRICE = BoolType("bool"), DecimalType("Decimal")
-PEOPLE = ListType(PrincipalType("Principal"))
-LISTED = Order("Market.listed", {"closed": CLOSED, "price": PRICE})
-MINE = Order("Market.mine", {"price": PRICE}, "bidders")
-KINDS = {"closed": CLOSED, "price": OptionalType(PRICE), "bidders": PEOPLE}
+MARKET = declare(
+    "closed: bool; price: Decimal | None; bidders: list[Principal]",
+    'listed = measure.index("closed", "price"); mine = measure.index("price", of="bidders")',
+)
+LISTED, MINE = MARKET.indexes.values()
 BIDDERS = ("ann@acme", "bob@acme", "eve@acme")
 
 
@@ -31,28 +30,17 @@ class Shards:
 
     def __init__(self) -> None:
         self.documents: dict[str, dict[str, Any]] = {}
-        self._totals = [self._total() for _ in range(3)]
-
-    @staticmethod
-    def _total() -> AggregateTotal:
-        return AggregateTotal("sale", KINDS, {}, {"listed": Index(LISTED), "mine": Index(MINE)})
+        self._stored = [StoredIndex(MARKET) for _ in range(3)]
 
     def put(self, key: str, sale: dict[str, Any] | None) -> None:
-        before, after = (
-            None if value is None else json.dumps({"sale": value}).encode() for value in (self.documents.get(key), sale)
-        )
-        self._totals[int(key) % 3].replace(key, before, after)
+        self._stored[int(key) % 3].put(key, sale)
         if sale is None:
             self.documents.pop(key, None)
         else:
             self.documents[key] = sale
 
     def page(self, order: Order, who: str = "", **asked: Any) -> dict[str, Any]:
-        question = json.dumps(asked).encode()
-        merged = MergedPage(order, question)
-        for total in self._totals:
-            merged.absorb(total.page(order.name.partition(".")[2], question, who))
-        return json.loads(indexes.canonical_json.encode(merged.result()))
+        return merge_pages(self._stored, order.name.partition(".")[2], asked, who)
 
 
 def _sale(source: random.Random) -> dict[str, Any] | None:
@@ -66,6 +54,7 @@ def _sale(source: random.Random) -> dict[str, Any] | None:
 def test_pages_are_those_of_a_sorted_list_while_documents_change(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     source = random.Random(seed)
     monkeypatch.setattr(indexes, "PAGE_BYTES_MAX", source.choice((100, 250, 100_000)))
+    monkeypatch.setattr(store, "PLACE_BYTES_MAX", source.choice((1, 5, 8, 12, 256)))
     shards = Shards()
     for key in range(60):
         shards.put(str(key), _sale(source))
@@ -168,21 +157,17 @@ def test_a_token_is_valid_only_for_its_own_query() -> None:
 
 
 def test_values_may_be_strings_as_in_urls() -> None:
-    order = Order("All.by", {"flag": CLOSED, "weight": FloatType("float"), "size": IntType("int"), "name": StrType("str")})
+    fields = "flag: bool; weight: float; size: int; name: str"
+    order = declare(fields, 'by = measure.index("flag", "weight", "size", "name")').indexes["by"]
     text = {"where": {"flag": "true", "weight": "1.5", "size": "3"}, "start": "5", "limit": "7", "reverse": "true"}
     plain = {"where": {"flag": True, "weight": 1.5, "size": 3}, "start": "5", "limit": 7, "reverse": True}
     assert order.range(json.dumps(text).encode()) == order.range(json.dumps(plain).encode())
 
 
-def test_an_index_that_takes_too_much_memory_refuses_until_documents_have_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(indexes, "INDEX_BYTES_MAX", 2000)
-    shards = Shards()
-    for key in range(0, 30, 3):
-        shards.put(str(key), {"closed": False, "price": "1", "bidders": []})
-    with pytest.raises(TooLarge, match=r"Market\.listed"):
-        shards.page(LISTED)
-    total = shards._totals[0]
-    assert not total.spent
-    for key in list(shards.documents)[:8]:
-        shards.put(key, None)
-    assert total.spent, "its documents are counted again"
+def test_a_page_depends_on_the_rows_up_to_the_first_one_after_it() -> None:
+    shard = StoredIndex(declare("size: int", "every = measure.index()"))
+    for key in "aceg":
+        shard.put(key, {"size": 1})
+    for limit, reverse, expected in [(1, False, "bcde"), (1, True, "efg"), (3, False, "bcdefg")]:
+        merge_pages([shard], "every", {"start": "b", "stop": "h", "limit": limit, "reverse": reverse})
+        assert "".join(key for key in "abcdefghi" if shard.read.reach.includes((b"", encode_sortable(key), b""))) == expected

@@ -9,7 +9,8 @@ from typing import Any
 from cluster.documents import canonical_json
 from cluster.documents.state import apply_patch
 from cluster.documents.views.indexes import MergedPage, Order, spelled
-from cluster.documents.views.measures import AggregateTotal, Amount, Group, Sum
+from cluster.documents.views.terms import NO_SEARCH
+from tests.shard.indexes.stored import StoredIndex, declare, merge_totals
 
 CONTENTS = [{key: value for key, value in zip("abc", values, strict=True) if value} for values in product(range(3), repeat=3)]
 
@@ -26,17 +27,18 @@ def check_patches(results: list[Any]) -> None:
 
 
 def test_patches_of_pages() -> None:
-    pages = [MergedPage(Order("notes", {}), b'{"limit":2}') for _ in CONTENTS]
+    pages = [MergedPage(Order("", "notes", {}, "", NO_SEARCH), b'{"limit":2}') for _ in CONTENTS]
     for page, content in zip(pages, CONTENTS, strict=True):
         page.add(([(key, b"[%d]" % value) for key, value in content.items()], False))
     check_patches(pages)
 
 
 def test_patches_of_measures() -> None:
-    totals = [AggregateTotal("entry", {}, {"count": Sum(Amount()), "groups": Group("", Amount())}) for _ in CONTENTS]
-    for total, content in zip(totals, CONTENTS, strict=True):
+    shards = [StoredIndex(declare("size: int", 'count = measure.count(); groups = measure.group("size")')) for _ in CONTENTS]
+    for shard, content in zip(shards, CONTENTS, strict=True):
         for key, value in content.items():
-            total.replace(key, None, b'{"entry":%d}' % value)
+            shard.put(key, {"size": value})
+    totals = list(map(merge_totals, shards))
     assert totals[-1].result() == {"documents": 3, "left_out": 0, "value": {"count": 3, "groups": {"2": 3}}}
     check_patches(totals)
 

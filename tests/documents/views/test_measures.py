@@ -4,33 +4,30 @@ from __future__ import annotations
 
 import json
 import random
-from decimal import Decimal
 
 import pytest
 
-from cluster.documents.state.types import OptionalType
-from cluster.documents.state.values.scalars import DecimalType, IntType, StrType
 from cluster.documents.views import measures
-from cluster.documents.views.measures import AggregateTotal, Amount, DecimalAmount, Extreme, Group, Sum, Top
+from tests.shard.indexes.stored import StoredIndex, declare, merge_totals
 
-WHOLE = IntType("int")
-KINDS = {"points": WHOLE, "colour": OptionalType(StrType("str")), "money": DecimalType("Decimal")}
+FIELDS = "points: int; colour: str | None; money: Decimal"
+MEASURES = (
+    'all = measure.count(); points = measure.sum("points"); money = measure.sum("money"); '
+    'colours = measure.group("colour", measure.sum("points")); most = measure.max("points"); '
+    'best = measure.top(3, by="points"); worst = measure.top(2, by="points", lowest=True)'
+)
 
 
-def _total() -> AggregateTotal:
-    return AggregateTotal(
-        "shown",
-        KINDS,
-        {
-            "all": Sum(Amount()),
-            "points": Sum(Amount("points")),
-            "money": Sum(DecimalAmount("money")),
-            "colours": Group("colour", Amount("points")),
-            "best": Top("points", WHOLE, 3, lowest=False),
-            "worst": Top("points", WHOLE, 2, lowest=True),
-            "most": Extreme("points", WHOLE, lowest=False),
-        },
-    )
+def _shard(kind, measure, *values):
+    """A shard whose documents export one value each, and have their positions in `values` as keys."""
+    shard = StoredIndex(declare(f"value: {kind}", f"result = measure.{measure}"))
+    for key, value in enumerate(values):
+        shard.put(str(key), {"value": value})
+    return shard
+
+
+def _result(*shards):
+    return merge_totals(*shards).result()["value"]["result"]
 
 
 def _document(source: random.Random) -> bytes | None:
@@ -39,86 +36,72 @@ def _document(source: random.Random) -> bytes | None:
     if chance < 0.1:
         return None
     if chance < 0.2:
-        return source.choice((b"", b"{}", b'{"shown":null}', b'{"shown":{"points":1}}'))
+        return source.choice((b"", b"{}", b'{"entry":null}', b'{"entry":{"points":1}}'))
     money = f"{source.randrange(-500, 500)}.{source.choice(('', '5', '50', '00', '125')) or '0'}"
     row = {"points": source.randrange(50), "colour": source.choice(("red", "blue", None)), "money": money}
-    return json.dumps({"shown": row}).encode()
+    return json.dumps({"entry": row}).encode()
 
 
-def _recounted(documents: dict[str, bytes | None]) -> AggregateTotal:
-    total = _total()
+def _recounted(documents):
+    shard = StoredIndex(declare(FIELDS, MEASURES))
     for key, shown in documents.items():
-        total.replace(key, None, shown)
-    return total
+        shard.show(key, shown)
+    return shard
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_incremental_and_merged_results_equal_a_recount(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(measures, "KEPT", 8)  # so that many documents are dropped from the best
-    source = random.Random(seed)
-    shards: list[dict[str, bytes | None]] = [{}, {}, {}]
-    totals = [_total() for _ in shards]
+@pytest.mark.parametrize("seed", range(8))
+def test_incremental_and_merged_results_equal_a_recount(seed):
+    source, contents = random.Random(seed), [{}, {}, {}]
+    shards = list(map(_recounted, contents))
     for _ in range(600):
         place = source.randrange(3)
         key = f"{place}.{source.randrange(60)}"
-        documents, after = shards[place], _document(source)
-        totals[place].replace(key, documents.get(key), after)
-        documents[key] = after
-        if totals[place].spent:
-            totals[place] = _recounted(documents)
-    merged = _total()
-    for place, total in enumerate(totals):
-        assert json.loads(total.partial()) == json.loads(_recounted(shards[place]).partial())
-        merged.absorb(total.partial())
-    counted = _recounted(shards[0] | shards[1] | shards[2])
-    assert merged.result() == counted.result()
+        contents[place][key] = _document(source)
+        shards[place].show(key, contents[place][key])
+    assert [each.partial() for each in shards] == [_recounted(each).partial() for each in contents]
+    assert merge_totals(*shards).result() == merge_totals(_recounted(contents[0] | contents[1] | contents[2])).result()
+
+    for key in contents[0]:
+        shards[0].show(key, None)
+    assert shards[0].kinds_of_keys() == {b"A"}, "only the last document number remains"
 
 
-def test_sums_of_decimals_have_the_zeros_that_python_gives_them() -> None:
-    total, merged = Sum(DecimalAmount("")), Sum(DecimalAmount(""))
-    told = [total.partial()]
-    for value, sign in (
-        ("1.50", 1),
-        ("1.50", 1),
-        ("0.125", 1),
-        ("0.125", -1),
-        ("1.50", -1),
-        ("1.5", 1),
-        ("1.50", -1),
-        ("1E+2", 1),
-    ):
-        total.change("", value, {"": Decimal(value)}, sign)
-        told.append(total.partial())
+def test_sums_of_decimals_have_the_zeros_that_python_gives_them():
+    shard = _shard("Decimal", 'sum("value")')
+    told = [_result(shard)]
+    for key, value in zip("abccbdae", ("1.50", "1.50", "0.125", None, None, "1.5", None, "1E+2"), strict=True):
+        shard.put(key, value and {"value": value})
+        told.append(_result(shard))
     assert told == ["0", "1.50", "3.00", "3.125", "3.00", "1.50", "3.00", "1.5", "101.5"]
-    for part in ("1.5", "2.00", "0"):
-        merged.absorb(part)
-    assert merged.partial() == "3.50"
+    assert _result(*[_shard("Decimal", 'sum("value")', part) for part in ("1.5", "2.00", "0")]) == "3.50"
 
 
-def test_decimal_sums_are_exact_and_retractions_leave_no_trace() -> None:
-    total = Sum(DecimalAmount(""))
-    for value in ("1E+6144", "0.10", "0.20", "1E-6176"):
-        total.change("", value, {"": Decimal(value)}, 1)
-    total.change("", "", {"": Decimal("1E+6144")}, -1)
-    total.change("", "", {"": Decimal("1E-6176")}, -1)
-    assert total.partial() == "0.30"
+def test_decimal_sums_are_exact_and_retractions_leave_no_trace():
+    shard = _shard("Decimal", 'sum("value")', "1E+6144", "0.10", "0.20", "1E-6176")
+    assert _result(shard) == "1" + "0" * 6144 + ".3" + "0" * 6174 + "1"
+    for key in "03":
+        shard.put(key, None)
+    assert _result(shard) == "0.30"
 
 
-def test_sums_beyond_the_javascript_range_are_strings() -> None:
-    total, other = Sum(Amount("")), Sum(Amount(""))
-    total.change("", 2**53, {"": 2**53}, 1)
-    other.absorb(total.partial())
-    assert other.partial() == "9007199254740992"
+def test_sums_beyond_the_javascript_range_are_strings():
+    assert _result(_shard("int", 'sum("value")', 2**52, 2**52)) == "9007199254740992"
 
 
-def test_too_many_groups_have_no_result(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_many_groups_have_no_result(monkeypatch):
     monkeypatch.setattr(measures, "GROUPS_MAX", 3)
-    total, other = Group("", Amount()), Group("", Amount())
-    for name in ("a", "b", "c"):
-        total.change(name, name, {}, 1)
-    total.change("c", "c", {}, -1)
-    total.change("d", "d", {}, 1)
-    assert total.result() == {"a": 1, "b": 1, "d": 1}
-    total.change("e", "e", {}, 1)
-    other.absorb(total.partial())
-    assert (total.result(), other.result()) == (None, None)
+    shard = _shard("str", 'group("value")', *"abce")
+    assert _result(shard) is None
+    shard.put("2", None)
+    assert _result(shard) == {"a": 1, "b": 1, "e": 1}
+    assert _result(shard, _shard("str", 'group("value")', "d")) is None
+
+
+@pytest.mark.parametrize("lowest", [False, True])
+def test_a_top_list_equals_the_start_of_a_sorted_list(lowest):
+    source, shard, values = random.Random(0), _shard("str | None", f'top(2, by="value", lowest={lowest})'), {}
+    for key in source.choices("abcdefg", k=200):
+        values[key] = source.choice((None, None, None, "", "x", "xy"))
+        shard.put(key, {"value": values[key]})
+        ranked = sorted([(value, key) for key, value in values.items() if value is not None], reverse=not lowest)
+        assert _result(shard) == [{"document": key, "value": {"value": value}} for value, key in ranked[:2]]

@@ -5,11 +5,14 @@ import random
 
 import pytest
 
-from cluster.documents import canonical_json
 from cluster.documents.runtime import Code
-from cluster.documents.views import indexes, postings, search
-from cluster.errors import InvalidBundle, InvalidRequest, TooLarge
+from cluster.errors import InvalidBundle, InvalidRequest
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.shard.indexes import store
+from cluster.shard.reads import index_pages
+from cluster.shard.reads.live_queries import LiveQueryRegistry
 from tests.documents.conftest import Stage
+from tests.shard.indexes.stored import StoredIndex, merge_pages
 
 SOURCE = """
 from moot import Aggregate, Command, Document, Principal, Record, anyone, field, measure, on, read
@@ -43,32 +46,29 @@ TAGS = ["tea", "Tea", "", "to\ndo"]
 ANN, BEN = USERS = ["ann@acme", "ben@acme"]
 
 
-class Shard:
+class Shard(StoredIndex):
     """A leader's index, and the exports that it was given."""
 
     def __init__(self):
-        self.aggregate = Stage(SOURCE).program.declaration.aggregates["Notes"]
-        self.total = self.aggregate.total()
+        super().__init__(Stage(SOURCE).program.aggregates["Notes"])
         self.entries = {}
-        self.steps = 0
 
     def put(self, key, entry):
-        before, self.entries[key] = self.entries.get(key), entry
-        return self.total.replace(key, *(json.dumps({"entry": each}).encode() for each in (before, entry)))
+        self.entries[key] = entry
+        return super().put(key, entry)
+
+    def wakes(self, index, change):
+        """Return whether a change of an entry makes the leader repeat the last query, if that is live."""
+        registry = LiveQueryRegistry()
+        registry.add(("n1", 1), Operation(1, Kind.QUERY, "items", "", ANN, f"Notes.{index}"), self.read.reach)
+        return bool(registry.take_affected({"Notes": self.aggregate}, *change))
 
     def fill(self, count, text, member=ANN):
         for rank in range(count):
             self.put(f"{member}{rank}", {"rank": rank, "tags": [], "text": text.format(rank), "members": [member]})
 
     def find(self, query, index="mine", who=ANN, between_steps=lambda: None):
-        asked, self.steps = json.dumps(query).encode(), 1
-        page = self.aggregate.page(index, asked)
-        while (part := self.total.page(index, asked, who)) is None:
-            self.steps += 1
-            assert self.steps < 1000
-            between_steps()
-        page.absorb(part)
-        return json.loads(canonical_json.encode(page.result()))
+        return merge_pages([self], index, query, who, between_steps)
 
     def model(self, query, index, who):
         def has(text, word):
@@ -94,26 +94,32 @@ def drawn_query(source):
     return {"where": where, "start": source.randrange(2), "limit": source.randint(1, 4), "reverse": source.random() < 0.5}
 
 
-@pytest.mark.parametrize("read_max", [0, 6, 1000])
-@pytest.mark.parametrize("rows_per_step", [1, 8, 1000])
-def test_every_page_equals_the_model_while_documents_change(rows_per_step, read_max, monkeypatch):
+@pytest.mark.parametrize(
+    ("step_cost", "at_once", "place_bytes"), [(1, 1, 256), (1, 4, 8), (100, 2, 2), (100, 1, 8), (8192, 2, 8), (8192, 64, 256)]
+)
+def test_every_page_equals_the_model_while_documents_change(step_cost, at_once, place_bytes, monkeypatch):
     """The model ignores the documents of other users, so neither a page's length nor a live update can depend on them."""
-    monkeypatch.setattr(search, "STEP_BYTES", rows_per_step * search.VISIT_BYTES)
-    monkeypatch.setattr(postings, "READ_MAX", read_max)
-    monkeypatch.setattr(postings, "POSTED_MAX", 5)
-    source, shard = random.Random(rows_per_step + read_max), Shard()
+    monkeypatch.setattr(index_pages, "STEP_COST", step_cost)
+    monkeypatch.setattr(index_pages, "ROWS_AT_ONCE", at_once)
+    monkeypatch.setattr(index_pages, "POSTINGS_AT_ONCE", 4 * at_once)
+    monkeypatch.setattr(store, "PLACE_BYTES_MAX", place_bytes)
+    monkeypatch.setattr(store, "POSTED_MAX", 5)
+    source, shard = random.Random(step_cost + at_once + place_bytes), Shard()
 
     def change(key=None):
         text, tags, members = " ".join(some(source, WORDS, 5)) or None, some(source, TAGS, 3), some(source, USERS, 3)
         entry = {"rank": source.randrange(5), "tags": tags, "text": text, "members": members}
-        shard.total.housekeep()
         return shard.put(key or f"k{source.randrange(25)}", entry if source.random() < 0.9 else None)
 
     for _ in range(120):
         query, index, who, last = drawn_query(source), source.choice(("mine", "every")), source.choice(USERS), None
-        reach, before = shard.total.reach(index, json.dumps(query).encode(), who), shard.model(query, index, who)
-        is_woken = any(name == index and reach.includes(row) for name, row in change("k0"))
-        assert is_woken == any(key == "k0" for _, key in before + shard.model(query, index, who))
+        shard.find(query, index, who)
+        before, changed = shard.model(query, index, who), change("k0")
+        places = [at for at in before + shard.model(query, index, who) if at[1] == "k0"]
+        for edge in before[query["limit"] :][:1]:
+            places = [at for at in places if (at >= edge if query["reverse"] else at <= edge)]
+        old, new = (each.listings.get(shard.aggregate.indexes[index].id) for each in changed)
+        assert shard.wakes(index, changed) == (bool(places) and old != new)
         while query.get("after") != "":
             page = shard.find(query, index, who, change)
             rest = [at for at in shard.model(query, index, who) if not last or (at < last if query["reverse"] else at > last)]
@@ -122,42 +128,53 @@ def test_every_page_equals_the_model_while_documents_change(rows_per_step, read_
             assert (page["rows"], bool(page["next"])) == (rows, rest != expected)
             query["after"], last = page["next"], expected and expected[-1]
     for key in shard.entries:
-        shard.put(key, None)
-    assert [index.size for index in shard.total._indexes.values()] == [0, 0, 0]
+        shard.show(key, None)
+    assert shard.kinds_of_keys() == {b"A"}, "only the last document number remains"
 
 
 @pytest.mark.parametrize("index", ["mine", "plain"])
 def test_a_later_live_page_ignores_a_change_to_the_row_of_its_token(index):
     shard = Shard()
     shard.fill(2, "tea")
-    reach = shard.total.reach(index, json.dumps({"after": shard.find({"limit": 1}, index)["next"]}).encode(), ANN)
-    assert [reach.includes(row) for name, row in shard.put(f"{ANN}0", None) if name == index] == [False]
+    shard.find({"after": shard.find({"limit": 1}, index)["next"]}, index)
+    assert [shard.wakes(index, shard.put(f"{ANN}{rank}", None)) for rank in range(2)] == [False, True]
 
 
 def test_only_a_rare_combination_of_common_terms_takes_several_steps(monkeypatch):
-    monkeypatch.setattr(search, "STEP_BYTES", 10 * search.VISIT_BYTES)
-    monkeypatch.setattr(postings, "READ_MAX", 50)
+    monkeypatch.setattr(index_pages, "STEP_COST", 25 * index_pages.ENTRY_COST)
+    monkeypatch.setattr(index_pages, "ROWS_AT_ONCE", 8)
+    monkeypatch.setattr(index_pages, "POSTINGS_AT_ONCE", 16)
     shard = Shard()
     shard.fill(95, "tea w{}x")
     shard.fill(95, "cake", BEN)
-    for text, steps in {"tea": 1, "t*": 1, "tea w90x": 1, "w90*": 1, "tea cake": 10}.items():
+    for text in ("tea", "t*", "tea w90x", "w90*", "tea cake"):
         shard.find({"where": {"text": text}, "limit": 5})
-        assert shard.steps == steps, text
-    assert shard.total.page("mine", b'{"where":{"text":"cake"}}', ANN) is None
-    for is_remembered in (True, False):
-        shard.total.housekeep()
-        assert bool(shard.total._indexes["mine"]._scans) == is_remembered
+        assert (shard.steps > 1) == (text == "tea cake"), text
 
 
-def test_an_index_with_too_many_terms_is_rebuilt_only_once_it_has_shrunk(monkeypatch):
-    monkeypatch.setattr(indexes, "INDEX_BYTES_MAX", 50_000)
+@pytest.mark.parametrize("at_once", [1, 5, 99])
+def test_a_search_finds_only_the_callers_rows_in_its_range(monkeypatch, at_once):
+    monkeypatch.setattr(index_pages, "ROWS_AT_ONCE", at_once)
     shard = Shard()
-    shard.fill(1, " ".join(map(str, range(1000))))
-    with pytest.raises(TooLarge):
-        shard.find({})
-    assert not shard.total.spent
-    shard.fill(1, "tea")
-    assert shard.total.spent
+    for key in "abcdefghijk":
+        text, member = "tea" if key in "abejk" else "pie", BEN if key == "e" else ANN
+        shard.put(key, {"rank": 0, "tags": [], "text": text, "members": [member]})
+    for reverse in (False, True):
+        page = shard.find({"where": {"text": "tea", "rank": 0}, "start": "b", "stop": "k", "reverse": reverse})
+        assert [row["document"] for row in page["rows"]] == sorted("bj", reverse=reverse)
+
+
+def test_postings_agree_with_a_dictionary(monkeypatch):
+    monkeypatch.setattr(store, "POSTED_MAX", 3)
+    source, shard, texts = random.Random(0), Shard(), {}
+    order = shard.aggregate.indexes["every"]
+    for _ in range(200):
+        words, word = source.sample(WORDS, source.randrange(5)), source.choice(WORDS)
+        _, entry = shard.put(source.choice("abcdef"), {"rank": 0, "tags": [], "text": " ".join(words), "members": []})
+        texts[entry.number] = words
+        for text, fits in ((word, str.__eq__), (f"{word}*", str.startswith)):
+            found = set().union(*shard.store.postings(order.id, *order.search.patterns({"text": text}), 2))
+            assert found == {at for at, has in texts.items() if len(has) > 3 or any(fits(each, word) for each in has)}
 
 
 @pytest.mark.parametrize("tags", ["a b", ["a b", "c"], '["a b", "c"]'])

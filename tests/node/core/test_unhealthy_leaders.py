@@ -163,16 +163,14 @@ def test_alarms_continue_when_a_halted_leader_resumes_in_its_term() -> None:
     assert view(client, "a")["rung"] == ["x"] * 4
 
 
-@pytest.mark.parametrize("work", ["advance_scans", "housekeep"])
+@pytest.mark.parametrize("work", ["advance", "housekeep"])
 def test_a_leader_that_cannot_run_the_code_of_an_aggregate_hands_over(work: str, monkeypatch: pytest.MonkeyPatch) -> None:
     world = started()
     leader = world.leader("a")
     replica = disable(leader)
-    monkeypatch.setattr(Totals, work, lambda totals, *given: totals._begin(leader.core.metadata.space("tally")))
-    replica.cache.totals = Totals(
-        replica.cache, replica.cache._records, replica.services.metadata, replica.services.programs, float, set()
-    )
-    replica.cache.totals._awaited = work == "advance_scans"
+    monkeypatch.setattr(Totals, work, lambda totals, *given: totals._state_of(leader.core.metadata.space("tally")))
+    replica.cache.totals = Totals(replica.cache, replica.services.metadata, replica.services.programs, float, set())
+    replica.cache.totals._awaited = work == "advance"
     leader.core._schedule.ready[SHARD] = leader.core._schedule.untidy[SHARD] = None
     world.run_until(lambda: leads(world) not in ([], [leader.name]))
     assert "a package is missing" in replica.health.halted

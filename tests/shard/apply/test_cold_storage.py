@@ -80,16 +80,15 @@ def test_a_document_that_is_offloaded_and_rehydrated_in_one_turn_keeps_its_whole
 def test_listings_and_aggregates_see_the_last_change_of_a_document_offloaded_in_this_turn() -> None:
     parts = created()
     parts.apply(parts.add("a", 1))
-    parts.commit([offloaded(parts)[0]], ReadyBuilder(), awaited=False)  # the disk has neither the message nor the stub yet
+    parts.cache.indexer.require("tally")
+    turn = ReadyBuilder()
+    parts.commit([offloaded(parts)[0]], turn, awaited=False)  # the disk has neither the message nor the stub yet
 
     page = msgspec.json.decode(parts.read(parts.operation(Kind.LIST, "", "", b"")).payload)
     assert page["documents"] == [{"key": "a", "epoch": 1, "index": 3}]
-    assert (
-        Totals(parts.cache, parts.records, parts.metadata, parts.programs, float, set())
-        ._stands(parts.metadata.space("tally"), "a")
-        .index
-        == 3
-    )
+    totals = Totals(parts.cache, parts.metadata, parts.programs, float, set())
+    totals._index_changed(totals._state_of(parts.metadata.space("tally")), turn.batch)
+    assert parts.cache.indexer.store("tally").entry("a", turn.batch).position == 3
 
 
 def test_the_log_of_another_cluster_offloads_nothing() -> None:

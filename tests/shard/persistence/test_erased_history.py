@@ -133,7 +133,7 @@ def test_an_old_shard_hands_over_nothing_that_the_new_one_has_erased() -> None:
     left = SplitCleanup(SplitChild(HEIR, HASH_SPACE), parts.records, parts.history)
     for _ in range(9):
         batch = Batch()
-        left.step(0, (0, 0), batch, lambda document: None)
+        left.step(0, (0, 0), parts.cache.indexer, batch, lambda document: None)
         parts.engine.write(batch)
     assert history_of(parts) == []
     assert parts.history.beside(HEIR).scan_all(None, 1 << 20) == history_of(erased)

@@ -118,7 +118,7 @@ def test_the_earlier_state_is_viewable_if_a_new_shard_uses_the_document_before_i
     parts.records.interval = (0, 1)
     leaving, is_done = SplitCleanup(SplitChild(HEIR, HASH_SPACE), parts.records, parts.history), False
     while not is_done:
-        is_done = leaving.step(parts.cache.generation, (0, 1), batch := Batch(), lambda document: None)
+        is_done = leaving.step(parts.cache.generation, (0, 1), parts.cache.indexer, batch := Batch(), lambda document: None)
         theirs.put(batch, theirs.generation, A, parts.live("a").record())
         parts.engine.write(batch)
     first = history.first(A)

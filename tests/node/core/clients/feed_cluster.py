@@ -11,6 +11,7 @@ import msgspec
 import chaos.documents
 from cluster.documents.deploy import bundle
 from cluster.foundation.session.operations import Kind, Reply
+from cluster.shard.storage.engine import Batch
 from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.world import Client, World, tallies
 
@@ -67,3 +68,11 @@ def put(client: Client, key: str, number: int) -> None:
     created = client.insist(Kind.CREATE, key, "", {"name": key}, **SCORE)
     assert created.failure is None or created.failure.reason == "DOCUMENT_EXISTS"
     assert client.insist(Kind.SEND, key, "put", {"number": number}, **SCORE).failure is None
+
+
+def save_all(node) -> None:
+    """Write the checkpoints of a node's changed documents."""
+    batch = Batch()
+    for replica in node.core.replicas.values():
+        replica.cache.save_all(batch)
+    node.engine.write(batch)

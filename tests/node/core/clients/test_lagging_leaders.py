@@ -14,7 +14,7 @@ from cluster.errors import CodeMissing
 from cluster.foundation.session.operations import Kind
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.reads.totals import CODE_WAIT_MS
-from tests.node.core.clients.feed_cluster import CODE, KEYS, SCORE, Follower, put, started
+from tests.node.core.clients.feed_cluster import CODE, KEYS, SCORE, Follower, put, save_all, started
 from tests.node.core.world import Client, World
 
 Lag = Callable[[World, Client, pytest.MonkeyPatch], None]
@@ -31,13 +31,14 @@ def unknown_deployment(world: World, client: Client, patch: pytest.MonkeyPatch) 
     patch.setitem(metadata._spaces, "score", before)
 
 
-def uncompiled_code(world: World, client: Client, patch: pytest.MonkeyPatch, *, stored: bool = True) -> None:
+def unloadable_code(world: World, client: Client, patch: pytest.MonkeyPatch, *, stored: bool) -> None:
     """A partial rollout leaves k0 on code that the leader cannot load yet."""
     put(client, "k0", 50)
     client.deploy("score", newer(CODE), plan={"keys": KEYS[1:]})
     world.run(100)
     for key in KEYS[1:]:
         put(client, key, NUMBERS[key])
+    save_all(client.node)
     get = ProgramCache.get
 
     def get_others(programs: ProgramCache, wanted: bytes) -> Program:
@@ -48,6 +49,12 @@ def uncompiled_code(world: World, client: Client, patch: pytest.MonkeyPatch, *, 
         raise CodeMissing("not loaded yet", retry_after_ms=50)
 
     patch.setattr(ProgramCache, "get", get_others)
+
+
+def uncompiled_code(world: World, client: Client, patch: pytest.MonkeyPatch, *, stored: bool = True) -> None:
+    """The leader must build its index without the code of k0."""
+    unloadable_code(world, client, patch, stored=stored)
+    client.node.core.replicas[world.shard_of("k0", "score")].cache.indexer.note_damage()
 
 
 def missing_bundle(world: World, client: Client, patch: pytest.MonkeyPatch) -> None:
@@ -88,4 +95,16 @@ def test_code_that_never_arrives_does_not_block_other_documents(lag: Lag, monkey
     follower = Follower(client)
     assert "k0" not in follower.catch_up()
     monkeypatch.undo()
+    client.node.core.programs.missing.clear()
     assert follower.catch_up() == NUMBERS, "the code arrived after all"
+    assert client.result(Kind.QUERY, "", "Scores", b"", **SCORE)["left_out"] == 0
+
+
+@pytest.mark.parametrize("stored", [False, True])
+def test_an_indexed_document_needs_no_code(stored: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    world, client = started(shards=1, nodes=1)
+    Follower(client).catch_up()
+    unloadable_code(world, client, monkeypatch, stored=stored)
+    found = msgspec.json.decode(client.call(Kind.QUERY, "", "Scores", b"", **SCORE).payload)
+    assert (found["documents"], found["left_out"]) == (len(KEYS), 0)
+    assert Follower(client).catch_up() == NUMBERS
