@@ -66,7 +66,7 @@ def edit_comment(driver):
 
 
 def add_index(driver):
-    _add(driver, INDEXES, intact=())
+    _add(driver, INDEXES, intact=driver.code.indexes)
 
 
 def add_measure(driver):
