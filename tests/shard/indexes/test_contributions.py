@@ -13,7 +13,8 @@ from cluster.documents.state.values.scalars import ScalarType
 from cluster.documents.views.contributions import encode_sortable
 from cluster.documents.views.indexes import LAST, comparable
 from cluster.ids import Principal
-from tests.shard.indexes.stored import declare
+from tests.documents.conftest import Stage
+from tests.shard.indexes.stored import SOURCE, declare
 
 SORTABLE = {
     "int": st.integers() | st.integers(-110, 110),
@@ -55,6 +56,9 @@ def test_encodings_sort_like_their_values_and_none_is_a_prefix_of_another(name):
 
 FIELDS = "rank: Literal[1, 2]; cents: int; note: str; details: list[Detail]; owner: Principal; cost: int = field.private(0)"
 MEASURES = 'count = measure.count(); mine = measure.index("rank", of="owner")'
+POLICY = "@read.{}\n    def admits(self, who: Principal) -> bool: return who.agent == 'ann'"
+GATES, LISTINGS = (POLICY.format("gate"), "gate = anyone"), ("", POLICY.format("listing"), "listing = anyone")
+"""Audiences, from the narrowest to the widest."""
 ALL = {"measures", "index", "feed"}
 CHANGES = {
     # The old and the new text, and the queries that still include the old documents.
@@ -92,3 +96,15 @@ def test_recursive_records_are_compared():
         declare(FIELDS, MEASURES, f'parts: list["Detail"]; {more}') for more in ("a: int", "a: int; b: int", "b: int")
     )
     assert (wider.includes(old.outline), narrower.includes(old.outline)) == (True, False)
+
+
+def test_a_wider_audience_excludes_old_documents():
+    def declare_with(gate, listing):
+        source = SOURCE.replace("gate = anyone\n\n", f"gate = anyone\n    {LISTINGS[listing]}\n")
+        source = source.replace("gate = anyone\n    {measures}", f"{GATES[gate]}\n    {MEASURES}")
+        return Stage(source.format(fields=FIELDS, detail="size: int")).program.aggregates["Market"]
+
+    versions = {widths: declare_with(*widths) for widths in product(range(len(GATES)), range(len(LISTINGS)))}
+    for ((old_gate, old_listing), old), ((gate, listing), new) in product(versions.items(), repeat=2):
+        assert new.includes(old.outline) == new.includes(old.outline, "mine") == (gate <= old_gate)
+        assert new.includes(old.outline, feed=True) == (gate <= old_gate and listing <= old_listing)

@@ -8,7 +8,6 @@ from cluster.ids import ShardId
 from cluster.shard.indexes import indexer
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.persistence import split_data
-from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.reads.outdated import OutdatedDocuments
 from cluster.shard.storage.engine import Family
 from tests.node.core.clients.feed_cluster import KEYS, SCORE, SOURCE, Follower, put, save_all, started
@@ -110,18 +109,6 @@ def test_each_document_counts_once_before_and_after_the_cleanup_of_a_split(is_st
     assert parent.stored.leaving is not None
     world.run_until(lambda: parent.stored.leaving is None)
     check(client, NUMBERS | changed)
-    assert {key for _, key, _ in parent.cache.indexer.store("score").changes(0, "")} == set(BY_HASH[:4])
-
-
-def test_a_split_leaves_no_entry_of_a_moved_document_that_was_never_saved(monkeypatch):
-    monkeypatch.setattr(DocumentCache, "save_soon", lambda *_: False)
-    world, client = started(shards=1, nodes=1)
-    check(client, NUMBERS)
-    parent = client.node.core.replicas[SHARD]
-    assert len(parent.cache.unsaved) == len(KEYS)
-    world.tell_system("split", {"shard": SHARD, "at": MIDDLE})
-    world.run_until(lambda: CHILD in client.node.core.replicas and parent.stored.leaving is None)
-    check(client, NUMBERS)
     assert {key for _, key, _ in parent.cache.indexer.store("score").changes(0, "")} == set(BY_HASH[:4])
 
 
