@@ -123,7 +123,8 @@ def test_a_mutant_that_forgets_debts_is_found(define: Define, debt: str, monkeyp
 def test_only_the_leader_waits_under_log_version_4(
     define: Define, debt: str, stays: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setitem(entries.RULES, max(entries.RULES), entries.RULES[4])
+    for version in entries.RULES:
+        monkeypatch.setitem(entries.RULES, version, entries.RULES[min(version, 4)])
     order = at_end_of_period(define, debt)
     assert exists(order) == stays
     assert stays or last_kinds(order) != ["sent", "expire"]
