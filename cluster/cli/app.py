@@ -138,7 +138,7 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
             ".node.maintenance": "maintenance",
             ".node.drain": "drain decommission",
             ".node.distrust": "distrust",
-            ".node.upgrade": "finish-upgrade",
+            ".node.upgrade": "finish-upgrade drop-indexes",
         },
     ),
     "backup": Group(

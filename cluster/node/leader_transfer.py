@@ -42,12 +42,14 @@ def shards_led(core: NodeCore) -> list[ShardId]:
     return [shard for shard, replica in core.replicas.items() if replica.leads]
 
 
-def best_successor(core: NodeCore, status: ConfigurationStatus, avoided: frozenset[NodeId]) -> NodeId | None:
+def best_successor(core: NodeCore, status: ConfigurationStatus, avoided: frozenset[NodeId], now_ms: float) -> NodeId | None:
     """Return the node of the most up-to-date other voter that is reachable and not avoided, or None.
 
-    Nodes with clock skew are the last choice.
+    Nodes with clock skew or an unfinished index are the last choice.
     """
-    wrong_clocks = core.context.clocks.worse(core.replicas[status.shard])
+    builders = core.replica_set.changes.builds.builders(status.shard, now_ms)
+    worse = {each.replica for each in status.members if each.node in builders}
+    worse |= core.context.clocks.worse(core.replicas[status.shard])
     candidates = [
         member
         for member in status.members
@@ -56,12 +58,17 @@ def best_successor(core: NodeCore, status: ConfigurationStatus, avoided: frozens
         and core.clients.routes.reaches(member.node)
         and member.node not in avoided
     ]
-    best = max(candidates, key=lambda each: (each.replica not in wrong_clocks, each.match, -each.replica), default=None)
+    best = max(candidates, key=lambda each: (each.replica not in worse, each.match, -each.replica), default=None)
     return None if best is None else best.node
 
 
 def start_transfers(
-    core: NodeCore, avoided: frozenset[NodeId], now_ms: float, last_resort: frozenset[NodeId] = frozenset()
+    core: NodeCore,
+    avoided: frozenset[NodeId],
+    now_ms: float,
+    last_resort: frozenset[NodeId] = frozenset(),
+    *,
+    is_urgent: bool = False,
 ) -> int:
     """Start transfers, up to the concurrency limit, and return how many are in progress.
 
@@ -75,10 +82,12 @@ def start_transfers(
         if status.transferring_to is not None:
             in_progress += 1
             continue
-        to = best_successor(core, status, avoided | last_resort) or best_successor(core, status, avoided)
+        to = best_successor(core, status, avoided | last_resort, now_ms) or best_successor(core, status, avoided, now_ms)
         if to is not None:
-            with contextlib.suppress(ClusterError):  # the shard's leader or configuration is changing
-                core.replica_set.changes.transfer(shard, to, now_ms)
+            with contextlib.suppress(
+                ClusterError
+            ):  # the shard's leader or configuration is changing, or the voter is not ready
+                core.replica_set.changes.transfer(shard, to, now_ms, is_urgent=is_urgent)
                 in_progress += 1
     return in_progress
 
@@ -88,7 +97,7 @@ async def transfer_all(loop: CoreRunner, avoided: frozenset[NodeId], clock: Cloc
     began_ms = clock()
     before = len(shards_led(loop.core))
     siblings = _on_same_host(loop.core)  # they are probably stopping too
-    while clock() - began_ms < STOPPING_MS_MAX and start_transfers(loop.core, avoided, clock(), siblings):
+    while clock() - began_ms < STOPPING_MS_MAX and start_transfers(loop.core, avoided, clock(), siblings, is_urgent=True):
         loop.wake()
         await asyncio.sleep(POLL_MS / 1000)
     if before:

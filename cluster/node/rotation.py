@@ -27,7 +27,7 @@ class Rotation:
 
     def check(self) -> bool:
         """Return whether the node is ready. Call this regularly too, because it times how long leaders have been missing."""
-        seen = observe(self._core, replicas=not self._readiness.has_caught_up)
+        seen = observe(self._core, monotonic_ms(), replicas=not self._readiness.has_caught_up)
         status = self._readiness.update(seen._replace(cut_off=seen.cut_off or self._isolated()), monotonic_ms())
         if status is not self._logged:
             self._logged = status

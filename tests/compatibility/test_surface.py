@@ -16,6 +16,7 @@ UNOBSERVED = (
     *("deploy", "testkit", "wasm"),  # need a project or a compiler
     *("archive", "backup", "restore", "space restore-code"),  # need an archive
     *("node distrust", "shards move", "space fork"),  # need a further node or cluster
+    "node drop-indexes",  # needs a stopped node
     *("shards retired give-up", "shards retired keep"),  # need a retired copy
     *("doc thaw", "shards isolate", "shards recover", "space restore-fields"),  # need damage to repair
 )

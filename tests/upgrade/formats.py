@@ -160,6 +160,8 @@ _SINCE_6: Mapping[str, str] = {
 _SINCE_7: Mapping[str, str] = {
     "ShardMetadata.replay_point": "0.7.0: older releases replay the whole log, and drop it when they truncate the log",
     "ShardMetadata.log_outline": "0.7.0: likewise",
+    "FilesQuery.building": "0.7.0: older releases ignore it, and respond as replicas that have no index to build",
+    "META_INDEXES": "0.7.0: older releases ignore it; the next upgrade then finds it outdated, and rebuilds the indexes",
     **dict.fromkeys(
         ("FindPendingRequest.after", "FindPendingResponse.after", "FindHeldRequest.after", "FindHeldResponse.after"),
         "0.7.0: older releases ignore it or omit it; one call then answers for the whole shard",

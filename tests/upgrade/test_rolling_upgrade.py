@@ -10,22 +10,26 @@ from pathlib import Path
 import pytest
 
 import cluster
+from chaos.bench.search import seeding
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import until
 from cluster.client import Client
 from cluster.documents.deploy.bundle import FORMAT
 from cluster.errors import InvalidBundle
+from tests.cli.terminal import moot
 from tests.end_to_end.clusters import soon
 from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, releases_of, same_record
 from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release, peer_releases
+from tests.upgrade.searched_notes import SearchedNotes, files_with, is_indexed, word_of
 
 pytestmark = pytest.mark.slow
 
 SHOWCASE = Path(__file__).with_name("showcase.py")
 KEYS = ["first"]
 DOCUMENTS = (("ledger", KEYS[0]), ("showcase", "vitrine"))
+SEARCH_FORMAT = 6
 REMINDED_AFTER_MS = 700
 """So that alarms ring on other nodes, and other releases, than they were set on."""
 
@@ -59,11 +63,19 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
         await live.deploy("ledger", LEDGER, format=known)
         await live.deploy("showcase", SHOWCASE, format=known)
         async with live.client(principal="ann@acme") as client, Load(live, KEYS, clients=2, in_flight=1) as load:
+            notes = SearchedNotes(live, client) if known >= SEARCH_FORMAT else None
+            if notes:
+                await live.deploy(seeding.SPACE, seeding.SOURCE, format=known)
+                await notes.create()
             promised: list[int] = []
             reminding = asyncio.create_task(remind(client, "vitrine", promised))
             await live.restart_each(live.nodes, None, load)
             await check_replicas(live)
+            if notes:
+                await notes.change()
             await live.restart_each(live.nodes[:1], code, load)
+            if notes:
+                await notes.check()
 
             async def releases_are_shown() -> None:
                 assert await releases_of(live) == [earlier, cluster.__version__, cluster.__version__]
@@ -82,7 +94,32 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
             await load.settle()
             assert await load.verify() > 0
             await until(lambda: all_rung(client, len(promised)), "every alarm has rung")
+            if notes:
+                await erase_and_upgrade_again(live, notes)
         await check_replicas(live)
+
+
+async def erase_and_upgrade_again(live: MixedCluster, notes: SearchedNotes) -> None:
+    """The earlier release leaves the indexes out of date. The operator drops them only on the last node."""
+    word = await notes.change()
+    await asyncio.to_thread(live.local.stop_all)
+    first, _, last = [live.local.data_path(node) / "store" for node in live.nodes]
+    assert is_indexed(first, word)
+    assert is_indexed(last, word)
+    done = await asyncio.to_thread(moot, "node", "drop-indexes", ".", cwd=last.parent)
+    assert done.code == 0, done
+    assert not is_indexed(last, word)
+    assert files_with(last, word) == []
+
+    live.code = None
+    live.start_all()
+    await live.healthy()
+    await notes.check()
+    await live.stop(live.nodes[0])
+    assert not is_indexed(first, word)
+    assert is_indexed(first, word_of(0))
+    live.local.start(live.nodes[0])
+    await live.healthy()
 
 
 async def all_rung(client: Client, promised: int) -> bool:

@@ -25,7 +25,7 @@ from cluster.node.admin.leader_messages import Maintenance
 from cluster.node.admin.recent_work import recent_work
 from cluster.node.admin.shards import retired_copies
 from cluster.node.admin.shards.document_time import documents_ahead
-from cluster.node.admin.shards.incomplete import incomplete_replicas
+from cluster.node.admin.shards.incomplete import incomplete_replicas, index_builds
 from cluster.node.admin.shards.listing import shards_changing
 from cluster.node.admin.shards.replays import replaying_replicas
 from cluster.node.core.node_core import NodeCore
@@ -98,6 +98,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
         "replicas_incomplete": await incomplete_replicas(core, voters),
+        "index_builds": await index_builds(core),
         "copies_wanted": core.metadata.current.placement.replication_factor,
         "voter_sets": _voter_sets(voters),
         "replicas_replaying": replaying,

@@ -37,7 +37,7 @@ class Observation(NamedTuple):
 
     in_contact: whether it has the cluster metadata and reaches the leader of at least one shard.
     cut_off: whether it sends clients to other gateways.
-    behind: whether a replica is catching up with its leader.
+    behind: whether a replica is catching up with its leader, or building an index that its leader has.
     blocked: whether a replica cannot catch up now, because it has no contact with a leader or has a fault.
     probed: whether a replica has received only probes. Unless it is up to date, its leader is about to send more.
     """
@@ -86,7 +86,7 @@ class Readiness:
         return self.status
 
 
-def observe(core: NodeCore, *, replicas: bool) -> Observation:
+def observe(core: NodeCore, now_ms: float, *, replicas: bool) -> Observation:
     """Return what a node core sees. replicas: whether to examine its replicas, which matter only until they have caught up."""
     routes = core.clients.routes
 
@@ -95,8 +95,11 @@ def observe(core: NodeCore, *, replicas: bool) -> Observation:
 
     in_contact = core.metadata.current.version > 0 and any(has_leader(each.shard) for each in core.routing.map.shards)
     behind = blocked = probed = False
+    builders = core.replica_set.changes.builds.builders(None, now_ms) | {core.node} if replicas else ()
     for replica in core.replicas.values() if replicas and in_contact else ():
         target, health = replica.raft.catch_up_index, replica.health
+        if replica.cache.indexer.is_busy and replica.needs_step and has_leader(replica.id):
+            behind |= replica.leader_node not in builders  # if all nodes are building, they must still accept writes
         if target == 0:
             probed = True
         elif target is None or replica.applied < target:

@@ -23,6 +23,7 @@ from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.faults.isolations import Isolations
 from cluster.shard.faults.power_loss import AppliedBound
+from cluster.shard.indexes.store import IndexStore
 from cluster.shard.model.document import CheckpointHead, decode_head
 from cluster.shard.model.entries import SPLIT_MARK, SplitEntry, decode_entry, decode_split
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
@@ -194,6 +195,7 @@ class Salvage:
             self._note_gap(batch)
         if not self.is_lossless:
             self._cut_histories(batch)
+            IndexStore(*self.records.indexes(self.records.generation)).clear(batch)  # they may reflect the lost entries
         if self.saved > self.last_index or self.history_gap == (0, self.saved):  # the latter rewrites an unreadable note
             self.records.put_transfer_note(batch, keys.SHARD_LACKING, msgspec.msgpack.encode(self._lacking()))
 

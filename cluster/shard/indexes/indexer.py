@@ -35,6 +35,8 @@ from cluster.shard.storage.scan_budget import ScanBudget
 SLICE_ROWS = 768
 SLICE_BYTES: Final = 256 * 1024
 """The keys that one slice reads and writes, and the bytes that it reads. Either takes a few milliseconds."""
+LONG_BUILD_SLICES: Final = 200
+"""About a second of work. A shorter build is not worth a change of leader."""
 SAMPLED: Final = 4
 """The number of documents without exports after which the survey skips the rest of a space."""
 _SURVEY: Final = ""
@@ -67,7 +69,18 @@ class Indexer:
     failures: how often the indexes were found unreadable. If rebuilding them does not help, the replica is damaged.
     """
 
-    __slots__ = ("_cleared", "_end", "_generation", "_programs", "_records", "_split_at", "failures", "is_busy", "progress")
+    __slots__ = (
+        "_cleared",
+        "_end",
+        "_generation",
+        "_programs",
+        "_records",
+        "_slices",
+        "_split_at",
+        "failures",
+        "is_busy",
+        "progress",
+    )
 
     def __init__(
         self, records: CheckpointStore, generation: int, programs: ProgramCache, end: int, *, is_staged: bool = False
@@ -78,7 +91,7 @@ class Indexer:
         self._end = self._split_at = end
         self.progress: dict[str, Progress] = NO_ENTRIES
         self.is_busy = False
-        self.failures = self._cleared = 0
+        self.failures = self._cleared = self._slices = 0
         try:
             for space, body in () if is_staged else self._root.scan(_PROGRESS):
                 self._advance(space.decode(), msgspec.msgpack.decode(body, type=Progress))
@@ -101,6 +114,19 @@ class Indexer:
     def is_unfinished(self) -> bool:
         """Whether `build` has work, or will once some code arrives."""
         return self.is_busy or any(each.lacking for each in self.progress.values())
+
+    @property
+    def has_indexes(self) -> bool:
+        return any(space != _SURVEY for space in self.progress)
+
+    @property
+    def building(self) -> tuple[str, ...]:
+        """The spaces whose indexes are incomplete."""
+        return tuple(space for space, each in self.progress.items() if each.after is not None and space != _SURVEY)
+
+    @property
+    def is_build_long(self) -> bool:
+        return self._slices >= LONG_BUILD_SLICES
 
     def require(self, space: str) -> bool:
         """Return whether a space's index is complete, and start its build if it has none."""
@@ -256,6 +282,7 @@ class Indexer:
                     self._save_progress(batch, space)
                 break
         self.is_busy = any(each.after is not None for each in self.progress.values())
+        self._slices = self._slices + 1 if self.is_busy else 0
 
     def _fill(self, batch: Batch, budget: ScanBudget, space: str, after: bytes) -> bytes | None:
         """Index the next checkpoints of a space, and return the new `Progress.after`."""

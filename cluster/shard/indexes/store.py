@@ -137,8 +137,11 @@ class IndexStore:
         """Return the input for `decode_entry`, which is empty if the document has been purged."""
         return self.get(b"E" + number)
 
+    def last_number(self, batch: Batch | None = None) -> int:
+        return int.from_bytes(self.get(b"A", batch))
+
     def take_number(self, batch: Batch) -> bytes:
-        number = (int.from_bytes(self.get(b"A", batch)) + 1).to_bytes(NUMBER_BYTES)
+        number = (self.last_number(batch) + 1).to_bytes(NUMBER_BYTES)
         self.put(batch, b"A", number)
         return number
 

@@ -77,15 +77,19 @@ class PartReply(Struct, frozen=True, array_like=True, tag=64):
 
 
 class FilesQuery(Struct, frozen=True, array_like=True, tag=65):
-    """A leader's query whether a learner's node has all files that the shard's documents reference."""
+    """A query whether a replica can take over: whether its node has all files that the shard's documents reference.
+
+    building: the spaces whose indexes the sender is building, and which the receiver must therefore have.
+    """
 
     shard: ShardId
+    building: tuple[str, ...] = ()
 
 
 class FilesReply(Struct, frozen=True, array_like=True, tag=66):
     """A node's confirmation that it has all files that a shard's documents reference. It is sent once the files are durable.
 
-    healthy_at: the last entry that its replica has applied, or 0 if a fault prevents it from leading.
+    healthy_at: the last entry that its replica has applied, or 0 if a fault or a missing index prevents it from leading.
     """
 
     shard: ShardId

@@ -3,7 +3,7 @@
 Integers are big-endian and unsigned, so keys sort numerically. A zero byte terminates a name. Names never contain one
 (cluster/ids.py rejects control characters), so keys also sort by name.
 
-    META     0x00 name                                      node-wide: b"format", b"identity"
+    META     0x00 name                                      node-wide: b"format", b"identity", b"indexes"
              0x01 shard:u32 kind:u8                         per shard: hard state, snapshot, generation, metadata, snapshot
                                                             transfer progress, missing history, damage, archive progress,
                                                             whether histories were truncated, purges
@@ -59,6 +59,9 @@ HISTORY_COUNT_BYTES = 4
 
 META_FORMAT = b"\x00format"
 META_IDENTITY = b"\x00identity"
+META_INDEXES = b"\x00indexes"
+WAITS_PREFIX_BYTES = 9
+WAITS_END = b"\xff" * 8
 
 SHARD_HARD_STATE = 1
 SHARD_SNAPSHOT = 2

@@ -109,6 +109,10 @@ def _stored_data(model: ClusterModel) -> Iterator[Finding]:
         yield finding("note", "safety_copies", f"{text} until {moment(max(kept.values()))} UTC", remedy)
     for warning in incomplete_replicas.warnings(model):
         yield finding("warning", *warning)
+    for node in dict.fromkeys(row["node_id"] for row in data.get("index_builds", ())):
+        done = {row["shard"]: row["documents"] for row in data["index_builds"] if row["node_id"] == node}
+        text = f"{node} is building the indexes of {numbers(sorted(done))}: {counted(sum(done.values()), 'document')} so far"
+        yield finding("note", "index_builds", text, "before you restart another node: moot status --wait-healthy")
     for row in data.get("code_lost", ()):
         # Earlier code may be unused, and an error would block rolling restarts for as long as its source is not found.
         yield finding("error" if row["current"] else "warning", "lost_code", lost_code.describe(row), lost_code.REMEDY)

@@ -26,10 +26,11 @@ def diagnose(data: Row, now_ms: int, *, whole: bool) -> Row:
     )
     wrong = {each["about"] for each in found if each["severity"] == "error"}
     state = "degraded" if not whole or wrong else "healthy" if known else "unknown"
+    is_complete = not (model.lacks_copies or data.get("index_builds"))
     return {
         "state": state,
         "healthy": state == "healthy",
-        "settled": whole and known and wrong <= {SLOW} and _is_done(placement) and not model.lacks_copies,
+        "settled": whole and known and wrong <= {SLOW} and _is_done(placement) and is_complete,
         "summary": _summary(model, state, found),
         "tolerance": _tolerance(model),
         **data,

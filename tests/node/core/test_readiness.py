@@ -47,7 +47,7 @@ def test_status_follows_the_observations_until_the_node_stops(steps):
 
 def becomes_ready(world, node, within_ms):
     readiness = Readiness(TIMEOUT_MS)
-    world.run_until(lambda: readiness.update(observe(node.core, replicas=True), world.now_ms) is READY, within_ms)
+    world.run_until(lambda: readiness.update(observe(node.core, world.now_ms, replicas=True), world.now_ms) is READY, within_ms)
 
 
 @pytest.mark.parametrize("missed", [0, 30])
@@ -74,7 +74,7 @@ def test_a_node_without_its_peers_is_not_in_contact():
         node.crash()
     node.boot()
     world.run(3 * TIMEOUT_MS)
-    assert not observe(node.core, replicas=True).in_contact
+    assert not observe(node.core, world.now_ms, replicas=True).in_contact
 
 
 def test_the_only_replica_of_a_lost_shard_becomes_ready():
@@ -84,4 +84,4 @@ def test_the_only_replica_of_a_lost_shard_becomes_ready():
         node.crash()
     survivor.boot()
     becomes_ready(world, survivor, 2 * PATIENCE * TIMEOUT_MS)
-    assert observe(survivor.core, replicas=True).blocked
+    assert observe(survivor.core, world.now_ms, replicas=True).blocked

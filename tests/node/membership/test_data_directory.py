@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -11,9 +12,13 @@ from cluster.errors import StorageDamaged, WrongCluster
 from cluster.ids import NodeId
 from cluster.node.core import node_metadata
 from cluster.node.membership.data_directory import DAMAGED, STORE, open_directory
+from cluster.shard.indexes import validity
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.format import begin_boot
 from cluster.shard.storage.rocks import RocksEngine, RocksSettings
+from tests.cli.terminal import called
+from tests.upgrade.searched_notes import files_with
 
 CLUSTER, NODE = b"c" * 16, NodeId("n1")
 SETTINGS = RocksSettings()
@@ -187,3 +192,71 @@ def test_a_log_that_ends_cleanly_below_what_was_durable_is_damage(tmp_path: Path
         log.write_bytes(log.read_bytes()[:cut])
         with pytest.raises(StorageDamaged, match="was synced"):
             RocksEngine.open(short, SETTINGS)
+
+
+WORD = "zqxjvkw"
+GENERATIONS = [(1, 0), (1, 255), (keys.aside(1), 0), (keys.SHARD_MAX - 1, 3)]
+POSTINGS = [keys.waits_indexes(*each) + WORD.encode() for each in GENERATIONS]
+TIMERS = [keys.waits_due(*each) for each in GENERATIONS]
+
+
+def store_postings(path):
+    """The word ends up in a table file's last key, which RocksDB copies into other files."""
+    with closing(opened(path)[0]) as engine:
+        batch = Batch()
+        for key in POSTINGS + TIMERS:
+            batch.put(Family.WAITS, key, b"")
+        engine.write(batch)
+        engine.flush()
+    assert any(name.startswith("MANIFEST") for name in files_with(path / STORE, WORD))
+
+
+def waiting(engine):
+    return [key for key, _ in engine.scan(Family.WAITS, b"", keys.WAITS_END)]
+
+
+@pytest.mark.parametrize("change", [None, "release", "INDEX_FORMAT", "TERMS_VERSION"])
+def test_indexes_survive_a_restart_only_if_the_last_process_maintained_them(tmp_path, monkeypatch, change):
+    store_postings(tmp_path)
+    if change == "release":
+        with closing(RocksEngine.open(tmp_path / STORE)) as engine:
+            begin_boot(engine, CLUSTER, NODE)
+    elif change:
+        monkeypatch.setattr(validity, change, 0)
+
+    with closing(opened(tmp_path)[0]) as engine:
+        assert waiting(engine) == (TIMERS if change else sorted(TIMERS + POSTINGS))
+        engine.scrub(0)
+        if change:
+            engine._reclaimer.join()
+    boot(tmp_path)
+    assert bool(files_with(tmp_path / STORE, WORD)) == (not change)
+
+
+def test_a_compaction_does_not_log_a_deleted_word(tmp_path):
+    store_postings(tmp_path)
+    with closing(opened(tmp_path)[0]) as engine:
+        batch = Batch()
+        for key in POSTINGS:
+            batch.delete(Family.WAITS, key)
+        engine.write(batch)
+        engine._shrink()
+    boot(tmp_path)
+    assert files_with(tmp_path / STORE, WORD) == []
+
+
+@pytest.mark.slow
+def test_the_command_removes_the_words_from_every_file_of_every_stopped_process(tmp_path):
+    assert called("node", "drop-indexes", "missing", cwd=tmp_path).code == 2
+    assert not (tmp_path / "missing").exists()
+    paths = [tmp_path / "process-1", tmp_path / "process-2"]
+    for path in paths:
+        store_postings(path)
+    with closing(opened(paths[0])[0]):
+        assert "another process is using" in called("node", "drop-indexes", ".", cwd=tmp_path).err
+
+    assert called("node", "drop-indexes", ".", cwd=tmp_path).code == 0
+    for path in paths:
+        assert files_with(path / STORE, WORD) == []
+        with closing(opened(path)[0]) as engine:
+            assert waiting(engine) == TIMERS

@@ -136,3 +136,12 @@ def test_a_shard_without_a_current_base_may_still_be_restorable():
 def test_a_stalled_replica_needs_nodes_started_only_if_one_is_down(fault):
     stalled = {"node_id": "n2", "shard": 1, "kind": "stalled", "raft_index": 7, "cause": "the code is missing"}
     assert ("start the nodes" in advice(status_of(["", "", fault], halted=[stalled]))) == bool(fault)
+
+
+def test_an_index_build_is_no_fault_but_delays_a_rolling_restart():
+    builds = [{"node_id": "n2", "shard": 1, "documents": 700}]
+    before, during = (status_of(("", "", ""), index_builds=rows) for rows in ([], builds))
+    assert (before["settled"], during["settled"]) == (True, False)
+    assert (during["summary"], during["tolerance"]) == (before["summary"], before["tolerance"])
+    (note,) = [each for each in during["findings"] if each not in before["findings"]]
+    assert (note["severity"], note["text"]) == ("note", "n2 is building the indexes of shard 1: 700 documents so far")

@@ -1,14 +1,16 @@
 """Reports the shards of which this node is a voter but does not have a complete copy.
 
 The report is computed from memory when it is requested, so it causes no work in idle shards. It reads the disk only while
-large files may be missing.
+large files may be missing, or an index is being built.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
+from cluster.errors import StorageDamaged
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin.context import Row, in_pieces
 from cluster.node.core.node_core import NodeCore
@@ -54,3 +56,14 @@ def _missing(replica: ShardReplica | None, files: Files, awaited: list[str], hei
     if replica.id in heirs and (missing.history.first, missing.history.last) == (0, replica.shard.configured):
         return ""  # all of it is on this node's disk
     return "HISTORY" if replica.stored.expects_history or replica.health.no_room else "UNAVAILABLE_HISTORY"
+
+
+async def index_builds(core: NodeCore) -> list[Row]:
+    """Return `GetStatusResponse.index_builds`."""
+    rows = []
+    async for replica in in_pieces(list(core.replicas.values())):
+        if spaces := replica.cache.indexer.building:
+            with suppress(StorageDamaged):  # the build reads the same value, and starts over
+                documents = sum(replica.cache.indexer.store(space).last_number() for space in spaces)
+                rows.append({"shard_id": replica.id, "documents": documents})
+    return rows

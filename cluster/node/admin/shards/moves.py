@@ -151,7 +151,7 @@ def _transfer_result(core: NodeCore, shard: ShardId, before: str, successor: str
 
 def _best_successor(context: AdminContext, status: ConfigurationStatus) -> NodeId:
     """Choose the new leader if the operator did not name one. Raises InvalidMove."""
-    successor = best_successor(context.core, status, _not_to_lead(context))
+    successor = best_successor(context.core, status, _not_to_lead(context), context.monotonic_ms())
     if successor is None:
         raise InvalidMove(
             f"shard {status.shard} has no other reachable voter that is eligible to lead; choose one with --to NODE"

@@ -4,7 +4,8 @@ Otherwise, consecutive moves could leave a file only on nodes that have left the
 reachable node has. That wait could be indefinite, because a lost node is removed only after its replicas have moved. If that
 node returns, it keeps the files of those replicas for an hour.
 
-The same exchange tells whether the target can replace a shard's only voter, after which no replica could rebuild it.
+The same exchange tells whether the target can replace a shard's only voter, after which no replica could rebuild it,
+and whether a replica has built its indexes (`cluster.node.core.placement.index_builds`).
 
 The leader polls the target node while a move waits, so no notifications are needed.
 """
@@ -12,6 +13,7 @@ The leader polls the target node while a move waits, so no notifications are nee
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import Final
 
 from cluster.errors import StorageDamaged
@@ -40,6 +42,8 @@ class FileCatchUpTracker:
         self._replicas = context.replicas
         self._turn = context.turn
         self._files = files
+        self.note_build: Callable[[NodeId, ShardId, float], None] = lambda node, shard, now_ms: None
+        self.offer_successor: Callable[[NodeId, FilesReply, float], None] = lambda node, reply, now_ms: None
         self._asked_ms: dict[tuple[ShardId, NodeId], float] = {}
         self._replies: dict[tuple[ShardId, NodeId], tuple[float, FilesReply]] = {}
 
@@ -69,16 +73,21 @@ class FileCatchUpTracker:
         replica = self._replicas.get(item.shard)
         if replica is None:
             return
+        if item.building:
+            self.note_build(node, item.shard, now_ms)
+            if replica.health.no_room or not all(space in replica.cache.indexer.progress for space in item.building):
+                return
         files, asked = self._files, self._liveness.reachable(self._connected).intersection(self._peers) | {node}
         may_come = [hash for hash in files.awaited() if not asked.issubset(files.lacked_by.get(hash, ()))]
         if not missing_from(replica, files, may_come).files:
-            healthy_at = replica.applied if replica.health.may_lead else LogIndex(0)
+            healthy_at = replica.applied if replica.health.may_lead and not replica.cache.indexer.is_busy else LogIndex(0)
             self._turn.send_when_durable(node, FilesReply(item.shard, healthy_at))
 
     def on_reply(self, node: NodeId, item: FilesReply, now_ms: float) -> None:
         """Record that a node has all files of a shard."""
         if (item.shard, node) in self._asked_ms:
             self._replies[item.shard, node] = now_ms, item
+        self.offer_successor(node, item, now_ms)
 
 
 def _names_any(replica: ShardReplica) -> bool:

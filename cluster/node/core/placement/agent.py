@@ -52,6 +52,7 @@ class PlacementAgent:
         self._turn = context.turn
         self._clocks = context.clocks
         self._slice = context.slice
+        self._builds = changes.builds
         self._due_ms = 0.0
         self.deadline_ms = math.inf  # heartbeats trigger turns often enough, so no timer is needed
         self._round: Iterator[None] | None = None
@@ -69,6 +70,7 @@ class PlacementAgent:
         if self.automatic:
             self.reporter.look_at(replica.id)
             self.load.look_at(replica)
+        self._builds.announce(replica)
         return self.map_sync.look_at(replica, now_ms)
 
     def ran(self, shard: ShardId, for_ms: float) -> None:

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection
+from contextlib import suppress
 
 from cluster.errors import (
     ChangePending,
+    ClusterError,
     InvalidRequest,
     LearnerBehind,
     NotLeader,
@@ -22,9 +24,11 @@ from cluster.errors import (
 )
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
 from cluster.node.core.context import CoreContext
+from cluster.node.core.placement.index_builds import IndexBuilds
 from cluster.raft.configuration import highest_of
 from cluster.raft.events import ChangeConfiguration, Event, Transfer
 from cluster.raft.messages import ReplicaNodes
+from cluster.shard.messages.files import FilesReply
 from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.placement.move import Action, ConfigurationStatus, Member, Step, next_step
 from cluster.shard.replica import ShardReplica
@@ -80,6 +84,7 @@ class ConfigurationChanges:
         self._turn = context.turn
         self._replica_changed = context.replica_changed
         self._contain = context.contain
+        self.builds = IndexBuilds(context)
         self.has_files: Callable[[ShardReplica, NodeId, float], bool] = lambda replica, node, now_ms: True
         """Returns whether a node has a shard's large files. The node core sets it to `FileCatchUpTracker.has_all`."""
         self.can_take_over: Callable[[ShardReplica, NodeId, float], bool] = lambda replica, node, now_ms: True
@@ -125,16 +130,22 @@ class ConfigurationChanges:
         self._by_hand[shard] = now_ms + BY_HAND_MS
         self._change(replica, expected_index, ChangeConfiguration(voters, learners, places), now_ms)
 
-    def transfer(self, shard: ShardId, to: NodeId, now_ms: float) -> None:
+    def transfer(self, shard: ShardId, to: NodeId, now_ms: float, *, is_urgent: bool = False) -> None:
         """Start transferring a shard's leadership to the voter on `to`.
 
         The attempt is abandoned after an election timeout. It leaves no intermediate state, so the placement controller may
         change the shard immediately afterwards.
 
         Raises NotLeader, StaleRoute, InvalidRequest, Unavailable if `to` is unreachable, or Transferring if a transfer to
-        another voter is in progress.
+        another voter is in progress. Unless the transfer is urgent, a voter that is building an index is unavailable too.
         """
-        self._transfer(self._leading(shard), to, now_ms)
+        self._transfer(self._leading(shard), to, now_ms, is_urgent=is_urgent)
+
+    def offer_successor(self, node: NodeId, reply: FilesReply, now_ms: float) -> None:
+        """Transfer leadership to a node that has the indexes which the local leader is still building."""
+        if self.builds.should_hand_over(node, reply, now_ms):
+            with suppress(ClusterError):  # it is a learner, or another voter has replied first
+                self.transfer(reply.shard, node, now_ms)
 
     def move_step(
         self,
@@ -197,7 +208,7 @@ class ConfigurationChanges:
             return Step(Action.WAIT, f"{joining} is replacing a replica that it lost")
         status = status_of(replica)
         unreachable = [member.node for member in status.members if not self._reaches(member.node)]
-        step = next_step(status, leaving, joining, avoided, unreachable)
+        step = next_step(status, leaving, joining, {*avoided, *self.builds.builders(shard, now_ms)}, unreachable)
         new = status.on(joining)
         if new is not None and new.replica in status.learners and not self._vouched(replica, new.node):
             # A new leader may not know yet that the node has lost a replica.
@@ -209,6 +220,10 @@ class ConfigurationChanges:
             return Step(Action.WAIT, f"{self._node} is still transferring history")
         if gives_up and self._waits_for_split(replica):
             return Step(Action.WAIT, "the shard that was split off has not reported yet")
+        # The replacement of an unreachable replica restores fault tolerance, so it does not wait for an index.
+        needs_index = gives_up and leaving not in unreachable and replica.cache.indexer.has_indexes
+        if needs_index and new and new.replica in status.learners and not self.can_take_over(replica, new.node, now_ms):
+            return Step(Action.WAIT, f"{joining} has not yet confirmed that it has built its indexes")
         takes_only_vote = new is not None and step.voters == (new.replica,) != status.voters
         if new is not None and takes_only_vote and not self.can_take_over(replica, new.node, now_ms):
             return Step(Action.WAIT, f"{joining} has not yet confirmed that it can replace the only voter")
@@ -293,12 +308,15 @@ class ConfigurationChanges:
             raise StaleConfiguration(f"the latest configuration is at index {index}, not {expected_index}", index=index)
         self._handle(replica, goal, now_ms)
 
-    def _transfer(self, replica: ShardReplica, to: NodeId, now_ms: float) -> None:
+    def _transfer(self, replica: ShardReplica, to: NodeId, now_ms: float, *, is_urgent: bool = False) -> None:
         successor = replica.members.replica_on(to)
         if successor is None:
             raise InvalidRequest(f"{to} holds no replica of shard {replica.id}")
         if to != self._node and to not in self._connected:  # the attempt would block writes until it timed out
             raise Unavailable(f"{to} is unreachable from {self._node}, which leads shard {replica.id}")
+        can_wait = not (is_urgent or replica.health.no_room or replica.cache.indexer.is_build_long)
+        if can_wait and to in self.builds.builders(replica.id, now_ms):
+            raise Unavailable(f"{to} is still building the indexes of shard {replica.id}", retry_after_ms=1000)
         self._handle(replica, Transfer(successor), now_ms)
 
     def _handle(self, replica: ShardReplica, event: Event, now_ms: float) -> None:

@@ -83,6 +83,8 @@ class ReplicaSet:
         )
         self.changes.has_files = self.files.catch_up.has_all
         self.changes.can_take_over = self.files.catch_up.can_take_over
+        self.files.catch_up.note_build = self.changes.builds.note_build
+        self.files.catch_up.offer_successor = self.changes.offer_successor
 
         # Custody of the data that leaves service.
         self.relocator = relocator = CopyRelocator(context, files, registry, storage.copy_shard, storage.read_salvage)

@@ -1,0 +1,176 @@
+"""Tests that a replica which is building an index leads only if no other can, and that writes never wait for a build."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from chaos.bench.search.seeding import SOURCE, SPACE
+from cluster.errors import Unavailable
+from cluster.foundation.session.operations import Kind
+from cluster.node.admin.shards.incomplete import index_builds
+from cluster.node.core.placement.index_builds import KNOWN_MS
+from cluster.node.core.readiness import observe
+from cluster.node.leader_transfer import start_transfers
+from cluster.shard.faults.salvage import Salvage
+from cluster.shard.indexes.indexer import Indexer
+from cluster.shard.placement.move import Action
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch, Family
+from tests.node.core.alarm_cluster import authored
+from tests.node.core.moving import SHARD, followers, leader_of, move, replica_at, step_of
+
+pytestmark = pytest.mark.slow
+
+NOTE = {"title": "a", "text": "one", "members": []}
+ROUND_MS = 1_300
+"""Enough for a build to count as long, and for a housekeeping round."""
+
+
+@pytest.fixture
+def rig(monkeypatch):
+    """A cluster with one indexed note. The builds on the nodes in `held` do not finish."""
+    world, client = authored(SPACE, SOURCE.read_text(), nodes=4, shards=1)
+    client.result(Kind.CREATE, "a", payload=NOTE, space=SPACE)
+    world.run(300)
+    save(world)
+    held, fill = set(), Indexer._fill
+
+    def fill_unless_held(indexer, *arguments):
+        holders = [node for node in world.holders(SHARD) if node.name in held]
+        return b"" if any(node.core.replicas[SHARD].cache.indexer is indexer for node in holders) else fill(indexer, *arguments)
+
+    def build(*names, space=SPACE):
+        held.update(names)
+        for name in names:
+            indexer = replica_at(world, name).cache.indexer
+            indexer.progress.pop(space, None)
+            indexer.require(space)
+        write()
+
+    def write():
+        began_ms = world.now_ms
+        client.result(Kind.SEND, "a", "write", {"text": "two"}, space=SPACE)
+        assert world.now_ms - began_ms < 100, "a write does not wait for a build"
+
+    monkeypatch.setattr(Indexer, "_fill", fill_unless_held)
+    return SimpleNamespace(world=world, client=client, leader=leader_of(world), held=held, build=build, write=write)
+
+
+def save(world):
+    for node in world.holders(SHARD):
+        node.core.replicas[SHARD].save_all(node.core._turn)
+    world.run(300)
+
+
+def term(world):
+    return leader_of(world).core.replicas[SHARD].raft.term
+
+
+def is_held_back(node):
+    return observe(node.core, node.world.now_ms, replicas=True).behind
+
+
+def test_leadership_stays_while_all_build_and_then_moves_once_to_the_first_that_finishes(rig):
+    world, before = rig.world, term(rig.world)
+    slow, fast = followers(world)
+    rig.build(rig.leader.name, slow, fast)
+    world.run(2 * ROUND_MS)
+    rig.write()
+    assert term(world) == before
+    assert not any(map(is_held_back, world.holders(SHARD))), "load balancers must keep sending writes"
+
+    rig.held.remove(fast)
+    world.run(2 * ROUND_MS)
+    assert (leader_of(world).name, term(world)) == (fast, before + 1)
+
+
+@pytest.mark.parametrize("reason", ["the build is short", "the others lack that index", "the others have full disks"])
+def test_a_building_leader_stays(rig, reason, monkeypatch):
+    world, before = rig.world, term(rig.world)
+    if "short" in reason:
+        monkeypatch.setattr("cluster.shard.indexes.indexer.LONG_BUILD_SLICES", 10**6)
+    rig.build(rig.leader.name, space="other" if "lack" in reason else SPACE)
+    for node in world.others(rig.leader) if "full" in reason else ():
+        node.core.disk.set_room("full", world.now_ms)
+    world.run(ROUND_MS)
+    assert term(world) == before
+
+
+async def test_a_transfer_and_a_rolling_update_wait_for_a_build(rig):
+    world, changes = rig.world, rig.leader.core.replica_set.changes
+    builder = world.nodes[followers(world)[0]]
+    rig.build(builder.name)
+    world.run(ROUND_MS)
+    with pytest.raises(Unavailable, match="still building"):
+        changes.transfer(SHARD, builder.name, world.now_ms)
+    rig.write()
+    assert is_held_back(builder)
+    assert await index_builds(builder.core) == [{"shard_id": SHARD, "documents": 1}]
+
+    rig.held.clear()
+    world.run(KNOWN_MS)
+    assert not is_held_back(builder)
+    assert await index_builds(builder.core) == []
+    changes.transfer(SHARD, builder.name, world.now_ms)
+    world.run(100)
+    assert leader_of(world) is builder
+
+
+def test_a_drain_chooses_the_voter_that_is_ready(rig):
+    builder, ready = followers(rig.world)
+    rig.build(builder)
+    rig.world.run(ROUND_MS)
+    start_transfers(rig.leader.core, frozenset(), rig.world.now_ms)
+    rig.world.run(100)
+    assert leader_of(rig.world).name == ready
+
+
+@pytest.mark.parametrize("event", ["drain", "shutdown", "full disk", "crash"])
+def test_builders_take_over_only_from_a_leader_that_cannot_go_on(rig, event):
+    world = rig.world
+    rig.build(*followers(world))
+    world.run(ROUND_MS)
+    if event == "full disk":
+        rig.leader.core.disk.set_room("full", world.now_ms)
+        world.run(10)
+    if event == "crash":
+        rig.leader.crash()
+    else:
+        start_transfers(rig.leader.core, frozenset(), world.now_ms, is_urgent=event == "shutdown")
+    world.run(20)
+    assert (leader_of(world) is rig.leader) == (event == "drain")
+
+
+@pytest.mark.parametrize("ending", ["the build finishes", "the old replica dies"])
+def test_a_move_waits_for_the_build_unless_it_is_a_repair(rig, ending):
+    world, leaving = rig.world, followers(rig.world)[0]
+    step_of(world, leaving, "n4")
+    world.run(500)
+    save(world)
+    rig.build("n4")
+    for _ in range(3):
+        world.run(250)
+        step = step_of(world, leaving, "n4")
+        assert (step.action, "indexes" in step.why) == (Action.WAIT, True), step
+
+    rig.held.clear() if "finishes" in ending else world.nodes[leaving].crash()
+    move(world, leaving, "n4", within_ms=5_000)
+
+
+def test_a_salvage_that_loses_entries_drops_the_index_that_reflects_them(rig):
+    rig.write()
+    replica, engine = rig.leader.core.replicas[SHARD], rig.leader.engine
+    (live,) = replica.cache.unsaved.values()
+    live.show()
+    replica.cache.index(live.id, live, batch := Batch())  # as before a query
+    batch.put(Family.LOG, keys.log_entry(SHARD, live.applied_through), b"corrupt")
+    engine.write(batch)
+    store = replica.cache.indexer.store(SPACE)
+    salvage = Salvage(engine, SHARD, replica.raft.configuration)
+    assert store.last_position() > salvage.last_index
+
+    salvage.write(batch := Batch())
+    engine.write(batch)
+    assert store.last_position() == 0
