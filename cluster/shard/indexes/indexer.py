@@ -200,7 +200,7 @@ class Indexer:
             else:
                 digest = b""
 
-        number, is_stale = old.number or self.store(space).take_number(batch), old.is_stale and bool(code_hash)
+        number, is_stale = old.number or self._root.take_number(batch), old.is_stale and bool(code_hash)
         return Entry(key, number, state.applied_through, code_hash, digest, parts, self._segment(document, old), is_stale)
 
     def _load_code(self, batch: Batch, space: str, code_hash: bytes) -> Program | None:
@@ -247,7 +247,7 @@ class Indexer:
 
     def note_damage(self) -> None:
         """Rebuild all indexes, because one is unreadable."""
-        self.failures += 1
+        self.failures = self._cleared + 1  # several readers may find the same corruption
         for space in (_SURVEY, *self.progress):
             self._advance(space, Progress(self._end))
 

@@ -2,7 +2,6 @@
 
 Its keys are in the WAITS family, after `keys.waits_indexes`, the space's name and a zero byte:
 
-    A                                           the last document number
     C  code:32 key                              empty: the document exists and runs this code
     E  number:5                                 the document's `Entry`
     F  position:u64 key                         the number of the document, which this log entry changed last
@@ -137,11 +136,9 @@ class IndexStore:
         """Return the input for `decode_entry`, which is empty if the document has been purged."""
         return self.get(b"E" + number)
 
-    def last_number(self, batch: Batch | None = None) -> int:
-        return int.from_bytes(self.get(b"A", batch))
-
     def take_number(self, batch: Batch) -> bytes:
-        number = (self.last_number(batch) + 1).to_bytes(NUMBER_BYTES)
+        """Return a new document number. All spaces share the counter, so that one without documents has no keys."""
+        number = (int.from_bytes(self.get(b"A", batch)) + 1).to_bytes(NUMBER_BYTES)
         self.put(batch, b"A", number)
         return number
 

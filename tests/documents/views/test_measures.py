@@ -63,7 +63,7 @@ def test_incremental_and_merged_results_equal_a_recount(seed):
 
     for key in contents[0]:
         shards[0].show(key, None)
-    assert shards[0].kinds_of_keys() == {b"A"}, "only the last document number remains"
+    assert shards[0].kinds_of_keys() == set()
 
 
 def test_sums_of_decimals_have_the_zeros_that_python_gives_them():

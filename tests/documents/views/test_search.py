@@ -129,7 +129,7 @@ def test_every_page_equals_the_model_while_documents_change(step_cost, at_once, 
             query["after"], last = page["next"], expected and expected[-1]
     for key in shard.entries:
         shard.show(key, None)
-    assert shard.kinds_of_keys() == {b"A"}, "only the last document number remains"
+    assert shard.kinds_of_keys() == set()
 
 
 @pytest.mark.parametrize("index", ["mine", "plain"])

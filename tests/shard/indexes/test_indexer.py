@@ -62,7 +62,7 @@ def corrupt(node, kind):
 
 @pytest.mark.parametrize(
     ("kind", "finder"),
-    [*((each, "query") for each in "EFGNT"), *((each, "write") for each in "AEGKN"), ("progress", "restart")],
+    [*((each, "query") for each in "EFGNT"), *((each, "write") for each in "EGKN"), ("progress", "restart")],
 )
 def test_a_corrupt_index_is_rebuilt(kind, finder):
     world, client = indexed()

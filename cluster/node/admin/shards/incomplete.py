@@ -64,6 +64,6 @@ async def index_builds(core: NodeCore) -> list[Row]:
     async for replica in in_pieces(list(core.replicas.values())):
         if spaces := replica.cache.indexer.building:
             with suppress(StorageDamaged):  # the build reads the same value, and starts over
-                documents = sum(replica.cache.indexer.store(space).last_number() for space in spaces)
+                documents = sum(replica.cache.indexer.store(space).census(replica.shard.end).codes.total() for space in spaces)
                 rows.append({"shard_id": replica.id, "documents": documents})
     return rows
