@@ -62,6 +62,7 @@ What clients see:
     tallies.py               increments of tallies
     balances.py              the steps that spaces are charged
     aggregates.py            aggregates and indexes over a space
+    indexes.py               the stored index of each replica equals one rebuilt from its checkpoints
     live_pages.py            watches of aggregates and index pages
     newcomers.py             new clients can write
     trust.py                 rotated secrets reach all members, but not a stolen node

@@ -102,7 +102,7 @@ class Aggregates(WorkloadChecker):
         for name in sorted(self.names):
             if cache.owns(*name) and name[1] not in state.changed:
                 entry = cache.indexer.store(SPACE).entry(name[1])
-                expected = _contribution_of(cache.peek(*name) or cache._load(DocumentId(*name)))
+                expected = _contribution_of(cache.peek(*name) or cache._load(DocumentId(*name)), replica)
                 if entry.parts.get(AGGREGATE) != expected and entry.code_hash not in progress.lacking:
                     what = f"the leader of shard {replica.id} serves {entry} at index {replica.applied}"
                     raise Violation("aggregates", f"{what}, but {name[1]} contributes {expected}")
@@ -191,10 +191,11 @@ def finds(index: str, principal: str, score: dict[str, Any]) -> bool:
     return index == "Scores.ranked" or score["owner"] == principal
 
 
-def _contribution_of(live: LiveDocument) -> Contribution | None:
+def _contribution_of(live: LiveDocument, replica: ShardReplica) -> Contribution | None:
     """Derive what a document contributes from its current state."""
     exports = None if live.instance is None else live.instance.exports
     shown = live.shown if exports is None else exports.shown()
-    if not shown or live.program is None:
+    if not shown:
         return None
-    return live.program.aggregates[AGGREGATE].contribution(live.id.key, canonical_json.decode(shown))
+    program = live.program or replica.services.programs.get(live.code_hash)  # a cold document has none
+    return program.aggregates[AGGREGATE].contribution(live.id.key, canonical_json.decode(shown))

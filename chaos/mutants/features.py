@@ -19,9 +19,12 @@ from cluster.documents.runtime import Emission, ItemId
 from cluster.node.core.clients.partial_results import PartialResults
 from cluster.node.core.clients.tallies import _Sum
 from cluster.shard.apply.events import EventBuffer
+from cluster.shard.indexes.indexer import Indexer
+from cluster.shard.indexes.store import IndexStore
 from cluster.shard.model.deduplication import DedupTable, Verdict
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.outbox_queries import Fence
+from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals.expiry import Expiry
 from cluster.shard.reads.changes import Feed
 from cluster.workers.ledger import Entry
@@ -140,3 +143,25 @@ def row_copied(patch: Patch) -> None:
 @mutant("a feed's cursor stays valid when a deployment changes which documents are withheld", only("score"), checker="feeds")
 def cursor_ignores_masking(patch: Patch) -> None:
     patch.set(Feed, "basis", lambda feed, timeline, census, lacking: timeline)
+
+
+@mutant("an index keeps the words and rows that a document no longer has", only("score"), checker="indexes")
+def old_postings_kept(patch: Patch) -> None:
+    def change(store: IndexStore, batch: Any, start: bytes, old: set[bytes], new: set[bytes], end: bytes) -> None:
+        original(store, batch, start, old & new, new, end)
+
+    original = patch.set(IndexStore, "_change_keys", change)
+
+
+@mutant("a follower does not update the entries in its index", only("score"), checker="indexes")
+def only_leaders_index(patch: Patch) -> None:
+    def index(cache: DocumentCache, document: Any, live: Any, batch: Any) -> None:
+        if cache.totals is not None or document.space not in cache.indexer.progress:
+            original(cache, document, live, batch)
+
+    original = patch.set(DocumentCache, "index", index)
+
+
+@mutant("a shard's totals include the documents that a split has moved", only("score", "splits_ms"), checker="indexes")
+def moved_documents_counted(patch: Patch) -> None:
+    patch.set(Indexer, "_segment", lambda indexer, document, old: old.segment)

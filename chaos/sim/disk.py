@@ -18,6 +18,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator
 
+from chaos.checkers.indexes import is_index_key
 from chaos.checkers.violation import Violation
 from cluster.errors import StorageDamaged, StorageError
 from cluster.shard.storage import wal_recovery
@@ -32,16 +33,18 @@ class Disk(MemoryEngine):
 
     seen: called with each batch before it is written.
     rotten: the original value of each corrupted key.
+    rotten_indexes: the original of each corrupted index value. Unlike `rotten`, these excuse no failure.
     torn: why the disk cannot be opened; empty if it can.
     unreadable: a key in a corrupt block, at which every scan fails.
     """
 
-    __slots__ = ("_durable_before", "_log_damaged", "_reads_fail", "rotten", "seen", "torn", "unreadable")
+    __slots__ = ("_durable_before", "_log_damaged", "_reads_fail", "rotten", "rotten_indexes", "seen", "torn", "unreadable")
 
     def __init__(self, seen: OnWrite) -> None:
         super().__init__()
         self.seen = seen
         self.rotten: dict[tuple[Family, bytes], bytes] = {}
+        self.rotten_indexes: dict[bytes, bytes] = {}
         self.torn = ""
         self.unreadable: tuple[Family, bytes] | None = None
         self._reads_fail: frozenset[Family] = frozenset()
@@ -113,6 +116,12 @@ class Disk(MemoryEngine):
         self.corrupt(family, key, bytes(value))
         return key
 
+    def corrupt_indexes(self, share: float, place: random.Random) -> None:
+        """Flip one bit in each of a share of the values in the indexes of aggregates."""
+        for key in filter(is_index_key, self.keys(Family.WAITS)):
+            if place.random() < share and self.flip_bit(Family.WAITS, place, [key]):
+                self.rotten_indexes[self._tables[Family.WAITS].values[key]] = self.rotten.pop((Family.WAITS, key))
+
     def misdirect(self, family: Family, place: random.Random) -> bytes | None:
         """Simulate a misdirected write: copy one value over another. Returns the overwritten key, or None if nothing changed.
 
@@ -143,6 +152,7 @@ class Disk(MemoryEngine):
         """A copy of this disk's current contents."""
         found = Disk(self.seen)
         found.rotten, found.torn = dict(self.rotten), self.torn
+        found.rotten_indexes = dict(self.rotten_indexes)
         for family, table in self._tables.items():
             found._tables[family].keys, found._tables[family].values = list(table.keys), dict(table.values)
         return found
@@ -167,6 +177,7 @@ class Disk(MemoryEngine):
         """
         found = Disk(self.seen)
         found.rotten, found.torn = self.rotten, self.torn
+        found.rotten_indexes = self.rotten_indexes
         if power_cut:
             self._judge_log(found, keep)
         found._tables = self.crash(keep)._tables

@@ -421,3 +421,15 @@ def with_file_rot(drawn: tuple[Fault, ...], streams: Streams, names: list[NodeId
     victim = next((fault.node for fault in drawn if isinstance(fault, COSTLY)), source.choice(names))
     times = [round(source.uniform(300, SAFETY_MS)) for _flip in range(source.randint(2, 10))]
     return tuple(sorted((*drawn, *[faults.FileRot(at_ms, at_ms, victim) for at_ms in times]), key=lambda fault: fault.start_ms))
+
+
+def with_index_rot(drawn: tuple[Fault, ...], streams: Streams, names: list[NodeId]) -> tuple[Fault, ...]:
+    """Corrupt the indexes of some nodes, once each. Some of them restart, and crash again while they rebuild."""
+    source, found = streams.named("faults/index_rot"), list(drawn)
+    for name in source.sample(names, min(len(names), source.choice((0, 1, 1, 3)))):
+        at_ms = round(source.uniform(300, SAFETY_MS - 300))
+        found.append(faults.IndexRot(at_ms, at_ms, name, source.choice((0.05, 0.3, 1.0))))
+        if source.random() < 0.5:
+            found.append(faults.Crash(at_ms + 1, at_ms + 100, name, "anywhere", 1.0, False))
+            found.append(faults.Crash(at_ms + source.randint(102, 110), at_ms + 200, name, "written", source.random(), False))
+    return tuple(sorted(found, key=lambda fault: fault.start_ms))

@@ -52,9 +52,9 @@ class FinalPhase:
         self._world.operate(channel, Kind.SEND, msgspec.json.encode(request), replies.append)
         self._succeeded(channel, replies)
 
-    def _ask(self, kind: Kind, key: str, payload: bytes, channel: str = "") -> Reply:
+    def _ask(self, kind: Kind, key: str, payload: bytes, channel: str = "", space: str = "") -> Reply:
         replies: list[Reply] = []
-        operation = Operation(0, kind, self._space, key, "eraser@sim", channel, payload, self._source.randbytes(16))
+        operation = Operation(0, kind, space or self._space, key, "eraser@sim", channel, payload, self._source.randbytes(16))
         UnaryCall(self._world, self._source, operation, replies.append).start()
         return self._succeeded(f"{kind.name} of {key}", replies)
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from chaos.checkers import aggregates
 from chaos.checkers.purges import check_pinned, check_reused, remains
 from chaos.sim.clients import UnaryCall
 from chaos.sim.final_phase import FinalPhase
@@ -22,6 +23,8 @@ SHARE: Final = 0.4
 """Share of the seeds with erasures that end with this phase."""
 SPACE: Final = "counter"
 KEYS: Final = ("purged0", "purged1", "purged2")
+INDEXED: Final = "purged-score"
+"""The key and the exported name of a document that is in an index."""
 KEPT_MS: Final = 3_000.0
 """How long tombstones are kept in this phase. It must outlast the retries of a call."""
 
@@ -52,12 +55,14 @@ class Purges(FinalPhase):
         before = [self._ask(Kind.CREATE, key, b"{}") for key in KEYS]
         for key in KEYS:
             self._ask(Kind.ERASE, key, b'{"reason":"on request"}')
+        if aggregates.SPACE in world.spaces:
+            self._erase_indexed()
         world.tombstones_kept_ms = KEPT_MS
         for node in world.running():
             node.kill(1.0)
             node.restart()
         self._crash(2 * KEPT_MS)
-        self._await(lambda: remains(world, [f"{SPACE}\0{key}" for key in KEYS]))
+        self._await(lambda: remains(world, [INDEXED, *[f"{SPACE}\0{key}" for key in KEYS]]))
         for key, first in zip(KEYS, before, strict=True):
             again = self._ask(Kind.CREATE, key, b"{}")
             check_reused(key, first, again)
@@ -69,6 +74,12 @@ class Purges(FinalPhase):
                 self._crash(20.0)
         self._await(lambda: remains(world, [f"{space}\0" for space in spaces]))
         world.marks["spaces_deleted"] += 1
+
+    def _erase_indexed(self) -> None:
+        self._ask(Kind.CREATE, INDEXED, b'{"name":"%b"}' % INDEXED.encode(), space=aggregates.SPACE)
+        self._ask(Kind.SEND, INDEXED, b'{"number":2}', "put", aggregates.SPACE)
+        self._ask(Kind.QUERY, "", b"", aggregates.AGGREGATE, aggregates.SPACE)
+        self._ask(Kind.ERASE, INDEXED, b'{"reason":"on request"}', space=aggregates.SPACE)
 
     def _send_pinned(self, key: str, epoch: int) -> Reply:
         replies: list[Reply] = []

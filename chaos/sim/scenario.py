@@ -45,7 +45,7 @@ from chaos.sim.days import (
     shifted,
     steady_work,
 )
-from chaos.sim.fault_plan import Theme, draw_faults, with_file_rot
+from chaos.sim.fault_plan import Theme, draw_faults, with_file_rot, with_index_rot
 from chaos.sim.faulty_leader import SEEN_BY_RAFT, LeaderFault
 from chaos.sim.gateway_partition import GATEWAY_PARTITION
 from chaos.sim.old_code import SHORT_TIMELINES
@@ -422,6 +422,8 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
         if operator_edits:  # the operator expects an exact position, which an upgrade would advance
             used = {name for name in used if name[0] != CLOCK}
         scenario = replace(_with_greed(scenario, streams), rollouts=draw_rollouts(streams, used))
+    if any(work.space == "score" for work in scenario.work):
+        scenario = replace(scenario, faults=with_index_rot(scenario.faults, streams, names))
     if scenario.uploads:
         scenario = replace(scenario, faults=with_file_rot(scenario.faults, streams, names))
     crowd = draw_crowd(streams) if theme is not Theme.LEASES else None

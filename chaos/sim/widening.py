@@ -28,7 +28,7 @@ IDLE_MS = 1_500.0
 
 
 def wider(bundle: bytes) -> bytes:
-    """The same bundle with another export and one more measure, so that the aggregate withholds documents that run other code."""
+    """The same bundle with another export and one more measure, so that the aggregate withholds documents on other code."""
     return edited(bundle, lambda source: source.replace(b"given", b"given_anew") + b'    most = measure.max("number")\n')
 
 

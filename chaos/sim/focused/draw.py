@@ -20,10 +20,11 @@ from chaos.sim.aimed.mechanisms import always, erasure, retention, split, upload
 from chaos.sim.aimed.world import RARE_SCANS
 from chaos.sim.buggify import SITES, early_housekeeping
 from chaos.sim.disasters.draw import draw_custody
+from chaos.sim.fault_plan import with_index_rot
 from chaos.sim.focused.tracks import TRACKS, outages, spans
 from chaos.sim.operator import OperatorTask
 from chaos.sim.randomness import Streams
-from chaos.sim.scenario import Limits, Scenario, draw_limits, resized
+from chaos.sim.scenario import Limits, Scenario, draw_limits, node_names, resized
 from chaos.sim.store import draw_archive
 from cluster.foundation.session.operations import Kind
 
@@ -94,6 +95,8 @@ def draw_focused(seed: int) -> Scenario:
         scenario = add(scenario, streams.named(f"focus/{add.__name__}"))
     tracks = [track for track, share in TRACKS.items() if source.random() < share] or [outages]
     drawn = [fault for track in tracks for fault in track(scenario, streams.named(f"focus/{track.__name__}"))]
+    if feature == "aggregates":
+        drawn += with_index_rot((), streams, node_names(scenario.nodes))
     sites = [list(SITES)[seed % len(SITES)], source.choice(list(SITES))]
     if move in mechanisms:  # a node examines its retired copies only once a second
         sites.append(early_housekeeping.__name__)
