@@ -7,13 +7,14 @@ from typing import Any
 from chaos.mutants.mutant import Patch, collector
 from cluster.documents.declaration import link_uses
 from cluster.documents.execution import instance
+from cluster.shard.indexes.indexer import Indexer
+from cluster.shard.indexes.store import IndexStore
 from cluster.shard.model.link_freshness import LinkFreshness
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals import batcher
 from cluster.shard.proposals.links import Links
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.subscribers import Subscribers
-from cluster.shard.reads.totals import Totals
 
 MUTANTS, mutant = collector()
 
@@ -73,17 +74,12 @@ def stale_link_keeps_its_watches(patch: Patch) -> None:
 
 @mutant("the links of an index are not followed while documents are idle", case="linked index/query/healthy/evicted")
 def idle_index_keeps_its_readers(patch: Patch) -> None:
-    def begin(totals: Totals, space: Any, follow: str = "") -> Any:
-        count = original(totals, space, follow)
-        count.links = frozenset()
-        return count
-
-    original = patch.set(Totals, "_begin", begin)
+    patch.set(IndexStore, "differing", lambda store, link, digest: iter([]))
 
 
 @mutant("an index lists a document whose link is stale", case="linked index/query/frozen/in memory")
 def stale_document_stays_listed(patch: Patch) -> None:
-    patch.set(Totals, "_toggle_stale", lambda totals, space, count, key: None)
+    patch.set(Indexer, "amend", lambda indexer, batch, document, is_stale=None: None)
 
 
 @mutant("an export is computed from links that are not confirmed", case="linked export/new link/healthy/evicted")

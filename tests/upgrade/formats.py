@@ -167,6 +167,7 @@ _SINCE_7: Mapping[str, str] = {
         "0.7.0: older releases ignore it or omit it; one call then answers for the whole shard",
     ),
     "HistoryPull.documents": "0.7.0: older releases ignore it, and read the history of every document",
+    "Update.shared": "0.7.0: older releases omit it; each document that links to them then has its own watch",
     "Introduction.claim": "0.7.0: older releases ignore it, and do not detect a second cluster",
     "Introduction.probe": "0.7.0: older releases see a request to start, which changes nothing",
 }

@@ -64,6 +64,7 @@ class Update(Struct, frozen=True):
     present: whether the source exports a value.
     doubt: set if the value may rest on a stale link (`cluster.shard.model.link_freshness`). Applying the update ignores it.
     overdraws: whether the update may use `SPARE_BYTES`. Leaders set it from log version 5 on.
+    shared: whether all documents of the subscriber's space receive this value. Set only on request, and never logged.
     """
 
     link: str
@@ -74,6 +75,7 @@ class Update(Struct, frozen=True):
     value: Raw = Raw(b"null")
     doubt: int | UnsetType = UNSET
     overdraws: bool | UnsetType = UNSET
+    shared: bool | UnsetType = UNSET
 
     @property
     def key(self) -> str:
@@ -130,6 +132,11 @@ class DocumentLinks:
         """See runtime.Links."""
         received = self._received.get(source)
         return received is not None and bool(received.value)
+
+    def counted(self) -> dict[str, bytes]:
+        """See runtime.Links. The stored copies stand in for keys whose computation was aborted."""
+        sources = sorted(each for each in self.wanted or self._received if each.partition("/")[0] in self.uses.counted)
+        return {each: b"" if (held := self._received.get(each)) is None else held.value for each in sources}
 
     def misfit(self, source: str) -> str:
         """Explain to operators why the document cannot decode the latest value from a source. Empty if it can."""
@@ -197,7 +204,7 @@ class DocumentLinks:
         except NotArmed:
             return False
         held = self._received.get(update.link)
-        return held is None or held.value != _value_of(update)
+        return held is None or held.value != value_of(update)
 
     def unlinked(self) -> list[str]:
         """Return the sources that have a value but are no longer linked. Call this only between commands. Raises Runaway."""
@@ -216,7 +223,7 @@ class DocumentLinks:
 
         The number of stored values never grows beyond the number of linked sources.
         """
-        received, value = self._received, _value_of(update)
+        received, value = self._received, value_of(update)
         charge(4)
         charge_items(len(value))
         if update.link not in received and len(received) >= len(self._wanted):
@@ -226,5 +233,6 @@ class DocumentLinks:
         received.put(update.link, Received(value, update.epoch, update.index, index))
 
 
-def _value_of(update: Update) -> bytes:
+def value_of(update: Update) -> bytes:
+    """Return the copy that an update leaves."""
     return bytes(update.value) if update.present else b""

@@ -27,6 +27,7 @@ from cluster.shard.indexes.store import NO_ENTRY, Entry, IndexDamaged, IndexStor
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument, decode_record
+from cluster.shard.model.link_freshness import EMPTY_COPY, digest_of
 from cluster.shard.storage import keys
 from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch, Family
@@ -192,16 +193,19 @@ class Indexer:
         code_hash = state.code_hash if state.alive or state.pack else b""
         digest = blake2b(code_hash + (state.shown or b""), digest_size=16).digest()
         parts = old.parts if digest == old.digest else {}
-        if state.shown and digest != old.digest:
+        links = None
+        if state.shown and (digest != old.digest or old.chain):
             program = state.program if isinstance(state, LiveDocument) else None
             if program := program or self._load_code(batch, space, code_hash):
                 exports = canonical_json.decode(state.shown)
                 parts = {name: part for name, each in program.aggregates.items() if (part := each.contribution(key, exports))}
+                links = _links_of(document, state, program, old) if program.link_uses.counted else None
             else:
-                digest = b""
+                digest, parts = b"", {}
 
         number, is_stale = old.number or self._root.take_number(batch), old.is_stale and bool(code_hash)
-        return Entry(key, number, state.applied_through, code_hash, digest, parts, self._segment(document, old), is_stale)
+        entry = Entry(key, number, state.applied_through, code_hash, digest, parts, self._segment(document, old), is_stale)
+        return entry if links is None else replace(entry, links=links, chain=state.chain)
 
     def _load_code(self, batch: Batch, space: str, code_hash: bytes) -> Program | None:
         """Return a program, or record that the index lacks it."""
@@ -311,3 +315,15 @@ class Indexer:
                 if budget.is_spent:
                     return name
         return None
+
+
+def _links_of(document: DocumentId, state: LiveDocument | DocumentCheckpoint, program: Program, old: Entry) -> dict[str, bytes]:
+    """Return `Entry.links`. Only the key functions run, within their step budgets."""
+    if state.pack and (old.chain, old.code_hash) == (state.chain, state.code_hash):
+        return old.links
+    with suppress(StorageDamaged, AssertionError):  # a use of that checkpoint reports the corruption
+        if isinstance(state, DocumentCheckpoint) and state.runs:
+            state = LiveDocument.load(document, msgspec.msgpack.encode(state), program)
+    if isinstance(state, LiveDocument) and state.instance is not None and state.instance.links is not None:
+        return {link: digest_of(value) for link, value in state.instance.links.counted().items()}
+    return dict.fromkeys(sorted(program.link_uses.counted), EMPTY_COPY)

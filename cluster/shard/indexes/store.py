@@ -7,6 +7,7 @@ Its keys are in the WAITS family, after `keys.waits_indexes`, the space's name a
     F  position:u64 key                         the number of the document, which this log entry changed last
     G  segment:u32 outline:8 measure:6 name     the amounts of a group
     K  key                                      the document's number
+    L  source 0x00 digest:16 key                empty: the document's exports can read this copy of a link
     N  segment:u32 "c" code:32                  the number of documents that run this code
     N  segment:u32 "o" outline                  the sums of the contributions with this outline
     P  index:6 term 0x0a number:5               empty: the document has this word or tag (a posting)
@@ -67,6 +68,8 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
     parts: its contribution to each aggregate, unless that export has failed.
     segment: a lower bound of its key hash. Totals are stored per segment, so those of the other half vanish in a split.
     is_stale: whether the leader withholds it because of a stale link.
+    links: the digest of each copy that its exports can read. Without a cold document's state, only the prefixes are known.
+    chain: the document's hash chain, if its exports can read links. It shows whether `links` still hold for a stub.
     """
 
     key: str = ""
@@ -77,6 +80,8 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
     parts: dict[str, Contribution] = {}
     segment: int = 0
     is_stale: bool = False
+    links: dict[str, bytes] = {}
+    chain: bytes = b""
 
     @property
     def listings(self) -> dict[str, Listing]:
@@ -203,6 +208,22 @@ class IndexStore:
         """Yield the keys of the documents whose entries are marked as stale."""
         return (name.decode() for names in self._chunks(b"S", SCAN_PAIRS) for name in names)
 
+    def sources(self) -> Iterator[str]:
+        """Yield the distinct sources of the entries' links, with one seek for each."""
+        link = b""
+        while names := next(self._chunks(b"L", 1, link + b"\1"), None):
+            link = names[0].partition(b"\0")[0]
+            yield link.decode()
+
+    def has_source(self, link: str) -> bool:
+        return any(self._chunks(b"L", 1, link.encode(), link.encode() + b"\1"))
+
+    def differing(self, link: str, digest: bytes) -> Iterator[str]:
+        """Yield the keys of the documents whose copy of a source has another digest."""
+        for low, high in (b"", digest), (digest and digest + b"\xff", b"\xff" * 17):
+            for names in self._chunks(b"L%b\0" % link.encode(), SCAN_PAIRS, low, high):
+                yield from (name[16:].decode() for name in names)
+
     def last_position(self) -> int:
         return next((int.from_bytes(name[:8]) for name, _ in self.scan(b"F", limit=1, reverse=True)), 0)
 
@@ -288,6 +309,8 @@ def _values_of(entry: Entry) -> dict[bytes, bytes]:
     values = {b"K" + key: entry.number, b"F" + entry.position.to_bytes(8) + key: entry.number}
     if entry.code_hash:
         values[b"C" + entry.code_hash + key] = b""
+    for link, digest in entry.links.items():
+        values[b"L%b\0%b%b" % (link.encode(), digest, key)] = b""
     if entry.is_stale:
         return values | {b"S" + key: b""}
     for part in entry.parts.values():

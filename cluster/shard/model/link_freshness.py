@@ -16,6 +16,7 @@ import math
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from hashlib import blake2b
 from typing import Final
 
 from cluster.documents.runtime import CONNECT_CHANNEL, DELETE_CHANNEL, DELIVER_CHANNEL, HTTP_CHANNEL, LinkUses
@@ -30,6 +31,9 @@ DOUBT_MAX: Final = 8
 """The longest chain of links through which a stale copy is detected."""
 CHANGES_AT_ONCE: Final = 1_024
 """The number of links or documents handled in one step. The loss of one node can affect all links of a shard."""
+SHARED: Final = "\0"
+"""With a link appended, the key under which a space's shared watch is followed (`cluster.shard.reads.counted_links`)."""
+EMPTY_COPY: Final = bytes(16)
 _CHANNELS: Final[dict[int, str]] = {Kind.DELETE: DELETE_CHANNEL, Kind.DELIVER: DELIVER_CHANNEL}
 """The channel of each kind of command that does not name one."""
 
@@ -209,6 +213,11 @@ def links_read_by(operation: Operation, uses: LinkUses) -> frozenset[str]:
     if operation.kind == Kind.READ and operation.channel != HTTP_CHANNEL:
         return uses.view
     return uses.of_request(_CHANNELS.get(operation.kind, operation.channel), operation.payload)
+
+
+def digest_of(value: bytes) -> bytes:
+    """Return the digest of a copy."""
+    return blake2b(value, digest_size=len(EMPTY_COPY)).digest() if value else EMPTY_COPY
 
 
 def has_links(live: LiveDocument) -> bool:

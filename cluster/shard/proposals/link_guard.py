@@ -17,7 +17,7 @@ from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Operation
 from cluster.ids import Name
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
-from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, Freshness, has_links, stale_link
+from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, SHARED, Freshness, has_links, stale_link
 from cluster.shard.persistence.cache import DocumentCache, DocumentCold
 from cluster.shard.proposals.leader_task import LeaderTask, Occasion
 from cluster.shard.proposals.links import LATER_MS, OPENED_AT_ONCE, Links
@@ -131,7 +131,10 @@ class LinkGuard(LeaderTask):
     def _is_needed(self, name: Name) -> bool:
         """Return whether an operation, an ask, another document or an aggregate may depend on a document's links."""
         totals, subscribers = self._cache.totals, self._fanout.subscribers
-        counted = totals is not None and bool(totals.counted_links(name[0]))
+        links = None if totals is None else totals.counted_links(name[0])
+        if name[1].startswith(SHARED):
+            return links is not None and name[1].removeprefix(SHARED) in links.sources
+        counted = links is not None and name[1] in links.followed
         waits = name in self.waiting or name in self._freshness.asking
         return counted or waits or (subscribers is not None and subscribers.depends_on_links(name))
 
@@ -139,6 +142,9 @@ class LinkGuard(LeaderTask):
         """Start following a document's links, loading it if necessary."""
         self._freshness.changed[name] = None
         if self._freshness.follows(name):
+            return
+        if name[1].startswith(SHARED):
+            self._leader_tasks.get(Links).share(name)
             return
         self._absent.add(name)
         try:
@@ -162,18 +168,19 @@ class LinkGuard(LeaderTask):
         subscribers = self._fanout.subscribers
         if subscribers is not None and subscribers.depends_on_links(name):
             subscribers.changed(name)
-        totals = self._cache.totals
-        if totals is None or not (prefixes := totals.counted_links(name[0])):
+
+        totals, key = self._cache.totals, name[1]
+        if totals is None or (counted := totals.counted_links(name[0])) is None or not counted.sources:
             return
-        if freshness.follows(name):
-            totals.links_changed(name, freshness.of(name, prefixes))
-        elif name in self._unloaded:
-            totals.links_changed(name, Freshness.STALE)
-        elif name in self._absent or (live is not None and not has_links(live)):
-            totals.links_changed(name, Freshness.CURRENT)
-        else:
-            freshness.requested[name] = None
-            totals.links_changed(name, Freshness.CONFIRMING)
+        if key in counted.followed:
+            is_unlinked = name in self._absent or (live is not None and not has_links(live))
+            state = Freshness.CURRENT if is_unlinked and not freshness.follows(name) else Freshness.CONFIRMING
+            counted.followed[key] = Freshness.STALE if name in self._unloaded else state
+        if (link := key.removeprefix(SHARED)) == key:
+            counted.note_document(key, totals.last_change)
+        elif freshness.follows(name):
+            state = freshness.of(name, frozenset([link.partition("/")[0]]))
+            counted.note_source(link, state, self._leader_tasks.get(Links).shared_digest(name), totals.last_change)
 
 
 def await_links(replica: ShardReplica, unconfirmed: list[Waiting], turn: ReadyBuilder) -> None:
