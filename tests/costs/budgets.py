@@ -31,6 +31,7 @@ BUDGETS = {
     "shard.purging": {"AT_ONCE": ROWS, "BYTES_AT_ONCE": BYTES},
     "shard.reads.reader": {"LIST_BYTES_MAX": 6 * BYTES},
     "shard.reads.totals": {"CHANGED_AT_ONCE": ROWS},
+    "shard.reads.counted_links": {"AT_ONCE": ROWS // 4},
     "shard.reads.changes": {"PAGE_BYTES": BYTES},
     "shard.reads.index_pages": {"ROWS_AT_ONCE": ROWS, "POSTINGS_AT_ONCE": ROWS},
     "shard.reads.outdated": {"UPGRADED_AT_ONCE": 4 * ROWS},

@@ -99,6 +99,15 @@ class Notes(Aggregate, source=Note.summary):
     gate = anyone
     every = measure.index(words="text")
 """
+COUNTED = f"""{MIRROR}
+    @read.export
+    def seen(self) -> int:
+        return self.source.get(-1)
+
+class Mirrors(Aggregate, source=Mirror.seen):
+    gate = anyone
+    mirrors = measure.count()
+"""
 ROOM = f"""{HEAD}
 class Room(Document, delete_after=timedelta(seconds=10)):
     gate = anyone

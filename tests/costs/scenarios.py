@@ -12,7 +12,7 @@ from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.files import PART_BYTES
 from tests.costs.budgets import BYTES
 from tests.costs.contents import (
-    ALARM_DAYS,
+    ALARM_DAYS, COUNTED,
     DAY_MS,
     ITEM,
     LISTENER,
@@ -297,6 +297,16 @@ def build_index(world):
     with world.measured():
         world.restart()
         assert len(query(world)["rows"]) == PAGE
+
+
+def query_linked(world):
+    deploy(world, "counted", COUNTED, "Mirror")
+    create(world, "link", world.size.links, "counted")
+    world.settle()
+    world.restart()
+    with world.measured():
+        found = request(world, Kind.QUERY, "", "Mirrors", b"", space="counted")
+    assert found["value"] == {"mirrors": world.size.links}
 
 
 def follow_feed(world):

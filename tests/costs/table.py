@@ -83,6 +83,7 @@ TABLE = [
     Row("backlog of alarms", result("alarms"), scenarios.ring_all_alarms),
     Row("backlog of timeouts", result("alarms", "asks"), scenarios.time_out_all_asks),
     Row("change of a linked source", result("links"), scenarios.notify_listeners),
+    Row("first query of a linked export", CONSTANT, scenarios.query_linked),
     Row("first use of a link", CONSTANT, scenarios.read_link, (LinkGuard,)),
     Row("first message between documents", CONSTANT, scenarios.send_between_documents, (OutboxRelay,)),
     Row("first connection", CONSTANT, scenarios.connect, (Connections,)),

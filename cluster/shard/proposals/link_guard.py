@@ -180,7 +180,7 @@ class LinkGuard(LeaderTask):
             counted.note_document(key, totals.last_change)
         elif freshness.follows(name):
             state = freshness.of(name, frozenset([link.partition("/")[0]]))
-            counted.note_source(link, state, self._leader_tasks.get(Links).shared_digest(name), totals.last_change)
+            counted.note_source(link, state, self._leader_tasks.get(Links).shared[name], totals.last_change)
 
 
 def await_links(replica: ShardReplica, unconfirmed: list[Waiting], turn: ReadyBuilder) -> None:
