@@ -112,7 +112,7 @@ class Aggregates(WorkloadChecker):
 
     def asked(self, call: Call) -> None:
         """Record the acknowledged writes that the result of a new query must reflect."""
-        if call.kind is not Kind.QUERY:
+        if call.kind is not Kind.QUERY or call.name[0] != SPACE:
             return
         calls = [other for other in self.world.history.calls if other.name[0] == SPACE]
         doubtful = {other.name for other in calls if other.kind is Kind.DELETE}
@@ -125,7 +125,7 @@ class Aggregates(WorkloadChecker):
         self._divided[call.number] = self.world.marks["shards_divided"]
 
     def answered(self, call: Call) -> None:
-        if call.kind is not Kind.QUERY or call.payload or not call.ok:
+        if call.kind is not Kind.QUERY or call.name[0] != SPACE or call.payload or not call.ok:
             return
         assert call.reply is not None
         counted = msgspec.json.decode(call.reply.payload, type=Counted)

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 SPACE = "mirror"
 ECHO = "echo"
 """The space whose documents have a link handler for a mirror. No client watches them."""
+IDLE = "idle"
+"""The key prefix of the mirrors that no client watches. Queries of the aggregate must bring them up to date."""
 SPINS = "spin"
 """The key prefix of the documents in the cycle that never converges."""
 UPDATES_PER_BEGINNING_MAX = 20
@@ -151,12 +153,13 @@ class Links(WorkloadChecker):
         self._newest[link] = max((newest_at, newest), (at, place))
 
     def watch(self) -> None:
-        """Watch every mirror, so that it stays in memory and is up to date at the end of the run."""
+        """Watch every mirror that is not idle, so that it stays in memory and is up to date at the end of the run."""
         for name in [name for name in self._names if name[0] == SPACE]:
             self._watch(name)
 
     def _watch(self, name: Name) -> None:
-        self.world.clients[0].perform(ScheduledOperation(self.world.now_ms, 0, Kind.WATCH, *name))
+        if not name[1].startswith(IDLE):
+            self.world.clients[0].perform(ScheduledOperation(self.world.now_ms, 0, Kind.WATCH, *name))
 
     def behind(self) -> list[str]:
         """Documents whose linked values are stale. Also watches the mirrors that were created since `watch`."""
@@ -175,6 +178,9 @@ class Links(WorkloadChecker):
                         f"{'/'.join(name)} has {_received(live).get(link)} as its copy of {link}, "
                         f"but the source exports {shows!r}"
                     )
+        if late and any(key.startswith(IDLE) for _, key in living):
+            self.world.marks["links_left_to_queries"] += any(each.startswith(f"{SPACE}/{IDLE}") for each in late)
+            self.world.clients[0].perform(ScheduledOperation(self.world.now_ms, 0, Kind.QUERY, SPACE, "", "Mirrors", unary=True))
         return late
 
     def _pauses(self, source: Name, value: bytes | None) -> bool:

@@ -1,6 +1,6 @@
 """Documents with links. Mirrors link to each other: in chains, diamonds and rings. Echoes link to a mirror."""
 
-from cluster import Command, Document, Record, anyone, field, link, links, on, read
+from cluster import Aggregate, Command, Document, Record, anyone, field, link, links, measure, on, read
 
 
 class Shown(Record):
@@ -44,6 +44,11 @@ class Mirror(Document, version=1):
     @on.delete
     def close(self, ctx: Command) -> bool:
         return True
+
+
+class Mirrors(Aggregate, source=Mirror.shown):
+    gate = anyone
+    peaks = measure.sum("peak")
 
 
 class Echo(Document, version=1):

@@ -267,7 +267,17 @@ class LinkWorkload(Workload):
             self._mirror(at_ms, source.choice(keys), [*keys, "nowhere"])
             at_ms += source.expovariate(1 / pace_ms)
         self._look_at_one(*keys)
+        self._add_idle(keys[0])
         return tuple(self.work)
+
+    def _add_idle(self, near: str) -> None:
+        """Add mirrors that only the queries of an aggregate keep up to date."""
+        source, client = self.source, self.source.randrange(self.clients)
+        for key in [f"idle{number}" for number in range(source.choice((0, 2, 3)))]:
+            self._add(40.0, client, Kind.CREATE, "mirror", key, payload=b"{}")
+            self._add(40.0, client, Kind.SEND, "mirror", key, "look", b'{"keys":["%s"]}' % near.encode())
+            for _ in range(2):
+                self._add(source.uniform(60.0, SAFETY_MS), client, Kind.QUERY, "mirror", "", "Mirrors", unary=True)
 
     def _look_at_one(self, key: str, *others: str) -> None:
         """Finally, link all documents to one, which then changes in a burst and may be deleted.

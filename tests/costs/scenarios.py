@@ -304,6 +304,7 @@ def query_linked(world):
     create(world, "link", world.size.links, "counted")
     world.settle()
     world.restart()
+    world.settle()
     with world.measured():
         found = request(world, Kind.QUERY, "", "Mirrors", b"", space="counted")
     assert found["value"] == {"mirrors": world.size.links}
