@@ -180,7 +180,9 @@ class Links(WorkloadChecker):
                     )
         if late and any(key.startswith(IDLE) for _, key in living):
             self.world.marks["links_left_to_queries"] += any(each.startswith(f"{SPACE}/{IDLE}") for each in late)
-            self.world.clients[0].perform(ScheduledOperation(self.world.now_ms, 0, Kind.QUERY, SPACE, "", "Mirrors", unary=True))
+            self.world.after(
+                0.0, "work", ScheduledOperation(self.world.now_ms, 0, Kind.QUERY, SPACE, "", "Mirrors", unary=True)
+            )
         return late
 
     def _pauses(self, source: Name, value: bytes | None) -> bool:

@@ -12,7 +12,8 @@ from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.files import PART_BYTES
 from tests.costs.budgets import BYTES
 from tests.costs.contents import (
-    ALARM_DAYS, COUNTED,
+    ALARM_DAYS,
+    COUNTED,
     DAY_MS,
     ITEM,
     LISTENER,
