@@ -11,8 +11,10 @@ value is delayed by a long backoff.
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from chaos.checkers.checker import WorkloadChecker
@@ -24,7 +26,10 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId, Principal
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
+from cluster.shard.model.link_freshness import EMPTY_COPY, SHARED, Freshness
+from cluster.shard.proposals.links import Links as LinkTask
 from cluster.shard.proposals.links import pause_after
+from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -114,6 +119,29 @@ class Links(WorkloadChecker):
                     self._looked_at[node.name, name] = state
                     self._note(name, live)
                     self._check(name, live)
+            if not replica.health.cause and not node.core.has_unwritten:
+                with suppress(StorageDamaged):  # latent corruption that the node has not read yet
+                    self._check_counted(replica)
+
+    def _check_counted(self, replica: ShardReplica) -> None:
+        """Check that a watch confirms every copy that a query would count now."""
+        cache, task = replica.cache, replica.leader_tasks.find(LinkTask)
+        counted, freshness = cache.totals and cache.totals.counted_links(SPACE), cache.freshness
+        if not counted or not freshness or freshness.changed or counted.delays(sys.maxsize) or cache.indexer.is_busy:
+            return
+
+        def is_current(name: Name) -> bool:
+            return freshness.follows(name) and freshness.of(name, prefixes) is Freshness.CURRENT
+
+        for name in [name for name in self._names if name[0] == SPACE and cache.owns(*name) and name not in cache.unsaved]:
+            entry = cache.indexer.store(SPACE).entry(name[1])
+            prefixes = frozenset(link.partition("/")[0] for link in entry.links)
+            for link, digest in () if entry.is_stale or is_current(name) else entry.links.items():
+                watch = (SPACE, SHARED + link)
+                if task is not None and is_current(watch) and task.shared[watch] == digest:
+                    self.world.marks["links_shared"] += 1
+                elif digest != EMPTY_COPY:
+                    raise Violation("links", f"an aggregate counts {'/'.join(name)}, but no watch confirms its copy of {link}")
 
     def _note(self, name: Name, live: LiveDocument) -> None:
         """Record a document's export. An update may carry any position at which the document had the value."""
@@ -179,7 +207,6 @@ class Links(WorkloadChecker):
                         f"but the source exports {shows!r}"
                     )
         if late and any(key.startswith(IDLE) for _, key in living):
-            self.world.marks["links_left_to_queries"] += any(each.startswith(f"{SPACE}/{IDLE}") for each in late)
             self.world.after(
                 0.0, "work", ScheduledOperation(self.world.now_ms, 0, Kind.QUERY, SPACE, "", "Mirrors", unary=True)
             )

@@ -121,7 +121,7 @@ MARKS: dict[str, str] = {
     "learners_promoted": "a learner became a voter",
     "leases_held": "a leader held a lease",
     "links_heard": "an idle document received a link update",
-    "links_left_to_queries": "only a query could update the link of an idle document",
+    "links_shared": "only a shared watch confirmed a copy that an aggregate counts",
     "links_updated": "a document received a link update",
     "listings_of_one_page": "a space was listed on one page",
     "listings_of_pages": "a space was listed page by page",
