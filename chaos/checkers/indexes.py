@@ -187,6 +187,8 @@ class _StoredIndex:
             self.node.world.marks["indexes_lacked_code"] += 1
         elif rebuilt.digest:
             rebuilt = replace(rebuilt, number=entry.number, segment=entry.segment, is_stale=entry.is_stale)
+            if any("/" not in link for link in rebuilt.links):  # a stub does not name its sources
+                rebuilt = replace(rebuilt, links=entry.links)
             if entry != rebuilt:
                 raise self._violation(f"has {entry}, but the checkpoint yields {rebuilt}")
 

@@ -72,7 +72,7 @@ def stale_link_keeps_its_watches(patch: Patch) -> None:
     patch.set(Fanout, "end_viewers", lambda fanout, name, error, turn, lost=False: None)
 
 
-@mutant("the links of an index are not followed while documents are idle", case="linked index/query/healthy/evicted")
+@mutant("the links of an index are not followed while documents are idle", case="linked index/query/healthy/restarted")
 def idle_index_keeps_its_readers(patch: Patch) -> None:
     patch.set(IndexStore, "differing", lambda store, link, digest: iter([]))
 
