@@ -131,6 +131,13 @@ class FastPathConnection(H11Protocol):
         else:
             super().timeout_keep_alive_handler()
 
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Drop the timer and the callback that refer to this connection. uvicorn cancels its timer only after a clean close."""
+        super().connection_lost(exc)
+        self._unset_keepalive_if_required()
+        if self.cycle is not None:
+            self.cycle.on_response = lambda: None
+
     def shutdown(self) -> None:
         """Close the connection after the current response."""
         if self._asked is None:

@@ -202,8 +202,9 @@ class _LimitedStream:
         self.connection = stream.connection
 
     def close(self) -> None:
-        """Close the wrapped stream."""
+        """Close the wrapped stream, and drop the callback, whose owner usually refers to this stream."""
         self._stream.close()
+        self._deliver = lambda batch: None
 
     def _refuse(self, operations: list[Operation], error: Overloaded) -> None:
         failure = failure_of(error)

@@ -110,9 +110,10 @@ class _RedactingStream:
         self.connection = stream.connection
 
     def close(self) -> None:
-        """Close the stream, and break the reference cycle through `follow`."""
+        """Close the stream, and drop the callbacks, which would form reference cycles."""
         self.follow = None
         self._stream.close()
+        self._deliver = lambda batch: None
 
     def submit(self, operations: list[Operation]) -> None:
         """Record and forward operations, dropping the trace context of anonymous callers."""
