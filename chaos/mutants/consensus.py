@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import CONFLICTS, OUTAGES, STORMS, steady
+from chaos.mutants.reach import CONFLICTS, OUTAGES, STORMS, only, steady
 from chaos.sim.focused.tracks import double_failovers
 from chaos.sim.scenario import PATIENT_MS
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.node.core.node_core import NodeCore
-from cluster.raft import core, follower, quorum, replication
+from cluster.raft import core, follower, quorum, replication, standby
 from cluster.raft.log import Log
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, RequestVote, RequestVoteReply
 from cluster.raft.progress import Progress, ProgressState
@@ -205,3 +206,19 @@ def sent_entries_count_as_matched(patch: Patch) -> None:
         return bool(original(progress, max([index, *[last for last, _ in progress.inflight]])))
 
     original = patch.set(Progress, "accepted", accepted)
+
+
+# commit latency
+
+
+@mutant(
+    "standbys always start late, so a leader keeps waiting for a slower follower",
+    only("ledger", "commits_timed", notice_after_ms=50.0, standby_delay_ms=10.0),
+    checker="commit latency",
+)
+def followers_never_measured_again(patch: Patch) -> None:
+    def release_due(state: State, now_ms: float) -> None:
+        state.measure_ms = math.inf
+        original(state, now_ms)
+
+    original = patch.set(standby, "release_due", release_due)

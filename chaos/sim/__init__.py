@@ -39,6 +39,7 @@ Faults:
     filled_disks.py         a leader that crashes while all disks are full
     gateway_partition.py    a lasting partition between a gateway and a leader
     broken_lanes.py         outages of single lanes between a leader and a gateway
+    commit_latency.py       the latency of commits with unequal links and disks
     client_rebalancing.py   rebalancing of clients that are all connected to one gateway
     steering.py             redirection of pages to the leader of their room
     power_cuts.py           power failures on a single-node cluster

@@ -90,6 +90,7 @@ MARKS: dict[str, str] = {
     "forks": "an operator forked a document",
     "events_heard": "a viewer received an ephemeral event",
     "gateways_parted": "a gateway was partitioned from a leader while other nodes reached both",
+    "commits_timed": "a leader's commits were timed with unequal links and disks",
     "lanes_broken": "each lane from a leader to a gateway broke while a viewer wrote",
     "given_up_while_away": "a client closed a watch while it was disconnected",
     "handovers_done": "a leadership transfer succeeded",

@@ -28,6 +28,7 @@ from chaos.sim.authored import AuthoredPlan
 from chaos.sim.bounds import PACED, PACED_SHARE, Bound, draw_bounds
 from chaos.sim.broken_lanes import BROKEN_LANES
 from chaos.sim.client_rebalancing import GATHERING
+from chaos.sim.commit_latency import COMMITS_TIMED, FAST_MS
 from chaos.sim.connection_flood import FLOODED
 from chaos.sim.counted_work import COUNTED
 from chaos.sim.crowds import CrowdPlan, CrowdWorkload, draw_crowd
@@ -235,6 +236,7 @@ class Scenario:
     flooded: whether a connection flood exhausts a node's file descriptors after convergence.
     work_counted: whether the work that requests cause is counted after convergence.
     broken_lanes: whether single lanes from a leader to a gateway break after convergence.
+    commits_timed: whether commit latency is checked with unequal links and disks after convergence.
     splits_ms: when shards are split.
     crowd: thousands of viewers of one document.
     archive: the archive's configuration and the faults of its object store.
@@ -280,6 +282,7 @@ class Scenario:
     transfers: bool = False
     flooded: bool = False
     broken_lanes: bool = False
+    commits_timed: bool = False
     power_cut: bool = False
     bounds: tuple[Bound, ...] = ()
     rollouts: tuple[Rollout, ...] = ()
@@ -410,6 +413,8 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
     scenario = replace(scenario, work_counted=streams.named("counted work/whether").random() < COUNTED)
     if scenario.limits.watch_credit_bytes >= CREDIT_BYTES_MIN:
         scenario = replace(scenario, broken_lanes=streams.named("broken lanes/whether").random() < BROKEN_LANES)
+    if scenario.limits.sync_ms <= FAST_MS and not scenario.limits.entry_cost_ms:
+        scenario = replace(scenario, commits_timed=streams.named("commit latency/whether").random() < COMMITS_TIMED)
     if not scenario.power_cut:  # time does not advance on that node, so deferred work would never run
         scenario = replace(scenario, bounds=draw_bounds(streams))
     if theme is not Theme.LEASES and scenario.newest_code_ms is None:  # code of release 0.2 has no flows

@@ -1,8 +1,9 @@
 """Standby followers, which receive entries in batches.
 
 A commit needs only a quorum. The followers that formed the last one receive new entries immediately, and the others are
-standbys. The leader holds their entries back until a batch is due or the commit is late. Whichever follower then responds first
-is part of the next quorum, so a follower that fails or slows down delays only one commit.
+standbys. The leader holds their entries back until a batch is due or the commit is late, so a follower that fails delays only
+one commit. A standby that starts late cannot show that it is faster, so at least one proposal in every `notice_after_ms` goes
+to all followers at once. Those that respond first form the next quorum.
 
 Invariant: no entry is held for longer than `notice_after_ms`. To Raft, that is just a slow network.
 """
@@ -32,6 +33,8 @@ def release_due(state: State, now_ms: float) -> None:
         state.release_ms = min(state.release_ms, now_ms + state.config.standby_delay_ms)
     if _is_due(state, now_ms):
         state.released, state.held_bytes, state.release_ms = last_index, 0, math.inf
+        if state.effects.ticket is not None:
+            state.measure_ms = now_ms + state.config.notice_after_ms
 
 
 def _is_due(state: State, now_ms: float) -> bool:
@@ -39,6 +42,7 @@ def _is_due(state: State, now_ms: float) -> bool:
         return True
     if state.transfer_to is not None or state.configured > state.released:
         return True
+    if state.effects.ticket is None:
+        return now_ms >= state.notice_ms
     # A batch that is half due goes out with a proposal, which saves the leader a turn.
-    early_ms = 0.0 if state.effects.ticket is None else state.config.notice_after_ms / 2
-    return now_ms >= state.notice_ms - early_ms
+    return now_ms >= min(state.measure_ms, state.notice_ms - state.config.notice_after_ms / 2)

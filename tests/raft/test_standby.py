@@ -28,6 +28,8 @@ def commit(solo, follower):
 def solo():
     """A leader that holds the entry b"a" back from follower 3."""
     solo = leading(config=CONFIG)
+    solo.propose(b"first")
+    commit(solo, 2)
     effects = solo.propose(b"a")
     assert (sent(effects, 2), sent(effects, 3)) == ([b"a"], [])
     return solo
@@ -55,6 +57,16 @@ def test_an_old_or_large_batch_goes_out_with_the_next_proposal(solo, pause_ms, s
     commit(solo, 2)
     solo.now_ms += pause_ms
     assert sent(solo.propose(b"b" * size), 3) == [b"a", b"b" * size]
+
+
+def test_a_standby_that_has_become_faster_joins_the_quorum(solo):
+    commit(solo, 2)
+    solo.at_deadline()
+    effects = solo.propose(b"b")
+    assert sent(effects, 2) == sent(effects, 3) == [b"b"]
+    commit(solo, 3)
+    effects = solo.propose(b"c")
+    assert (sent(effects, 2), sent(effects, 3)) == ([], [b"c"])
 
 
 def test_a_leadership_transfer_does_not_wait_for_the_batch(solo):

@@ -111,5 +111,6 @@ def trimmed(scenario: Scenario, *, every: int = 1) -> Scenario:
         power_cut=False,
         flooded=False,
         work_counted=False,
+        commits_timed=False,
         broken_lanes=False,
     )
