@@ -386,6 +386,7 @@ class StoredShard:
         doubted: bool = False,
         *,
         owned: Interval = (0, 0),
+        last_name: bytes = b"",
     ) -> None:
         """Store the next checkpoints. Raises InvalidName, without changing anything, if a name is invalid or out of order.
 
@@ -393,6 +394,7 @@ class StoredShard:
         interval_end: the end of the hash range of the sender's shard, or 0 if it is unknown.
         doubted: whether the sender's checkpoints may be wrong.
         owned: hashes that the replica will own after the switch, even if it does not own them now.
+        last_name: the name up to which the snapshot is then complete, if it is beyond these checkpoints.
         """
         partial = self.partial
         assert partial is not None, "a snapshot transfer has started"
@@ -417,7 +419,7 @@ class StoredShard:
             waiting = waiting_of(body)
             if waiting != NOT_WAITING:
                 self._records.index(turn.batch, partial.generation, document, NOT_WAITING, waiting)
-        after = pieces[-1][0] if pieces else partial.after
+        after = max(last_name, pieces[-1][0] if pieces else partial.after)
         interval_end = min(filter(None, (partial.interval_end, interval_end)), default=0)
         through, doubted = max(partial.through, through), partial.doubted or doubted
         self._note(PartialSnapshot(partial.generation, partial.point, through, after, interval_end, doubted), turn.batch)

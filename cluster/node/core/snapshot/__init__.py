@@ -3,6 +3,7 @@
 transfers.py        the protocol, and the entry point for all transfers of a node
 sender.py           sends snapshots and history
 receiver.py         receives, resumes and installs snapshots
+merging.py          keeps the receiver's checkpoints that are newer than a snapshot's
 history.py          fetches the history that a snapshot does not include
 retired_history.py  transfers the history that only a retired copy has
 retired_replay.py   applies the remaining committed entries of a retired copy

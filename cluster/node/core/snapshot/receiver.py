@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from cluster.errors import InvalidName
 from cluster.ids import NodeId, ReplicaId, ShardId
 from cluster.node.core.containment import FaultBoundary
+from cluster.node.core.snapshot.merging import merge_newer
 from cluster.node.core.snapshot.rate_limit import AdaptiveTimeout
 from cluster.node.core.snapshot.sender import TRANSFERS_MAX, SnapshotEnd, decode_end
 from cluster.raft.events import SnapshotInstalled
@@ -148,11 +149,17 @@ class SnapshotReceiver:
         if chunk.term < replica.raft.term or not _may_install(replica):
             self._finish(replica, chunk, False, turn)
             return
+
+        records, cut_at = merge_newer(replica, partial, chunk.records, turn)
         try:
-            replica.stored.write(chunk.records, chunk.through, turn, chunk.interval_end, chunk.doubted)
+            replica.stored.write(records, chunk.through, turn, chunk.interval_end, chunk.doubted, last_name=cut_at)
         except InvalidName:
             self._finish(replica, chunk, False, turn)
             return
+        if cut_at:
+            self._pull(incoming, now_ms, turn)
+            return
+
         end = decode_end(chunk.end) if chunk.end else None
         whole_until = _whole_until(replica, end)
         # Asking at every chunk lets the answer arrive during the transfer.

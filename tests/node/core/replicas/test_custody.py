@@ -15,7 +15,7 @@ from cluster.node.core.replicas.labels import labels_of
 from cluster.shard.health import HealthEvent
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.copies import CopyReply, RetiredHistoryPull
-from cluster.shard.messages.ready import HistoryPull, InviteItem
+from cluster.shard.messages.ready import HistoryChunk, HistoryPull, InviteItem
 from cluster.shard.storage import keys, shard_copy
 from cluster.shard.storage.history import HistoryStore
 from tests.node.core.moving import KEY, SHARD, followers, leader_of, move, replica_at, started
@@ -208,6 +208,23 @@ def test_a_follower_applies_its_acknowledged_entries_before_a_snapshot_deletes_t
     world.run_until(lambda: node.core.replicas[SHARD].stored.lacking)
     assert commands(node) >= written
     assert node.core.replicas[SHARD].stored.lacking.first >= written
+
+
+def test_a_follower_that_is_too_many_terms_behind_records_its_entries_as_missing_and_fetches_them(monkeypatch):
+    monkeypatch.setattr("cluster.raft.log.TERM_ENDS_MAX", 0)
+    world = started(3, compaction=SHORT_LOGS)
+    node, written = stopped_before_applying(world)
+    restart(leader_of(world))
+    world.run(3_000)
+    add(world, 40)
+    node.boot()
+    node.ignore(HistoryChunk)
+    world.run_until(lambda: node.core.replicas[SHARD].stored.lacking)
+    assert commands(node) < written
+
+    restart(node)
+    world.run_until(lambda: not node.core.replicas[SHARD].stored.lacking)
+    world.run_until(lambda: commands(node) == written + 40)
 
 
 @pytest.mark.parametrize("is_aside", [False, True])
