@@ -15,6 +15,7 @@ from cluster.node.core.config import CoreConfig
 from cluster.raft.events import Compact
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.replica import ShardReplica
+from tests.node.core.snapshot import laggards
 from tests.node.core.world import World, tallies
 from tests.seeds import share, tiered
 
@@ -106,3 +107,22 @@ def test_a_follower_further_behind_than_the_bound_gets_a_snapshot_and_one_within
         late.boot()
         world.run_until(lambda world=world: all(len(set(world.records(key))) == 1 for key in KEYS))
         assert (late.core.replicas[SHARD].cache.generation == 1) is by_snapshot
+
+
+def test_a_follower_that_is_down_does_not_stop_truncation() -> None:
+    world, late = laggards.with_laggard(laggards.CUT)
+    leader = laggards.leader_replica(world)
+    for _ in range(100):  # an idle leader would not offer a snapshot
+        if leader.raft.only_snapshot_helps(late.core.replicas[SHARD].replica):
+            break
+        laggards.write(world, 1)
+        world.run(50)
+    else:
+        pytest.fail("the leader offered no snapshot")
+
+    last = leader.raft.last_index
+    laggards.write(world, 30)
+    assert leader.log.snapshot.index > last
+
+    late.boot()
+    world.run_until(lambda: late.core.replicas[SHARD].applied == leader.applied)
