@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Iterable
-from itertools import cycle
+from itertools import cycle, permutations
 
 from msgspec.structs import replace
 
+from chaos.checkers.disk_contents import document_in
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import SHORT_LOGS, Reach, focused, only
+from chaos.mutants.reach import SHORT_LOGS, Reach, focused, only, steady
+from chaos.plans import aimed
 from chaos.plans.disasters import Action, Step
-from chaos.plans.faults import CRASH_POINTS, SAFETY_MS, Crash, Divergence, Starve
+from chaos.plans.faults import CRASH_POINTS, SAFETY_MS, Crash, Divergence, Slow, Starve
 from chaos.sim import batch
 from chaos.sim.disasters.draw import BRIEF_CUSTODY
 from chaos.sim.focused.tracks import spans
@@ -23,18 +25,20 @@ from cluster.node.core.replicas.custody import Custody
 from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
 from cluster.node.core.replicas.witnesses import Witnesses
 from cluster.node.core.snapshot import receiver
+from cluster.node.core.snapshot.merging import MergedChunk
 from cluster.node.core.snapshot.retired_history import RetiredHistory
 from cluster.raft.log import Log
 from cluster.shard.apply.applier import Applier
 from cluster.shard.apply.task import Task
 from cluster.shard.files.state import Files
+from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.copies import Label
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.replica import ShardReplica
-from cluster.shard.storage import keys
-from cluster.shard.storage.engine import Family
+from cluster.shard.storage import keys, shard_copy
+from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.log import erase_log
 
 MUTANTS, mutant = collector()
@@ -45,6 +49,8 @@ THAWS = only(
     where=lambda scenario: any(isinstance(each, Divergence) and each.everywhere for each in scenario.faults),
     **SHORT_LOGS,
 )
+HEALS = only(faults=[Divergence], notice_after_ms=0.0, **SHORT_LOGS)
+"""The majority applies a heal before the outvoted replica is repaired."""
 
 
 def _with(actions: str, *, expiring: bool = False) -> Reach:
@@ -81,6 +87,25 @@ def _taking_turns(seed: int) -> Scenario:
 
 
 TAKING_TURNS = Reach("outages in turn, without history", batch.Suite(_taking_turns, "", ()), focused("replication").admits)
+
+
+def _failing_over_after_snapshots(seed: int) -> Scenario:
+    """A follower returns to steady writes. Once it has a slow snapshot, the leader is cut off, and all nodes restart."""
+    limits = {"client_window": 16, "commands_max": 1, "sync_ms": 0.0}
+    plain, (late, *others) = steady(lagging_entries=2, snapshot_chunk_bytes=1, **limits).suite.draw(seed), node_names(3)
+    faults = (
+        Crash(100.0, 1_200.0, late, "anywhere", 1.0, False),
+        Slow(1_200.0, SAFETY_MS, tuple(permutations(others)), 80.0),
+    )
+    triggers = (
+        aimed.Trigger("stored_partial", aimed.Action.PAUSE, lasts_ms=1_000.0),
+        aimed.Trigger("stored_generation", aimed.Action.PARTITION, aimed.Target.LEADER, lasts_ms=SAFETY_MS),
+        aimed.Trigger("stored_generation", aimed.Action.CUT_POWER, delay_ms=20.0, lasts_ms=10.0),
+    )
+    return dataclasses.replace(plain, faults=faults, aimed=aimed.AimedPlan((), triggers, 2 * SAFETY_MS))
+
+
+SECOND_SNAPSHOTS = Reach("failovers after snapshots", batch.Suite(_failing_over_after_snapshots, "", ()))
 
 
 def _covered_if(patch: Patch, is_enough: Callable[[Custody, list[set[NodeId]]], bool]) -> None:
@@ -186,6 +211,42 @@ def retired_copy_serves_no_history(patch: Patch) -> None:
 def snapshot_deletes_unapplied_entries(patch: Patch) -> None:
     patch.set(Log, "committed_by", lambda log, meta: log.snapshot.index)
     patch.set(receiver, "_must_apply_first", lambda incoming, meta: False)
+
+
+@mutant("a second snapshot replaces a follower's checkpoints with older ones", SECOND_SNAPSHOTS, checker="copies")
+def snapshot_takes_replica_back(patch: Patch) -> None:
+    patch.set(receiver, "merge_newer", lambda replica, partial, records, turn: MergedChunk(records))
+
+
+@mutant("only one replica records a heal, and the others delete its entry", HEALS, checker="copies")
+def accepted_heal_discarded(patch: Patch) -> None:
+    """The checker exempts only the heals that a replica rejects (`AppliedCommands.rejected_heals`)."""
+    first_to_apply: dict[bytes, Applier] = {}
+
+    def remember(applier: Applier, task: Task, turn: ReadyBuilder) -> list[LiveDocument]:
+        is_heal = bool(task.rows) and all(ran.commands[0].kind == CommandKind.HEAL for _, ran in task.rows)
+        discards = is_heal and first_to_apply.setdefault(task.entry.seed, applier) is not applier
+        changed: list[LiveDocument] = real(applier, task, ReadyBuilder() if discards else turn)
+        if discards:
+            for live in changed:
+                applier._cache.save(live, turn.batch)
+            turn.batch.delete_range(Family.LOG, *(keys.log_entry(applier._shard, at) for at in (task.index, keys.INDEX_MAX)))
+        return changed
+
+    real = patch.set(Applier, "_remember", remember)
+
+
+@mutant("a copy that is set aside keeps only the log entries of some documents", RECOVERIES, checker="copies")
+def set_aside_without_some_documents(patch: Patch) -> None:
+    """Such documents look as if a split had moved them, so the checker exempts their entries (`DiskContents._last_applied`)."""
+
+    def moved(family: Family, pairs: shard_copy.Pairs, prefix: bytes) -> Batch:
+        if family in (Family.RECORDS, Family.HISTORY):
+            pairs = [pair for pair in pairs if key_hash(*document_in(family, pair[0])) % 2]
+        copied: Batch = real(family, pairs, prefix)
+        return copied
+
+    real = patch.set(shard_copy, "_moved", moved)
 
 
 @mutant("a retired copy keeps its checkpoints and history, but not its log", focused("move"), checker="copies")

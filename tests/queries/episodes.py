@@ -37,8 +37,8 @@ def lead_from_snapshot(driver):
     """A node misses writes, catches up from a snapshot, and then serves the queries."""
     site = driver.site
     shard = site.shard_of(driver.random.choice(KEYS))
-    away = site.await_leader(shard)
-    last = site.last_index(away, shard)
+    last = site.last_index(site.await_leader(shard), shard)
+    away = driver.random.choice(site.world.holders(shard))
     site.crash(away)
     driver.write(6)
     for _ in site.polls("the truncation of the logs"):
