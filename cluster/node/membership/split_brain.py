@@ -11,7 +11,6 @@ import msgspec
 from cluster.errors import ClusterError, IdentityFenced, WrongCluster
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.readiness import observe
-from cluster.node.loop import monotonic_ms
 from cluster.node.membership.name_claims import Loser, find_loser, make_claim
 from cluster.node.transport.peer_wire import Introduction, NameClaim
 from cluster.shard.map import nodes as registry
@@ -107,9 +106,7 @@ class SplitBrainDetector:
         return [each for each in metadata.nodes if each.belongs and each.node not in excluded]
 
     def _make_claim(self, member: RegisteredNode) -> NameClaim:
-        return make_claim(
-            self._core.metadata.current.nodes, member, serves=observe(self._core, monotonic_ms(), replicas=False).in_contact
-        )
+        return make_claim(self._core.metadata.current.nodes, member, serves=observe(self._core, 0.0, replicas=False).in_contact)
 
     def _stop(self, cause: str) -> None:
         self._fence(IdentityFenced(f"{cause}; this node stops so that clients cannot use both", node=self._core.node))
