@@ -141,9 +141,11 @@ class DiskContents:
                 found.history.add(Command(row.log_index, row.now_ms, row.seed))
                 stored_under.add(key[:_STORAGE_BYTES])
         # A retired copy may have been set aside before it applied the entry that creates the document. If it has applied later
-        # entries, a split has moved the document away.
+        # entries, a split has moved the document away, and the entries that it has passed preserve nothing.
         for storage in {storage for storage, _ in entries if storage >= _FIRST_ASIDE} - stored_under:
             saved[storage] = self._last_applied(storage)
+            if not self._counts_moved:
+                entries = [(under, each) for under, each in entries if under != storage or each.log_index > saved[storage]]
         stored_under |= {storage for storage, _ in entries if self._counts_moved or storage >= _FIRST_ASIDE}
         found.log = {command for storage, command in entries if storage in stored_under}
         usable = {storage for storage in stored_under if not self._is_damaged(storage)}

@@ -75,6 +75,7 @@ _ROLLBACK = "write cut_off write corrupt_document destroy recover"
 """A recovery from an older replica, after which nothing covers the newer, corrupt one."""
 RECOVERIES = _with(_ROLLBACK)
 EXPIRIES = _with(_ROLLBACK, expiring=True)
+MISSED_SPLITS = _with("write stall_history cut_off split write write wait reconnect wait")
 STALLED_HISTORY = _with("write stall_history write move wait wait")
 
 
@@ -155,10 +156,7 @@ def own_replica_always_covers(patch: Patch) -> None:
     real = patch.set(Witnesses, "covering", covering)
 
 
-@mutant(
-    "a replica drops a hash range that has neither witnesses nor a retired copy",
-    _with("write stall_history cut_off split write write wait reconnect wait"),
-)
+@mutant("a replica drops a hash range that has neither witnesses nor a retired copy", MISSED_SPLITS)
 def narrowed_without_a_copy(patch: Patch) -> None:
     patch.set(SplitCleanupGuard, "_is_safe", lambda narrowing, replica, waiting: True)
 
@@ -236,7 +234,7 @@ def accepted_heal_discarded(patch: Patch) -> None:
     real = patch.set(Applier, "_remember", remember)
 
 
-@mutant("a copy that is set aside keeps only the log entries of some documents", RECOVERIES, checker="copies")
+@mutant("a copy that is set aside keeps only the log entries of some documents", MISSED_SPLITS, checker="copies")
 def set_aside_without_some_documents(patch: Patch) -> None:
     """Such documents look as if a split had moved them, so the checker exempts their entries (`DiskContents._last_applied`)."""
 
