@@ -128,7 +128,7 @@ def test_a_mutant_can_be_applied_and_reverted(name: str, monkeypatch: pytest.Mon
 def test_planted_code_uses_names_that_the_product_has() -> None:
     """Otherwise a renamed attribute would raise, or have no effect, only when a seed reaches the planted code."""
     root = Path(__file__).parents[3]
-    files = [path for folder in ("cluster", "chaos/sim") for path in (root / folder).rglob("*.py")]
+    files = [path for folder in ("cluster", "chaos/plans", "chaos/sim") for path in (root / folder).rglob("*.py")]
     known = set(re.findall(r"\w+", "\n".join(path.read_text() for path in files))) | set(dir(dataclasses))
     for path in (root / "chaos" / "mutants").glob("*.py"):
         tree = ast.parse(path.read_text())
