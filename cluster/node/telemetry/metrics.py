@@ -88,6 +88,9 @@ COUNTERS: Final[Mapping[str, str]] = {
     "moot_event_loop_stalls_total": (
         "Times that the event loop stalled for so long that the node may have missed messages from peers."
     ),
+    "moot_full_collections_total": "Pauses for a full garbage collection, which occur only near the node's memory bound.",
+    "moot_full_collection_freed_objects_total": "Objects that full garbage collections have freed. Growth indicates a leak.",
+    "moot_full_collection_freed_bytes_total": "Resident memory that full garbage collections have released.",
     "moot_false_suspicions_total": "Times that gossip wrongly suspected this node of having failed.",
     "moot_peer_frames_sent_total": "Frames sent to other nodes, excluding gossip.",
     "moot_peer_sent_bytes_total": "Bytes sent to other nodes, excluding gossip.",
@@ -195,6 +198,9 @@ class NodeMetrics:
             "moot_fsyncs_total": loop.syncs,
             "moot_event_loop_lag_seconds": loop.lag_ms / 1000,
             "moot_event_loop_stalls_total": math.nan if gossip is None else gossip.stalls,
+            "moot_full_collections_total": loop.collector.full_collections,
+            "moot_full_collection_freed_objects_total": loop.collector.freed_objects,
+            "moot_full_collection_freed_bytes_total": loop.collector.freed_bytes,
             "moot_gossip_health": math.nan if gossip is None else gossip.health,
             "moot_false_suspicions_total": math.nan if gossip is None else gossip.refutations,
             "moot_client_streams": loop.core.clients.streams.clients,

@@ -5,13 +5,15 @@ reference counting frees them. So whatever outlives a turn must have no referenc
 to `cluster.foundation.frozen_heap.retire`. tests/node/garbage checks this.
 
 A cycle that escapes this rule must not exhaust the memory. As a last resort, a node that nears its documented memory bound
-collects the whole heap, and logs what that achieved.
+collects the whole heap, and reports what that achieved. The threshold is fixed. If the memory is in use, the node stays above
+it, so it repeats the collection only after it has grown and a cooldown has passed.
 """
 
 from __future__ import annotations
 
 import gc
 import logging
+import time
 from threading import Thread
 from typing import Final
 
@@ -28,10 +30,15 @@ RELEASED_EVERY_BYTES: Final = 32 << 20
 """The growth of resident memory after which the allocator's free pages are released."""
 HEADROOM_BYTES: Final = 64 << 20
 """The distance from the memory bound at which the last resort begins."""
+LEAKED_OBJECTS_MIN: Final = 5_000
+"""A full collection that frees fewer objects starts a cooldown. Resident memory cannot tell, as freed pages may stay in it."""
+COOLDOWN_MS_MIN: Final = 60_000.0
+COOLDOWN_PER_PAUSE: Final = 100
+"""The length of a cooldown, as a multiple of the collection's duration."""
+MARGIN_BYTES: Final = 16 << 20
+"""The distance from the memory bound at which a cooldown ends early. It covers the growth between two measurements."""
 GROWTH_FACTOR: Final = 1.25
-"""The growth before the last resort is repeated, if it found that the memory is in use."""
-LEAKED_OBJECTS_MIN: Final = 100_000
-"""A collection that frees fewer objects has found no leak of small objects."""
+"""The growth that ends a cooldown early if the memory in use has already reached the bound."""
 _NEVER: Final = float("inf")
 _log = logging.getLogger(__name__)
 
@@ -44,8 +51,12 @@ class GcScheduler:
         self._measure_at_ms = 0.0
         self._lowest_bytes = 0
         """The least resident memory since free pages were last released."""
-        self._bound_bytes = self._allowed_bytes = 0.0
+        self._bound_bytes = 0
+        self._remaining_bytes = 0
+        """The resident memory that the last full collection could not free."""
+        self._cooldown_until_ms = 0.0
         self._releasing: Thread | None = None
+        self.full_collections = self.freed_objects = self.freed_bytes = 0
 
     def start(self, memory_bytes_max: int) -> None:
         """Take over from the interpreter. memory_bytes_max: the documented bound on resident memory."""
@@ -54,8 +65,7 @@ class GcScheduler:
         gc.freeze()
         self._collect_at_ms = 0.0
         self._lowest_bytes = resident_bytes() or 0
-        self._bound_bytes = memory_bytes_max - HEADROOM_BYTES
-        self._allowed_bytes = max(self._bound_bytes, GROWTH_FACTOR * self._lowest_bytes)
+        self._bound_bytes = memory_bytes_max
 
     def stop(self) -> None:
         """Return to the interpreter's schedule."""
@@ -69,35 +79,54 @@ class GcScheduler:
             self._collect_young(now_ms)
             if now_ms >= self._measure_at_ms:
                 self._measure_at_ms = now_ms + MEASURED_EVERY_MS
-                self._limit_memory()
+                self._limit_memory(now_ms)
 
     def _collect_young(self, now_ms: float) -> None:
         METER.release()
         collect_young(now_ms)
 
-    def _limit_memory(self) -> None:
+    def _limit_memory(self, now_ms: float) -> None:
         """Release free pages if memory has grown, and collect the whole heap if that was not enough."""
         if (self._releasing is not None and self._releasing.is_alive()) or (resident := resident_bytes()) is None:
             return
+        # Memory that was in use and has been freed since must not become room for a leak.
+        self._remaining_bytes = min(self._remaining_bytes, resident + HEADROOM_BYTES)
+        is_due = self._is_full_collection_due(resident, now_ms)
+
         if self._releasing is not None:
             self._releasing, self._lowest_bytes = None, resident
-            if resident > self._allowed_bytes:
-                self._collect_all(resident)
-        elif resident > min(self._lowest_bytes + RELEASED_EVERY_BYTES, self._allowed_bytes):
+            if is_due:
+                self._collect_all(resident, now_ms)
+        elif is_due or resident > self._lowest_bytes + RELEASED_EVERY_BYTES:
             # This takes longer in a larger heap, but it does not need the GIL.
             self._releasing = Thread(target=release_free_memory, name="release-memory", daemon=True)
             self._releasing.start()
         else:
             self._lowest_bytes = min(self._lowest_bytes, resident)
 
-    def _collect_all(self, before: int) -> None:
+    def _is_full_collection_due(self, resident: int, now_ms: float) -> bool:
+        if resident <= self._bound_bytes - HEADROOM_BYTES or resident <= self._remaining_bytes:
+            return False
+        if now_ms >= self._cooldown_until_ms:
+            return True
+        if self._remaining_bytes <= self._bound_bytes - MARGIN_BYTES:
+            return resident > max(self._bound_bytes - MARGIN_BYTES, self._remaining_bytes + MARGIN_BYTES)
+        return resident > GROWTH_FACTOR * self._remaining_bytes
+
+    def _collect_all(self, before: int, now_ms: float) -> None:
+        began_s = time.monotonic()
         gc.unfreeze()
         freed = gc.collect()
         gc.freeze()
         release_free_memory()
-        after = self._lowest_bytes = resident_bytes() or before
-        # The pages of small objects may stay resident, but they are reused before the process grows again.
-        self._allowed_bytes = max(self._bound_bytes, after if freed >= LEAKED_OBJECTS_MIN else GROWTH_FACTOR * after)
+        after = self._lowest_bytes = self._remaining_bytes = resident_bytes() or before
+
+        cooldown_ms = max(COOLDOWN_MS_MIN, COOLDOWN_PER_PAUSE * (time.monotonic() - began_s) * 1000)
+        self._cooldown_until_ms = now_ms + (cooldown_ms if freed < LEAKED_OBJECTS_MIN else 0)
+
+        self.full_collections += 1
+        self.freed_objects += freed
+        self.freed_bytes += max(0, before - after)
         _log.warning(
             "paused for a full garbage collection at %(before_mib)d MiB: freed %(objects)d objects, %(after_mib)d MiB remain",
             log_event("full_collection", before_mib=before >> 20, objects=freed, after_mib=after >> 20),

@@ -18,6 +18,7 @@ class Heap:
     def __init__(self) -> None:
         self.live, self.small, self.large, self.free, self.small_peak, self.pauses = 100 * MIB, 0, 0, 0, 0, 0
         self.is_frozen = False
+        self.collector, self.now_ms = gc_schedule.GcScheduler(), 0
 
     def resident_bytes(self) -> int:
         self.small_peak = max(self.small_peak, self.small)
@@ -43,15 +44,14 @@ class Heap:
         self.small, self.large, self.pauses = 0, 0, self.pauses + 1
         return freed
 
-    def grow(self, kind: str, mebibytes: int) -> int:
-        """Run a node that allocates one mebibyte per turn, and return its peak memory."""
-        collector = gc_schedule.GcScheduler()
-        collector.start(BOUND)
+    def grow(self, kind: str, turns: int, step: int = MIB, turn_ms: int = 20) -> int:
+        """Run a node that allocates `step` bytes per turn, and return its peak memory."""
         peak = self.pauses = 0
-        for turn in range(mebibytes):
-            setattr(self, kind, getattr(self, kind) + MIB)
+        for _ in range(turns):
+            setattr(self, kind, getattr(self, kind) + step)
             peak = max(peak, self.resident_bytes())
-            collector.after_turn(turn * 20)
+            self.now_ms += turn_ms
+            self.collector.after_turn(self.now_ms)
         return peak
 
 
@@ -63,6 +63,7 @@ def heap(monkeypatch):
     monkeypatch.setattr(gc_schedule, "release_free_memory", heap.release_free_memory)
     monkeypatch.setattr(gc_schedule, "collect_young", lambda now_ms: None)
     monkeypatch.setattr(gc_schedule, "Thread", lambda target, **_: SimpleNamespace(start=target, is_alive=lambda: False))
+    heap.collector.start(BOUND)
     return heap
 
 
@@ -82,6 +83,33 @@ def test_an_unforeseen_leak_is_logged_and_stays_within_the_bound(heap, kind, cap
     assert heap.pauses == caplog.text.count("full garbage collection") == 4
 
 
-def test_the_pauses_of_a_node_beyond_its_bound_are_logarithmic_in_its_memory(heap) -> None:
+@pytest.mark.parametrize("kind", ["small", "large"])
+@pytest.mark.parametrize("live_mib", range(700, 1_000, 40))
+def test_a_leak_stays_within_the_bound_however_much_memory_is_in_use(heap, kind, live_mib) -> None:
+    heap.grow("live", live_mib - 100)
+    assert heap.grow(kind, 3 * (BOUND // MIB - live_mib), turn_ms=100) <= BOUND
+
+
+def test_the_bound_applies_again_once_the_memory_in_use_has_shrunk(heap) -> None:
+    heap.grow("live", 2_000)
+    heap.grow("live", 2_000, -MIB)
+    assert heap.grow("large", 4_000) <= BOUND
+
+
+def test_a_slow_leak_beyond_the_bound_is_freed_after_each_cooldown(heap) -> None:
+    heap.grow("live", 2_000)
+    assert heap.grow("large", 600, turn_ms=1_000) <= heap.live + 64 * MIB
+    assert heap.pauses <= 10
+
+
+def test_a_node_beyond_its_bound_pauses_rarely_and_only_while_it_grows(heap) -> None:
     heap.grow("live", 10_000)
-    assert heap.pauses <= 11
+    assert heap.pauses <= 12
+    heap.grow("live", 3_600, step=0, turn_ms=1_000)
+    assert heap.pauses <= 1
+
+
+def test_what_full_collections_free_is_counted(heap) -> None:
+    heap.grow("large", 2_000)
+    freed, counts = 2_000 * MIB - heap.large, heap.collector
+    assert (counts.full_collections, counts.freed_objects, counts.freed_bytes) == (2, freed // MIB, freed)
