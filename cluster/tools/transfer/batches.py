@@ -9,7 +9,10 @@ from typing import Any, Final
 from cluster.errors import Applied, BalanceExhausted, Unavailable
 from cluster.tools.transfer.calls import Admin, Backoff, Report, insist
 
-BATCH_DOCUMENTS: Final = 256
+BATCH_DOCUMENTS_FIRST: Final = 4
+BATCH_DOCUMENTS_MAX: Final = 256
+BATCH_S: Final = 2.0
+"""The intended duration of a batch. It is far below a node's timeout, so that slow constructors do not cause retries."""
 BATCH_BYTES: Final = 512 * 1024
 """The size limit of a batch. A larger document is sent alone."""
 IN_FLIGHT_MAX: Final = 3
@@ -29,6 +32,7 @@ class ImportBatcher:
         self._dry_run = dry_run
         self._waiting: list[tuple[int, Imported]] = []
         self._bytes = 0
+        self._documents_max = BATCH_DOCUMENTS_MAX if dry_run else BATCH_DOCUMENTS_FIRST
         self._sending: deque[asyncio.Task[None]] = deque()
 
     async def __aenter__(self) -> ImportBatcher:
@@ -48,7 +52,7 @@ class ImportBatcher:
     async def add(self, line: int, document: Imported) -> None:
         """Buffer the document from this line of the input."""
         size = len(document.get("state") or document["arguments"])
-        if len(self._waiting) >= BATCH_DOCUMENTS or self._bytes + size > BATCH_BYTES:
+        if len(self._waiting) >= self._documents_max or self._bytes + size > BATCH_BYTES:
             await self._dispatch()
         self._waiting.append((line, document))
         self._bytes += size
@@ -65,9 +69,18 @@ class ImportBatcher:
         if self._dry_run:
             self._report.transferred += len(waiting)
         else:
-            for (line, document), result in zip(waiting, await self.send([each for _, each in waiting]), strict=True):
+            clock = asyncio.get_running_loop().time
+            began_s = clock()
+            results = await self.send([each for _, each in waiting])
+            self._resize(len(waiting), clock() - began_s)
+            for (line, document), result in zip(waiting, results, strict=True):
                 self.record(line, document, result)
         self._report.show_progress()
+
+    def _resize(self, documents: int, seconds: float) -> None:
+        """Size the next batches by the duration of one that has ended. They at most double."""
+        fitting = int(documents * BATCH_S / max(seconds, BATCH_S / 2))
+        self._documents_max = max(1, min(fitting, BATCH_DOCUMENTS_MAX))
 
     async def send(self, documents: list[Imported]) -> list[Any]:
         """Return the final `ImportResult` of each document. Raises ClusterError."""
@@ -78,6 +91,8 @@ class ImportBatcher:
                 self._admin, "ImportDocuments", space=self._space, documents=[documents[at] for at in pending]
             )
             results.update(zip(pending, answer.results, strict=True))
+            if not all(each.retryable for each in answer.results):
+                backoff = Backoff()  # only a batch that makes no progress gives up
             if pending := [at for at in pending if results[at].retryable]:
                 await backoff.wait(Unavailable(results[pending[0]].message, applied=Applied.UNKNOWN))
         return list(results.values())

@@ -1,0 +1,74 @@
+"""Tests that an import adapts to a slow cluster, and gives up only without progress."""
+
+import asyncio
+
+import pytest
+
+from cluster.errors import Unavailable
+from cluster.node.system_document import COMMAND_TIMEOUT_MS
+from cluster.tools.transfer.batches import ImportBatcher
+from cluster.tools.transfer.calls import Report
+from cluster.v1.admin_pb2 import ImportDocumentsResponse
+
+LATE = {"reason": Unavailable.reason, "retryable": True}
+TIMEOUT_S = COMMAND_TIMEOUT_MS / 1000
+
+
+class SkippingLoop(asyncio.SelectorEventLoop):
+    """An event loop without I/O, whose clock skips to the next timer."""
+
+    def __init__(self):
+        super().__init__()
+        self._now_s, self._selector.select = 0.0, self._skip
+
+    def _skip(self, timeout):
+        self._now_s += timeout
+        return []
+
+    def time(self):
+        return self._now_s
+
+
+def run_import(count, respond):
+    report = Report(pytest.fail)
+
+    async def admin(method, space, documents):
+        return ImportDocumentsResponse(results=await respond([each["key"] for each in documents]))
+
+    async def run():
+        async with ImportBatcher(admin, "slow", report, dry_run=False) as batches:
+            for line in range(count):
+                await batches.add(line, {"key": line, "arguments": b"{}"})
+
+    with asyncio.Runner(loop_factory=SkippingLoop) as runner:
+        runner.run(run())
+    return report
+
+
+@pytest.mark.parametrize(("constructor_s", "largest"), [(0.0001, 256), (0.5, 4)])
+def test_batches_are_as_large_as_the_constructor_allows(constructor_s, largest):
+    created, sizes, busy_until_s = set(), [], 0.0
+
+    async def construct_in_order(keys):
+        nonlocal busy_until_s
+        now_s, results = asyncio.get_running_loop().time(), []
+        sizes.append(len(keys))
+        for key in keys:
+            busy_until_s = max(busy_until_s, now_s) + (0 if key in created else constructor_s)
+            results.append(LATE if busy_until_s > now_s + TIMEOUT_S else {"existed": key in created})
+            created.add(key)
+        await asyncio.sleep(min(TIMEOUT_S, busy_until_s - now_s))
+        return results
+
+    assert run_import(1_500, construct_in_order).transferred == 1_500
+    assert max(sizes) == largest
+
+
+def test_a_batch_is_retried_only_while_it_makes_progress():
+    async def accept(count, keys):
+        await asyncio.sleep(40)
+        return [{}] * count + [LATE] * (len(keys) - count)
+
+    assert run_import(4, lambda keys: accept(1, keys)).transferred == 4
+    with pytest.raises(Unavailable):
+        run_import(4, lambda keys: accept(0, keys))
