@@ -17,6 +17,7 @@ from cluster.client import Client
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle, decode
 from cluster.documents.deploy.edition_choice import Choice, candidates, choose
 from cluster.documents.deploy.editions import EDITIONS, UNPINNED
+from cluster.documents.deploy.fingerprints.examples import is_example_code
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import InvalidBundle, UnknownSpace, UnsupportedPython
@@ -108,10 +109,10 @@ def _too_new(bundle: Bundle, cause: InvalidBundle) -> InvalidBundle:
 def authors_code(cluster: Cluster, space: str) -> Bundle | None:
     """Return the code of a space, or None if it has none or only an example."""
     try:
-        code = decode(deployed_bundle(cluster, space))
+        bundle = deployed_bundle(cluster, space)
     except UnknownSpace:
         return None
-    return None if code.is_example else code
+    return None if is_example_code(space, bundle) else decode(bundle)
 
 
 def _local_choice(files: Bundle, deployed: Bundle | None, newest: int) -> Choice[DocumentProgram] | None:

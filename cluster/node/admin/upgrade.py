@@ -9,20 +9,28 @@ from cluster.errors import ClusterError, InvalidRequest
 from cluster.ids import NodeId, name_of
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.node_calls import call_node
-from cluster.node.membership.join_server import BUNDLE_PROTOCOL_VERSIONS
+from cluster.node.membership.join_server import BUNDLE_PROTOCOL_VERSIONS, required_version
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.system.program import OPERATOR, REQUIRE_CHANNEL
 
-_OLDER_RELEASES = tuple(
-    f"{EDITIONS[format]}." for format, version in BUNDLE_PROTOCOL_VERSIONS.items() if version < PROTOCOL_VERSION_MAX
-)
-"""The version prefixes of the releases that the cluster rejects after the upgrade."""
+_Versions = list[tuple[str, int]]
+"""The names and peer versions of routers."""
 
 
-def peers_below(context: AdminContext, version: int) -> list[str]:
-    """Return the names of the connected members and routers that the cluster would reject if it required this version."""
-    versions = {**context.versions(), **context.router_versions()}
-    return sorted({name_of(peer) for peer, supported in versions.items() if supported < version})
+async def find_peers_below(context: AdminContext, version: int) -> dict[str, int]:
+    """Return the peer versions, by name, of the nodes and routers that the cluster would reject if it required this version.
+
+    A node that is down must not block deployments, so the result omits it, and the routers that only it knows.
+    """
+    is_required = version <= required_version(context.core.metadata.current)
+    others = [] if is_required else [node for node in context.versions() if node != context.core.node]
+    return _peers_below(context, version, await asyncio.gather(*[_fetch_routers(context, node) for node in others]))
+
+
+def _peers_below(context: AdminContext, version: int, remote: list[_Versions | None]) -> dict[str, int]:
+    peers = [(name_of(peer), supported) for peer, supported in {**context.versions(), **context.router_versions()}.items()]
+    routers = [router for routers in remote for router in routers or ()]
+    return {name: supported for name, supported in sorted([*peers, *routers]) if supported < version}
 
 
 async def finish_upgrade(context: AdminContext, request: Row) -> Row:
@@ -36,8 +44,8 @@ async def finish_upgrade(context: AdminContext, request: Row) -> Row:
 async def _check_upgraded(context: AdminContext) -> None:
     """Raise InvalidRequest if a node or router runs an older release, or if a node does not respond."""
     others = [each.node for each in context.nodes() if each.node != context.core.node]
-    answers = await asyncio.gather(*[_older_routers(context, node) for node in others])
-    if old := sorted(set(peers_below(context, PROTOCOL_VERSION_MAX)).union(*filter(None, answers))):
+    answers = await asyncio.gather(*[_fetch_routers(context, node) for node in others])
+    if old := _peers_below(context, PROTOCOL_VERSION_MAX, answers):
         raise InvalidRequest(f"an older release is running on {', '.join(old)}; upgrade all nodes and routers first")
     versions = context.versions()
     if unchecked := [node for node, routers in zip(others, answers, strict=True) if routers is None or node not in versions]:
@@ -47,10 +55,15 @@ async def _check_upgraded(context: AdminContext) -> None:
         )
 
 
-async def _older_routers(context: AdminContext, node: NodeId) -> list[str] | None:
-    """Return the names of another node's routers that run an older release, or None if the node does not respond."""
+async def _fetch_routers(context: AdminContext, node: NodeId) -> _Versions | None:
+    """Return the routers of another node, or None if it does not respond."""
     try:
         listing = await call_node(context.ask_node, node, "ListNodes", {}, str(OPERATOR))
     except ClusterError:
         return None
-    return [router["name"] for router in listing.get("routers", ()) if router["version"].startswith(_OLDER_RELEASES)]
+    return [(router["name"], _peer_version_of(router["version"])) for router in listing.get("routers", ())]
+
+
+def _peer_version_of(release: str) -> int:
+    known = (version for format, version in BUNDLE_PROTOCOL_VERSIONS.items() if release.startswith(f"{EDITIONS[format]}."))
+    return next(known, PROTOCOL_VERSION_MAX)

@@ -18,26 +18,11 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import CodeMissing, InvalidBundle, PermissionDenied
 from cluster.node import code_analysis
 from cluster.node.admin.spaces import deployments
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.simulate.node import SimulatedNode
-from cluster.tools.local.examples import deploy_examples
+from cluster.tools.local.examples import deploy_examples, example
 from tests.node.membership.founding import a_cluster, comes, prepared
 
-CODE = bundle.from_source("x = 1\n")
 FIRST = "from cluster import Document, anyone\n\nclass Note(Document, version=1):\n    gate = anyone\n    text: str = ''\n"
-NEW, OLD = CODE.encode(), replace(CODE, format=1).encode()
-
-
-def test_new_rules_wait_until_every_node_and_router_has_them() -> None:
-    mixed: Any = SimpleNamespace(versions=lambda: {"n2": 2, "n3": PROTOCOL_VERSION_MAX}, router_versions=dict)
-    deployments._check_releases(mixed, OLD)
-    with pytest.raises(InvalidBundle, match="release: n2 cannot run"):
-        deployments._check_releases(mixed, NEW)
-    mixed.versions = lambda: {"n2": PROTOCOL_VERSION_MAX}
-    deployments._check_releases(mixed, NEW)
-    mixed.router_versions = lambda: {"r1+0a": 4}
-    with pytest.raises(InvalidBundle, match="release: r1 cannot run"):
-        deployments._check_releases(mixed, NEW)
 
 
 @pytest.mark.parametrize("keep_fields", [True, False])
@@ -221,3 +206,20 @@ async def test_only_an_unused_example_gives_way_to_other_code(tmp_path: Path) ->
         await client.document("counter", "mine").create()
         with pytest.raises(InvalidBundle, match="replace the example and take over its documents"):
             await client.admin("DeploySpace", space="counter", bundle=first)
+
+
+@pytest.mark.slow
+async def test_an_unmarked_example_of_an_earlier_release_gives_way_but_a_copy_does_not(tmp_path: Path) -> None:
+    released = replace(bundle.from_path(example("counter")), format=5).encode()  # the source is that of release 0.5.0
+    project = bundle.from_source(FIRST).encode()
+    async with (
+        a_cluster(tmp_path) as (node, _),
+        connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme") as client,
+    ):
+        await client.admin("FinishUpgrade")
+        for space in ("counter", "copy"):
+            await client.admin("DeploySpace", space=space, bundle=released)
+
+        assert (await client.admin("DeploySpace", space="counter", bundle=project)).changed
+        with pytest.raises(InvalidBundle, match="write version=2"):
+            await client.admin("DeploySpace", space="copy", bundle=project)

@@ -1,4 +1,4 @@
-"""Tests for finalizing a cluster upgrade without a deployment."""
+"""Tests for finalizing a cluster upgrade, with and without a deployment."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ import msgspec
 import pytest
 
 from cluster import __version__
-from cluster.errors import InvalidRequest
+from cluster.documents.deploy import bundle
+from cluster.errors import InvalidBundle, InvalidRequest
 from cluster.node.admin.node_calls import NodeAnswer
-from cluster.node.admin.upgrade import finish_upgrade
+from cluster.node.admin.spaces.deployments import _check_releases
+from cluster.node.admin.upgrade import find_peers_below, finish_upgrade
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from tests.node.core.world import tallies
 
@@ -64,3 +66,24 @@ async def test_finishing_an_upgrade_again_succeeds_although_a_node_is_down(conte
     assert context.core.metadata.semantics == PROTOCOL_VERSION_MAX
     context.remote.clear()
     assert await finish_upgrade(context, {}) == {"changed": False}
+
+
+def code_in(format):
+    return bundle.from_source("x = 1\n").pinned(format).encode()
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "name", "supported"),
+    [("older node", "n2", 3), ("older router", "r1", 4), ("older router of another node", "r3", 5)],
+)
+async def test_a_new_edition_waits_until_every_node_and_router_has_it(context, obstacle, name, supported):
+    await _check_releases(context, code_in(bundle.FORMAT))
+    OBSTACLES[obstacle][0](context)
+    await _check_releases(context, code_in(supported))
+    with pytest.raises(InvalidBundle, match=f"release: {name} cannot run"):
+        await _check_releases(context, code_in(supported + 1))
+
+
+async def test_a_silent_node_does_not_block_a_deployment(context):
+    context.remote.clear()
+    assert await find_peers_below(context, PROTOCOL_VERSION_MAX) == {}

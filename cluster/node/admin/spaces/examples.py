@@ -6,7 +6,7 @@ and such a document never drops a field (`cluster.shard.model.code.unlisted_code
 
 from __future__ import annotations
 
-from cluster.documents.deploy.bundle import EXAMPLE_FILE, decode
+from cluster.documents.deploy.fingerprints.examples import is_example_code
 from cluster.ids import SYSTEM_SHARD
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.leader_messages import FIND_PURGED, FindPurgedRequest
@@ -19,7 +19,7 @@ def is_example(context: AdminContext, space: Space) -> bool:
     if len(space.walked) > 1 or not RULES[context.core.metadata.semantics].replaces_examples:
         return False
     bundle = context.core.code.bundles.get(space.code_hash) or b""
-    return EXAMPLE_FILE.encode() in bundle and decode(bundle).is_example
+    return is_example_code(space.name, bundle)
 
 
 async def is_unused(context: AdminContext, space: Space) -> bool:
