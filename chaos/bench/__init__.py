@@ -13,6 +13,7 @@ flood.py      the throughput of other principals while one principal floods a no
 runaways.py   the latency of a document while code in its shard's other documents loops forever, for every trigger
 unmetered_runaways.py  the same without step metering, for one runaway at a time
 strangers.py  the memory that unauthenticated clients can tie up, and their effect on other clients
+failures.py   whether failed requests and reset connections leave memory flat
 recover.py    the restart time of a cluster that must replay its whole log
 idle.py       the CPU and memory cost of thousands of idle Raft groups
 scale/        how a node's traffic, CPU time and memory grow with the number of nodes

@@ -167,6 +167,7 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
             ".bench.editors": "editors",
             ".bench.pauses": "pauses",
             ".bench.operations": "operations",
+            ".bench.failures": "failures",
             ".bench.scale": "scale",
         },
     ),

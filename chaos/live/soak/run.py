@@ -17,6 +17,7 @@ from chaos.live import usage
 from chaos.live.hooks import HookedLauncher
 from chaos.live.processes import LiveCluster, NotReached
 from chaos.live.soak import time_lapse
+from chaos.live.soak.failures import Failures, open_metrics_ports
 from chaos.live.soak.library import LIBRARY_MIX, LibraryWorkload
 from chaos.live.soak.records import FinalRecord, InjectedFault, Plan, Record, Sample, Usage, append
 from chaos.live.soak.verdict import SAMPLE_S
@@ -53,14 +54,18 @@ def run_soak(folder: Path, seconds: float, rate: float, on_second: Callable[[], 
     save(plan)
 
     async def run(cluster: Path, launcher: HookedLauncher) -> int:
-        live = LiveCluster(cluster, settings={"cache_bytes_max": cache_bytes_max} if cache_bytes_max else None)
+        live = LiveCluster(cluster, settings={"cache_bytes_max": cache_bytes_max} if cache_bytes_max else None, http=True)
+        metrics_ports = open_metrics_ports(live)
         live.local.launcher = launcher
         async with live:
             await live.start_routers(ROUTERS)
-            async with LibraryWorkload(live, cache_bytes_max) if cache_bytes_max else Workload(live) as load:
+            async with (
+                LibraryWorkload(live, cache_bytes_max) if cache_bytes_max else Workload(live) as load,
+                Failures(live, [live.local.find(name) for name in SURVIVORS], metrics_ports) as failures,
+            ):
                 soak = _Soak(live, load, seconds, save)
                 await soak.prepare()
-                await first_of([load.run(plan.rates), soak.run(), every_second(on_second)])
+                await first_of([load.run(plan.rates, failures.cause), soak.run(), every_second(on_second)])
                 verified = await load.verify()
                 soak.sample()
                 return verified

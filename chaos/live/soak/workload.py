@@ -27,7 +27,16 @@ from cluster.client import Client, connect
 from cluster.errors import ClusterError, OutcomeUnknown, Unavailable
 from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
 
-MIX: Final = {"message": 0.5, "read": 0.345, "watch": 0.05, "websocket": 0.05, "room": 0.025, "aggregate": 0.025, "file": 0.005}
+MIX: Final = {
+    "message": 0.5,
+    "read": 0.195,
+    "failure": 0.15,
+    "watch": 0.05,
+    "websocket": 0.05,
+    "room": 0.025,
+    "aggregate": 0.025,
+    "file": 0.005,
+}
 """The share of each kind of operation."""
 TALLIES: Final = "tally"
 ROOMS: Final = "room"
@@ -86,9 +95,9 @@ class Workload(LiveWorkload):
             "file": self._file,
         }
 
-    async def run(self, rates: dict[str, float]) -> None:
+    async def run(self, rates: dict[str, float], cause_failure: Operation) -> None:
         """Start operations at these rates until cancelled. Raises an ExceptionGroup if a check fails."""
-        operations = self._operations()
+        operations = self._operations() | {"failure": cause_failure}
 
         async def repeat(kind: str, phase: float) -> None:
             began_s = time.monotonic()

@@ -7,6 +7,7 @@ rooms.py       `moot bench rooms`
 editors.py     `moot bench editors`
 pauses.py      `moot bench pauses`
 operations.py  `moot bench operations`
+failures.py    `moot bench failures`
 search.py      `moot bench search`
 scale.py       `moot bench scale`
 """
