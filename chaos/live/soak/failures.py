@@ -40,8 +40,8 @@ from cluster.foundation.http2 import frames
 from cluster.foundation.http2.headers import literal
 from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
 from cluster.tools.local.cluster_secrets import LocalClusterSecrets
-from cluster.tools.local.local_cluster import HOST, LocalNode
-from cluster.tools.local.ports import choose_ports
+from cluster.tools.local.local_cluster import LocalNode
+from cluster.tools.local.ports import HOST, choose_ports
 
 SPACE: Final = "refuser"
 KEY: Final = "one"
