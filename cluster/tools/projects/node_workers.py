@@ -21,7 +21,7 @@ from cluster.errors import ClusterError
 from cluster.foundation.command_errors import WrongUsage
 
 FILE: Final = "workers.ts"
-SOURCES: Final = (".ts", ".tsx", ".mts", ".js", ".mjs", ".json")
+SOURCES: Final = (".ts", ".tsx", ".mts", ".cts", ".js", ".jsx", ".mjs", ".cjs", ".json")
 """The suffixes of the files that it may import."""
 SCRIPT: Final = Path("node_modules", "moot-client", "worker", "main.js")
 RESTART_S: Final = 1.0
@@ -73,7 +73,9 @@ class NodeWorkers:
         if script is None:
             raise WrongUsage(f"{self.file} requires the package moot-client of release 0.5 or later: npm install")
         settings = {"channel": channel, "file": str(file), "spaces": list(self.spaces), "concurrency": self.concurrency}
-        return ["node", "--enable-source-maps", str(script), json.dumps(settings)]
+        preload = script.with_name("preload.js")  # packages before release 0.7 have none
+        imports = [f"--import={preload.as_uri()}"] if preload.is_file() else []
+        return ["node", "--enable-source-maps", *imports, str(script), json.dumps(settings)]
 
     async def _run_process(self, stop: asyncio.Event) -> int:
         ours, theirs = socket.socketpair()
