@@ -6,9 +6,9 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import Any
+from typing import Any, Final
 
-from pycrdt import Doc, Text, UndoManager, XmlElement, XmlText, merge_updates, write_message
+from pycrdt import Doc, Map, Text, UndoManager, XmlElement, XmlText, merge_updates, write_message
 
 from cluster.client import Document
 from cluster.errors import ConfigurationInvalid
@@ -16,6 +16,9 @@ from cluster.yjs.encoding import EMBED, FORMAT, TYPE, Outline, Reader, parse_jso
 from cluster.yjs.log import message_for, read_stored
 from cluster.yjs.merging import mask, merge_with_pycrdt, unmask
 from cluster.yjs.nodejs import merge_with_yjs
+
+LINE_BREAKS: Final = ("hardBreak", "hard_break", "linebreak")
+INLINE: Final = ("linebreak", "link", "autolink", "mark", "overflow")
 
 
 async def load(document: Document) -> Doc[Any]:
@@ -60,18 +63,30 @@ def _readable(kind: int, value: bytes) -> bytes:
 async def read_text(document: Document, name: str = "default") -> str:
     """Return the plain text of the Y.Text or Y.XmlFragment with this name. Each block of rich text becomes a line."""
     # Updates do not record the type of a root. Read as a text, a fragment yields its children as embeds.
-    parts = [part for part, _ in (await load(document)).get(name, type=Text).diff()]
-    return ("" if any(isinstance(part, str) for part in parts) else "\n").join(map(_text, parts))
+    return _text((await load(document)).get(name, type=Text))
 
 
 def _text(node: object) -> str:
-    if isinstance(node, XmlText):
-        return "".join(_text(part) for part, _ in node.diff())
-    if not isinstance(node, XmlElement):
+    if _kind(node) in LINE_BREAKS:
+        return "\n"
+    if not isinstance(node, Text | XmlText | XmlElement):
         return node if isinstance(node, str) else ""
-    children = list(node.children)
-    separator = "" if any(isinstance(child, XmlText) for child in children) else "\n"
-    return "\n" if node.tag in ("hardBreak", "hard_break") else separator.join(map(_text, children))
+    children = list(node.children) if isinstance(node, XmlElement) else [part for part, _ in node.diff()]
+
+    # Yjs does not record which nodes are blocks. The siblings of text are taken to be inline, except for a nested list.
+    text_type = XmlText if isinstance(node, XmlElement) else str
+    has_text = any(isinstance(child, text_type) or _kind(child) in INLINE for child in children)
+    is_block = [not has_text or _kind(child) == "list" for child in children]
+    return "".join(("\n" if at and any(is_block[at - 1 : at + 1]) else "") + _text(child) for at, child in enumerate(children))
+
+
+def _kind(node: object) -> object:
+    """Return the editor's name for a node. Lexical stores it as `__type`."""
+    if isinstance(node, XmlElement):
+        return node.tag
+    if isinstance(node, XmlText):
+        return node.attributes.get("__type")
+    return node.get("__type") if isinstance(node, Map) else None
 
 
 @asynccontextmanager

@@ -129,6 +129,9 @@ function stateOf(entry) {
     const anchor = positionOf(state.cursor.anchor), head = positionOf(state.cursor.head);
     state.cursor = anchor && head ? { ...state.cursor, anchor, head } : null;
   }
+  if (state?.focusing) {
+    for (const end of ["anchorPos", "focusPos"]) if (state[end] != null) state[end] = positionOf(state[end]); // Lexical's cursor
+  }
   return state;
 }
 

@@ -6,6 +6,9 @@ import { readLog, sendInEpoch } from "./log.js";
 import { snapshotOf } from "./snapshot.js";
 import { MESSAGE_BYTES_MAX } from "./updates.js";
 
+const LINE_BREAKS = ["hardBreak", "hard_break", "linebreak"];
+const INLINE = ["linebreak", "link", "autolink", "mark", "overflow"];
+
 export async function load(document, { gc = true } = {}) {
   return docOf(await readLog(document), gc);
 }
@@ -18,18 +21,26 @@ function docOf({ snapshot, updates }, gc) {
 
 export async function readText(document, name = "default") {
   // Updates do not record the type of a root. Read as a text, a fragment yields its children as embeds.
-  const parts = partsOf((await load(document)).getText(name));
-  return parts.map(textOf).join(parts.some((part) => typeof part === "string") ? "" : "\n");
+  return textOf((await load(document)).getText(name));
 }
 
-const partsOf = (text) => text.toDelta().map(({ insert }) => insert);
-
 function textOf(node) {
-  if (node instanceof Y.XmlText) return partsOf(node).map(textOf).join("");
-  if (!(node instanceof Y.XmlElement)) return typeof node === "string" ? node : "";
-  if (["hardBreak", "hard_break"].includes(node.nodeName)) return "\n";
-  const children = node.toArray();
-  return children.map(textOf).join(children.some((child) => child instanceof Y.XmlText) ? "" : "\n");
+  if (typeof node === "string") return node;
+  if (LINE_BREAKS.includes(kindOf(node))) return "\n";
+  const children = node instanceof Y.Text ? node.toDelta().map(({ insert }) => insert) : node instanceof Y.XmlElement ? node.toArray() : [];
+
+  // Yjs does not record which nodes are blocks. The siblings of text are taken to be inline, except for a nested list.
+  const isText = (child) => (node instanceof Y.Text ? typeof child === "string" : child instanceof Y.XmlText);
+  const hasText = children.some((child) => isText(child) || INLINE.includes(kindOf(child)));
+  const isBlock = children.map((child) => !hasText || kindOf(child) === "list");
+  return children.map((child, at) => (at > 0 && (isBlock[at - 1] || isBlock[at]) ? "\n" : "") + textOf(child)).join("");
+}
+
+/** Returns the editor's name for a node. Lexical stores it as `__type`. */
+function kindOf(node) {
+  if (node instanceof Y.XmlElement) return node.nodeName;
+  if (node instanceof Y.XmlText) return node.getAttribute("__type");
+  return node instanceof Y.Map ? node.get("__type") : undefined;
 }
 
 export async function edit(document, change) {

@@ -8,15 +8,21 @@ import type { LiveDocument } from "../moot.js";
 export interface ProviderOptions {
   /** The awareness instance to use. By default, the provider creates one, and destroys it in `destroy`. */
   awareness?: Awareness;
+  /** With `false`, the provider waits for `connect()`, as Lexical requires. */
+  connect?: boolean;
 }
 
-/** The argument of each event. `change` follows any of the others, which fire when the member of the same name changes. */
+/** The argument of each event. One that is named after a member fires when that member changes, and `change` follows it. */
 export interface ProviderEvents {
   synced: boolean;
   saved: boolean;
   readOnly: boolean;
   error: Error | undefined;
   change: MootProvider;
+  /** The same as `synced`, under the name that editor bindings use. */
+  sync: boolean;
+  /** The state of the connection, as y-websocket reports it. */
+  status: { status: "connecting" | "connected" | "disconnected" };
 }
 
 /** A Yjs provider that keeps `doc` in sync with a Moot document that is built on `YDocument` or "moot-client/yjs/document". */
@@ -41,6 +47,13 @@ export declare class MootProvider {
   readonly readOnly: boolean;
   /** The reason why edits are not being sent or received. `doc` keeps them. */
   readonly error: Error | undefined;
+  /** Starts or resumes synchronizing. A provider that is already doing so repeats `status` and `sync` for new listeners. */
+  connect(): void;
+  /**
+   * Removes the cursor, stops synchronizing and resets `synced`. Earlier edits are still delivered. Later ones stay in `doc`, and
+   * only `connect` sends them. The client stays open.
+   */
+  disconnect(): void;
   /** Adds a listener for one of the `ProviderEvents`, and returns a function that removes it. */
   on<N extends keyof ProviderEvents>(name: N, listener: (value: ProviderEvents[N]) => void): () => void;
   /** Removes a listener. */

@@ -10,19 +10,40 @@ export class MootProvider {
   readOnly = false;
   error = undefined;
 
-  #synchronizer;
+  #remote;
+  #synchronizer; // outlives a connection, to deliver its last edits
   #presence;
+  #unsubscribe; // set between `connect` and `disconnect`
+  #status = "disconnected";
+  #isPaused = false; // whether `disconnect` was called, as opposed to `destroy`
+  #hasHeldEdits = false; // whether `doc` has changed since then
   #ownsAwareness;
   #listeners = new Map();
   #isDestroyed = false;
 
-  constructor(remote, doc, { awareness } = {}) {
+  constructor(remote, doc, { awareness, connect = true } = {}) {
     this.doc = doc;
     this.awareness = awareness ?? new Awareness(doc);
+    this.#remote = remote;
     this.#ownsAwareness = !awareness;
-    this.#synchronizer = new Synchronizer(remote, doc, this, () => this.#announce());
-    this.#presence = new PresenceBridge(remote, this.awareness); // second, so that cursors follow the text to which they refer
     doc.on("destroy", this.destroy);
+    if (connect) this.#open();
+  }
+
+  connect() {
+    if (this.#isDestroyed) return;
+    if (!this.#unsubscribe) return this.#open();
+    // A binding adds its listeners, calls this method, and waits for events that may already have fired.
+    if (this.#status !== "disconnected") this.#emit("status", { status: this.#status });
+    if (this.synced) this.#emit("sync", true);
+  }
+
+  disconnect() {
+    if (!this.#unsubscribe) return;
+    this.#isPaused = true;
+    this.doc.on("update", this.#hold);
+    this.#close();
+    this.#announce();
   }
 
   on(name, listener) {
@@ -35,27 +56,60 @@ export class MootProvider {
   }
 
   principalOf(clientId) {
-    return this.#presence.principalOf(clientId);
+    return this.#presence?.principalOf(clientId);
   }
 
   destroy = () => {
     if (this.#isDestroyed) return;
     this.#isDestroyed = true;
     this.#listeners.clear();
-    this.#presence.close();
-    this.#synchronizer.detach();
+    if (this.#unsubscribe) this.#close();
+    this.doc.off("update", this.#hold);
     this.doc.off("destroy", this.destroy);
     if (this.#ownsAwareness) this.awareness.destroy();
+  };
+
+  #open() {
+    const remote = this.#remote, announce = () => this.#announce();
+    this.#isPaused = this.#hasHeldEdits = false;
+    this.doc.off("update", this.#hold);
+    this.#unsubscribe = remote.client.subscribe(announce);
+    this.#synchronizer = new Synchronizer(remote, this.doc, this, announce, this.#synchronizer);
+    this.#presence = new PresenceBridge(remote, this.awareness); // second, so that cursors follow the text to which they refer
+  }
+
+  #close() {
+    this.#unsubscribe();
+    this.#unsubscribe = undefined;
+    this.#presence.close();
+    this.#synchronizer.detach();
+  }
+
+  #hold = () => {
+    this.#hasHeldEdits = true;
+    this.#announce();
   };
 
   /** Updates the public members, and emits an event for each one that changed. */
   #announce() {
     const { state } = this.#synchronizer;
+    state.synced &&= !this.#isPaused;
+    state.saved &&= !this.#hasHeldEdits;
     if (state.error?.name === "DocumentReplaced") this.#presence.close();
     const changed = Object.keys(state).filter((name) => this[name] !== state[name]);
     Object.assign(this, state);
     for (const name of changed) this.#emit(name, this[name]);
+    this.#announceStatus();
+    if (changed.includes("synced")) this.#emit("sync", this.synced);
     if (changed.length > 0) this.#emit("change", this);
+  }
+
+  #announceStatus() {
+    const { client } = this.#remote;
+    const status = this.#isPaused || client.isOver ? "disconnected" : client.status === "connected" ? "connected" : "connecting";
+    if (status === this.#status) return;
+    this.#status = status;
+    this.#emit("status", { status });
   }
 
   #emit(name, value) {

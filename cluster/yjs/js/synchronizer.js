@@ -6,7 +6,7 @@
 
 import * as Y from "yjs";
 import { Task } from "./task.js";
-import { applyValid, base64Of, continues, hasRow, MESSAGE_BYTES_MAX, missingFrom, takeBatch, updatesAfter } from "./updates.js";
+import { applyValid, base64Of, continues, hasRow, MESSAGE_BYTES_MAX, missingFrom, netEffectOf, takeBatch, updatesAfter } from "./updates.js";
 
 /** The running synchronizers of each handle. */
 const running = new WeakMap();
@@ -14,7 +14,10 @@ const running = new WeakMap();
 const failure = (name, message) => Object.assign(new Error(message), { name });
 const isBefore = (one, other) => (one.epoch - other.epoch || one.index - other.index) < 0;
 
-/** A synchronizer applies stored updates with the transaction origin `origin`, and calls `changed` when `state` may have changed. */
+/**
+ * A synchronizer applies stored updates with the transaction origin `origin`, and calls `changed` when `state` may have changed.
+ * It takes over from `previous`, a detached synchronizer of the same Y.Doc, if there is one.
+ */
 export class Synchronizer {
   #remote;
   #doc;
@@ -27,6 +30,7 @@ export class Synchronizer {
 
   #conditions; // those under which the tasks last ran
   #seen; // { view, epoch } of the latest view that showed the content
+  #inheritedId; // the `#contentId` of the previous synchronizer
   #breaks = 0; // how often a view has not continued the previous one
   #loaded; // { epoch, breaks, last } of the latest view that `doc` includes
   #comparedAt; // `last` at the latest comparison
@@ -41,12 +45,15 @@ export class Synchronizer {
   #readOnly; // one error object for all attempts, so that listeners hear of it once
   #isStopped = false;
 
-  constructor(remote, doc, origin, changed) {
+  constructor(remote, doc, origin, changed, previous) {
     this.#remote = remote;
     this.#doc = doc;
     this.#origin = origin;
     this.#changed = changed;
     this.#hasEdits = doc.store.clients.size > 0;
+    this.#inheritedId = previous?.#contentId;
+    this.#replaced = previous?.#replaced;
+    previous?.#stop();
     if (!running.has(remote)) running.set(remote, new Set());
     this.#siblings = running.get(remote).add(this);
     doc.on("update", this.#edited);
@@ -91,6 +98,15 @@ export class Synchronizer {
     this.#sending.stop();
     this.#siblings.delete(this);
     this.#unsubscribe();
+  }
+
+  /** The ID of the stored content that the Y.Doc has loaded, if any. */
+  get #contentId() {
+    return this.#loaded ? this.#seen.view.content_id : this.#inheritedId;
+  }
+
+  get #content() {
+    return this.#left ?? Y.encodeStateAsUpdate(this.#doc);
   }
 
   get #earlier() {
@@ -146,13 +162,13 @@ export class Synchronizer {
 
   /** Checks that the current view continues the previous one, and includes the acknowledged updates. */
   #review() {
-    const { view, position, current } = this.#remote, seen = this.#seen;
+    const { view, position, current } = this.#remote, seen = this.#seen, contentId = this.#contentId;
     if (!current) return;
     const isVisible = view.last !== undefined, isSameEpoch = position.epoch === seen?.epoch;
     if (isVisible && view !== seen?.view) {
       this.#seen = { view, epoch: position.epoch };
       if (!isSameEpoch || !continues(seen.view, view)) this.#breaks++;
-      if (this.#loaded && seen.view.content_id && view.content_id !== seen.view.content_id) {
+      if (contentId && view.content_id !== contentId) {
         this.#replaced ??= failure("DocumentReplaced", "the document no longer has the content that this provider was editing");
       }
     }
@@ -193,7 +209,7 @@ export class Synchronizer {
   /** Queues what only the Y.Doc has: edits made before the first view, for example offline, or lost by a restore. */
   #compare(stored) {
     const isEmpty = this.#doc?.store.clients.size === 0;
-    this.#queue = isEmpty ? [] : missingFrom(stored, this.#left ?? Y.encodeStateAsUpdate(this.#doc));
+    this.#queue = isEmpty ? [] : missingFrom(stored, this.#content);
     this.#acknowledged = [];
     this.#comparedAt = this.#loaded.last;
     this.#sending.start();
@@ -208,6 +224,7 @@ export class Synchronizer {
 
   /** One message is in flight at a time. Edits made meanwhile are merged into the next one. */
   async #send() {
+    if (this.#sending.error && this.#maySend()) this.#shrinkQueue();
     while (this.#maySend()) await this.#push();
     const { view, current } = this.#remote;
     if (!current || view.editable || !(this.#loaded ? this.#queue.length > 0 : this.#hasEdits && view.last === undefined)) return;
@@ -217,6 +234,14 @@ export class Synchronizer {
       queueMicrotask(() => this.#receiving.start());
     }
     throw (this.#readOnly ??= failure("ReadOnly", "the user may not edit the document, so some changes exist only in this copy"));
+  }
+
+  /** A file may have been refused for its size. If the user has since deleted some of it, the current difference replaces it. */
+  #shrinkQueue() {
+    const [refused] = this.#queue;
+    if (refused.length <= MESSAGE_BYTES_MAX) return;
+    const difference = netEffectOf(this.#queue, this.#content);
+    if (difference.length < refused.length) this.#queue = [difference];
   }
 
   async #push() {

@@ -74,6 +74,19 @@ export function missingFrom(stored, content) {
   return missing;
 }
 
+/** Returns one update with the effect of the `unsent` parts of the update `content`, without what has been deleted since. */
+export function netEffectOf(unsent, content) {
+  const copy = new Y.Doc(); // unlike the editor's document, it keeps nothing for an undo manager
+  applyValid(copy, [content]);
+  const sent = Y.decodeStateVector(Y.encodeStateVector(copy));
+  for (const update of unsent) {
+    for (const [client, clock] of Y.parseUpdateMeta(update).from) sent.set(client, Math.min(clock, sent.get(client) ?? 0));
+  }
+  const effect = Y.encodeStateAsUpdate(copy, Y.encodeStateVector(sent));
+  copy.destroy();
+  return effect;
+}
+
 /** Removes and returns the first updates of a queue: as many as fit into a message, but at least one. */
 export function takeBatch(queue) {
   let count = 1, bytes = queue[0].length;

@@ -188,6 +188,51 @@ scenario("edits that a full log refuses are sent after a compaction", async (roo
   assert.equal(ann.error, undefined);
 });
 
+scenario("deleting a paste that is too large lets later edits through", async (room) => {
+  const ann = await room.join("ann"), text = ann.doc.getText(), size = 26 << 20;
+  type(ann, "old ");
+  await until(() => ann.saved);
+  new Y.UndoManager(text); // keeps the deleted paste in the document
+  type(ann, "x".repeat(size));
+  await until(() => ann.error);
+  text.delete(3, size + 1);
+  type(ann, "er");
+  await allShow("older", ann, await room.join("rita"));
+  assert.equal(ann.error, undefined);
+});
+
+scenario("a disconnected provider delivers earlier edits, and holds later ones until it connects", async (room) => {
+  const ann = await room.join("ann"), bob = await room.join("bob"), events = [];
+  ann.on("sync", (synced) => events.push(synced));
+  ann.on("status", ({ status }) => events.push(status));
+  ann.connect();
+  await until(() => peersOf(bob).length === 1);
+  for (const letter of "sent") type(ann, letter);
+  ann.disconnect();
+  await allShow("sent", ann, bob);
+  await until(() => peersOf(bob).length === 0);
+  type(ann, " held");
+  bob.doc.getText().insert(0, "> ");
+  await allShow("> sent", bob);
+  assert.deepEqual([textOf(ann), ann.saved], ["sent held", false]);
+  ann.connect();
+  await allShow("> sent held", ann, bob);
+  assert.deepEqual(events, ["connected", true, "disconnected", false, "connected", true]);
+});
+
+scenario("a provider notices that its document was replaced while it was disconnected", async (room) => {
+  const remote = room.remote("ann"), ann = room.provider(remote);
+  type(ann, "old");
+  await allShow("old", ann);
+  ann.disconnect();
+  await until(() => !remote.current);
+  await room.remote("bob").delete();
+  await room.create();
+  ann.connect();
+  await until(() => ann.error?.name === "DocumentReplaced");
+  assert.deepEqual([ann.synced, (await remote.read()).last], [false, 0]);
+});
+
 scenario("cursors are shared without oversized fields, and leave with their provider", async (room) => {
   const ann = await room.join("ann"), rita = await room.join("rita");
   type(ann, "text");
@@ -205,11 +250,12 @@ scenario("a forged or malformed awareness entry affects no other client's state"
   const ann = await room.join("ann"), forger = room.remote("rita"), client = ann.doc.clientID;
   const named = (provider) => peersOf(provider).map(([id, state]) => `${provider.principalOf(id)} ${state.name}`).sort().join();
   forger.subscribe(() => {});
-  forger.present({ client, clock: 2 ** 40, state: '{"name":"forged","cursor":{"anchor":{}}}' });
+  forger.present({ client, clock: 2 ** 40, state: '{"name":"forged","cursor":{"anchor":{}},"focusing":true,"focusPos":{}}' });
   const bob = await room.join("bob");
   ann.awareness.setLocalState({ name: "Ann" });
   await until(() => named(bob) === "ann@acme Ann,rita@acme forged");
   assert.equal(peersOf(bob).find(([, state]) => state.name === "forged")[1].cursor, null);
+  assert.equal(peersOf(bob).find(([, state]) => state.name === "forged")[1].focusPos, null);
   forger.present({ client, clock: 2 ** 41, state: "not JSON" });
   await until(() => named(bob) === "ann@acme Ann");
   assert.deepEqual(ann.awareness.getLocalState(), { name: "Ann" });

@@ -13,6 +13,7 @@ from chaos.live.processes import LiveCluster
 from cluster.documents.typescript.building import build
 from cluster.simulate import load
 from cluster.tools.projects.npm_package import NAME, write_package
+from cluster.yjs import read_text
 from tests.documents.typescript.project import needs_node
 from tests.end_to_end.clusters import kept_running, run_moot
 from tests.foreign import packages
@@ -100,18 +101,55 @@ def test_the_typescript_examples_type_check_and_build(project):
     assert [note.visitor(who).view().get("editable") for who in ("ann@acme", "bob@acme")] == [True, None]
 
 
-@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
-async def test_codemirror_shows_remote_cursors_and_keeps_offline_edits_across_a_reload(project, cluster, tmp_path):
+async def deploy_page(project, cluster, tmp_path, source):
+    """Deploy the manual's note with a page, and return the page's URL without the principal."""
     static = tmp_path / "notes" / "static"
     static.mkdir(parents=True)
     (static.parent / "__init__.py").write_text(blocks(MANUAL, "python")[0])
     (static / "index.html").write_text(PAGE)
-    (project / "page.ts").write_text(SAMPLES["codemirror.ts"] + "Object.assign(window, { editor, provider });")
+    (project / "page.ts").write_text(source)
     bundling = ["page.ts", "--bundle", "--minify", "--format=esm", f"--outfile={static / 'page.js'}"]
     await asyncio.to_thread(run, project, "node_modules/.bin/esbuild", *bundling)
     await cluster.deploy("notes", static.parent)
     await run_moot(cluster, "space", "settings", "notes", "--set", "page_policy=style-src 'unsafe-inline'")
-    url = f"http://127.0.0.1:{cluster.nodes[0].http_port}/notes/plan/static/?as="
+    return f"http://127.0.0.1:{cluster.nodes[0].http_port}/notes/plan/static/?as="
+
+
+@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+@pytest.mark.parametrize(("editor", "root"), [("lexical", "root"), ("tiptap", "default")])
+async def test_a_rich_text_editor_shares_text_and_cursors_and_backends_read_its_lines(project, cluster, tmp_path, editor, root):
+    (project / "lexical.ts").write_text(SAMPLES["lexical.ts"])
+    url = await deploy_page(project, cluster, tmp_path, (HERE / f"{editor}_page.mjs").read_text())
+    shown = "document.querySelector('[contenteditable]').textContent"
+
+    async with browsing(f"{url}ann@acme", tmp_path, "window.provider?.synced") as ann:
+        await ann.run("fill()")
+        await ann.until(f"{shown}.includes('plums') && provider.saved")
+        bob = await ann.another(f"{url}bob@acme")
+        await bob.until(f"{shown}.includes('plums')")
+        await ann.call("Emulation.setFocusEmulationEnabled", enabled=True)
+        await ann.run("focusEnd()")
+        await ann.call("Input.insertText", text="!")
+        await bob.until(f"{shown}.includes('plums!') && document.body.textContent.includes('ann@acme')")
+        assert ann.complaints == bob.complaints == []
+
+    script = f"""
+        import {{ connect }} from "moot-client";
+        import {{ readText }} from "moot-client/yjs/backend";
+        const client = connect({{ url: new URL("{url}").origin, principal: "bob@acme" }});
+        process.stdout.write(await readText(client.document("notes/{editor}"), "{root}"));
+        client.close();
+    """
+    lines = "first\nunlinked\napples\npears\nplums!"
+    assert await asyncio.to_thread(run, project, "node", "--input-type=module", "--eval", script) == lines
+    async with cluster.client(principal="bob@acme") as client:
+        assert await read_text(client.document("notes", editor), root) == lines
+
+
+@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+async def test_codemirror_shows_remote_cursors_and_keeps_offline_edits_across_a_reload(project, cluster, tmp_path):
+    source = SAMPLES["codemirror.ts"] + "Object.assign(window, { editor, provider });"
+    url = await deploy_page(project, cluster, tmp_path, source)
     saved = "document.querySelector('output').value === 'Saved'"
 
     async def enter(tab, text):
