@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable
 from contextlib import suppress
+from functools import partial
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.ai.chat_document import MESSAGE_BYTES_MAX, TOO_LONG
 from cluster.ai.chunks import Chunk, compact, decode, encode
 from cluster.ai.messages import UIMessage, conversation, message_of
+from cluster.workers.function_loop import run_in_pool, run_on
 
 if TYPE_CHECKING:
+    from cluster.client.client import Document
     from cluster.workers import Ask
 
 BATCH_S: Final = 0.05
@@ -35,7 +38,15 @@ async def reply(ask: Ask, generate: Callable[[list[UIMessage]], AsyncIterable[st
     reply, and is cancelled if a user stops the reply. A chunk of the type `error` fails the reply with its `errorText`, and
     one of the type `abort` stops it. An exception fails the reply with a generic message, and propagates.
     """
-    document = ask.client.document(*ask.document)
+    loop = asyncio.get_running_loop()
+    return await run_in_pool(ask, lambda client: _write(client.document(*ask.document), generate, loop))
+
+
+async def _write(
+    document: Document, generate: Callable[[list[UIMessage]], AsyncIterable[str | Chunk]], model_loop: asyncio.AbstractEventLoop
+) -> bool:
+    """Claim a reply and write it. Only `generate` runs on `model_loop`, which it may block."""
+    loop = asyncio.get_running_loop()
     attempt = (await document.send("claim_reply")).value
     if not attempt:
         return False
@@ -47,17 +58,24 @@ async def reply(ask: Ask, generate: Callable[[list[UIMessage]], AsyncIterable[st
     async def send(channel: str, **parameters: Any) -> bool:
         return bool((await document.send(channel, {"attempt": attempt, **parameters})).value)
 
-    async def produce() -> str | None:
+    def receive(line: str) -> None:
+        waiting.extend(decode(line))
+        arrived.set()
+
+    async def collect(messages: list[UIMessage]) -> str | None:
         """Collect the model's output. Returns the error with which it ended early, which is empty if it was aborted."""
+        async for chunk in _chunks(generate(messages)):
+            if chunk["type"] in ("error", "abort"):
+                return str(chunk.get("errorText") or HIDDEN_ERROR) if chunk["type"] == "error" else ""
+            loop.call_soon_threadsafe(receive, encode([chunk]))  # the generator may change its objects later
+            await asyncio.sleep(0)  # otherwise a generator that never awaits could not be stopped
+        return None
+
+    async def produce() -> str | None:
         try:
             view = (await document.read()).value
             row.update(view["messages"][view["reply"]])
-            async for chunk in _chunks(generate(conversation(view))):
-                if chunk["type"] in ("error", "abort"):
-                    return str(chunk.get("errorText") or HIDDEN_ERROR) if chunk["type"] == "error" else ""
-                waiting.extend(decode(encode([chunk])))  # the generator may change its objects later
-                arrived.set()
-            return None
+            return await run_on(model_loop, partial(collect, conversation(view)))
         finally:
             arrived.set()
 
@@ -72,7 +90,7 @@ async def reply(ask: Ask, generate: Callable[[list[UIMessage]], AsyncIterable[st
     producer = asyncio.create_task(produce())
     try:
         skipped: list[Chunk] = []
-        sent_bytes = 0
+        sent_bytes = stored_bytes = 0
         while waiting or not producer.done():
             if not waiting:
                 with suppress(TimeoutError):
@@ -83,7 +101,10 @@ async def reply(ask: Ask, generate: Callable[[list[UIMessage]], AsyncIterable[st
             if is_saving := sent_bytes > PREVIEW_BYTES_MAX:
                 shown = [chunk for chunk in batch if not _is_preview(chunk) and not _replaces_data(chunk, stored)]
                 skipped = _stored_form(skipped + [chunk for chunk in batch if _replaces_data(chunk, stored)])
-            if max(_bytes(shown), _bytes(longer)) > MESSAGE_BYTES_MAX:  # the document can apply this limit only at the end
+            stored_bytes += _bytes(_stored_form(batch))  # an upper bound, which saves encoding the whole reply each time
+            if stored_bytes > MESSAGE_BYTES_MAX:
+                stored_bytes = _bytes(longer)
+            if max(_bytes(shown), stored_bytes) > MESSAGE_BYTES_MAX:  # the document can apply this limit only at the end
                 return await abandon(TOO_LONG)
             sent_bytes += _bytes(shown)
             is_accepted = await send("append_reply", chunks=encode(shown))

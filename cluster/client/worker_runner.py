@@ -31,13 +31,17 @@ from cluster.client.worker_slots import Slots
 from cluster.errors import Applied, AskClosed, ClusterError, OutcomeUnknown
 from cluster.foundation.session.forgotten_keys import KEPT_MS
 from cluster.workers.attempts import DispatchedAsk, attempt
+from cluster.workers.calls import call
 from cluster.workers.delivery import CLOSED, Verdict, verdict_of
+from cluster.workers.function_loop import FunctionLoop
 from cluster.workers.functions import Ask, Function
 from cluster.workers.ledger import Ledger
 from cluster.workers.task_backend import Step
 
 LEASE_SPARE: Final = timedelta(minutes=1)
 """The margin that a lease adds to a function's timeout, to cover waiting for a free slot and submitting the answer."""
+BLOCKED_S: Final = 10.0
+"""An ask is left to other workers if the functions' event loop does not respond for this long."""
 RETRY_S: Final = 0.2
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 AGAIN_S: Final = 5.0
@@ -73,12 +77,15 @@ class WorkerPool:
         self._ledgers: list[Ledger] = []
         self._steps: set[asyncio.Task[None]] = set()
 
-    def serve(self, client: Client, space: str, functions: Sequence[Function[..., Any]]) -> None:
+    def serve(
+        self, client: Client, space: str, functions: Sequence[Function[..., Any]], loop: FunctionLoop | None = None
+    ) -> None:
         """Start answering a space's asks to the client's principal.
 
         `functions` must include all functions of that principal.
+        loop: the event loop on which they run. By default it is the pool's, and a function that blocks it loses its lease.
         """
-        backend = _TaskBackend(self, client, space, functions)
+        backend = _TaskBackend(self, client, space, functions, loop)
         self._ledgers.append(backend.ledger)
         self._streams.append(asyncio.ensure_future(backend.run()))
 
@@ -115,11 +122,20 @@ class WorkerPool:
 class _TaskBackend:
     """The `TaskBackend` that leases and answers one principal's asks in one space through a client."""
 
-    def __init__(self, working: WorkerPool, client: Client, space: str, functions: Sequence[Function[..., Any]]) -> None:
+    def __init__(
+        self,
+        working: WorkerPool,
+        client: Client,
+        space: str,
+        functions: Sequence[Function[..., Any]],
+        loop: FunctionLoop | None = None,
+    ) -> None:
         self._working = working
         self._client = client
         self._space = space
         self._functions = functions
+        self._loop = loop
+        self._is_blocked = False
         self._leased: dict[str, LeasedAsk] = {}
         self.ledger = Ledger()
         self.report = working.report
@@ -136,6 +152,8 @@ class _TaskBackend:
                     async for leased in questions:
                         if self._working.stopping:
                             continue  # closing the stream releases it
+                        if self._is_blocked and not await self._is_useful():
+                            break
                         self._leased[leased.id] = leased
                         # An ask that needs many slots must be able to outwait the attempts that hold them.
                         patience = LEASE_SPARE / 2 + (timeout if leased._lost else timedelta())
@@ -145,6 +163,16 @@ class _TaskBackend:
                     refused = error.message
                     self.report(f"{self._functions[0].principal} cannot receive asks from {self._space}: {refused}")
             await asyncio.sleep(AGAIN_S)
+            await self._can_start(None)
+
+    async def _can_start(self, timeout_s: float | None) -> bool:
+        """Return whether the functions' event loop responds within this time."""
+        self._is_blocked = self._loop is not None and not await self._loop.responds(timeout_s)
+        return not self._is_blocked
+
+    async def _is_useful(self) -> bool:
+        """Return whether the stream has a lease to keep, or its asks can start. A stuck process must not attract asks."""
+        return any(entry.running for entry in self.ledger.entries.values()) or await self._can_start(RETRY_S)
 
     async def _work(self, stream: Asks, leased: LeasedAsk, begins_before: datetime) -> None:
         ask = _shown(leased)
@@ -154,7 +182,7 @@ class _TaskBackend:
             if entry.running:
                 return  # waiting for a slot could end in releasing the lease, which the running attempt needs
             async with self._working.slots.held(0 if question.has_crashed else question.lost):
-                if self._working.stopping or self.now() > begins_before:
+                if not await self._can_start(BLOCKED_S) or self._working.stopping or self.now() > begins_before:
                     self.give_back(ask, timedelta())
                     return
                 if ask.attempt > 1 and not question.has_crashed:  # a first attempt saves the round trip
@@ -176,7 +204,13 @@ class _TaskBackend:
 
     def client(self, who: str) -> Client:
         """See TaskBackend."""
-        return self._client
+        return self._client if self._loop is None else self._loop.client
+
+    async def call(self, function: Callable[..., Any], arguments: tuple[Any, ...], limit: timedelta) -> Any:
+        """See TaskBackend."""
+        if self._loop is None:
+            return await call(function, arguments, limit)
+        return await self._loop.call(self._client, function, arguments, limit)
 
     async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
         """See TaskBackend."""

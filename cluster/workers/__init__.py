@@ -4,6 +4,7 @@ functions.py     the `worker` decorator, the retry policy `Backoff`, and `Final`
 requests.py      matches requests to functions by type
 attempts.py      one attempt: selects and calls the function, and schedules a retry if it fails
 calls.py         calls a function with a timeout, in a thread unless it is `async`
+function_loop.py runs functions on another event loop than the one that holds their leases
 delivery.py      delivers the result to the document, or passes it to `undo`
 undo_asks.py     calls `undo` for an answer that a document accepted and then dropped
 ledger.py        a worker process's in-memory record of the asks in progress

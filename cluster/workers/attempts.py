@@ -9,15 +9,16 @@ crash.
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from operator import itemgetter
 from typing import Any, Final
 
 from cluster.documents.runtime import UNDO_PREFIX
-from cluster.workers.calls import Abandoned, ThreadOutcome, call, traceback_of
+from cluster.workers.calls import Abandoned, ThreadOutcome, traceback_of
 from cluster.workers.delivery import Job, deliver, give_up
 from cluster.workers.functions import Ask, Function
 from cluster.workers.functions import Final as End
@@ -123,20 +124,24 @@ async def _run(job: Job, limit: timedelta) -> Any:
             f"{ABANDONED_MAX} earlier calls of this function are still stuck: set a timeout on the requests that it makes"
         )
     try:
-        return await call(function.function, function.arguments(job.request, job.ask_for(function.function)), limit)
+        return await job.backend.call(function.function, function.arguments(job.request, job.ask_with_client()), limit)
     except Abandoned as abandoned:
-        _await_late(job, abandoned.thread)
+        _await_late(job, abandoned.thread, job.backend.now())
         raise
 
 
-def _await_late(job: Job, thread: Future[ThreadOutcome]) -> None:
+def _await_late(job: Job, thread: Future[ThreadOutcome], since: datetime) -> None:
     """Deliver the value of an abandoned thread, if it ever returns one."""
-    abandoned, name, since = job.backend.ledger.abandoned, job.function.name, job.backend.now()
+    abandoned, name = job.backend.ledger.abandoned, job.function.name
 
     async def ended() -> None:
         abandoned[name] -= 1
         value, error = thread.result()
-        if error is None:
+        if isinstance(error, Abandoned):  # first its event loop was blocked, and now its thread is still running
+            _await_late(job, error.thread, since)
+        elif inspect.iscoroutine(value):  # a decorator used up the time, so the function never began
+            value.close()
+        elif error is None:
             await deliver(job, value, since)
 
     abandoned[name] += 1

@@ -34,9 +34,15 @@ class ThreadOutcome(NamedTuple):
     value: Any = None
     error: BaseException | None = None
 
+    def unwrap(self) -> Any:
+        """Return the value, or raise the error."""
+        if self.error is not None:
+            raise self.error
+        return self.value
+
 
 class Abandoned(TimeoutError):
-    """Raised when a synchronous worker function exceeds its timeout and is left running.
+    """Raised when a worker function exceeds its timeout, cannot be cancelled, and is left running.
 
     thread: a future that completes if the function ever finishes.
     """
@@ -47,26 +53,27 @@ class Abandoned(TimeoutError):
 
 
 async def call(function: Callable[..., Any], arguments: tuple[Any, ...], limit: timedelta) -> Any:
-    """Call a worker function, in a thread unless it is `async`. Propagates its exceptions, or raises TimeoutError."""
+    """Call a worker function, in a thread unless it is `async`. Propagates its exceptions, or raises TimeoutError.
+
+    If the thread returns an awaitable, as a plain decorator around an `async` function does, it is awaited here.
+    """
     limit_s = limit.total_seconds()
     cause = f"after {limit_s:g} s because of `timeout` or the ask's deadline"
+    ends_s = asyncio.get_running_loop().time() + limit_s
     try:
-        if not inspect.iscoroutinefunction(function):
+        if inspect.iscoroutinefunction(function):
+            result = function(*arguments)
+        else:
             thread = _start(partial(function, *arguments))
-            waiting = asyncio.wrap_future(thread)
-            try:
-                await asyncio.wait([waiting], timeout=limit_s)
-            finally:
-                waiting.cancel()
-            if not thread.done():
+            if not await wait_for_thread(thread, limit_s):
                 raise Abandoned(f"the call was abandoned {cause}; its thread cannot be stopped", thread)
-            value, error = thread.result()
-            if error is not None:
-                raise error
-            return value
+            result = thread.result().unwrap()
+        if not inspect.isawaitable(result):
+            return result
+
         try:
-            async with asyncio.timeout(limit_s) as attempt:
-                return await function(*arguments)
+            async with asyncio.timeout_at(ends_s) as attempt:
+                return await result
         except TimeoutError as error:
             if attempt.expired():
                 raise TimeoutError(f"stopped {cause}") from error
@@ -78,6 +85,20 @@ async def call(function: Callable[..., Any], arguments: tuple[Any, ...], limit: 
         if task is None or task.cancelling():
             raise
         raise RuntimeError("an operation that the function awaited was cancelled") from error
+
+
+async def wait_for_thread(outcome: Future[ThreadOutcome], timeout_s: float | None) -> bool:
+    """Return whether another thread has its outcome within this time."""
+    waiting = asyncio.wrap_future(outcome)
+    try:
+        await asyncio.wait([waiting], timeout=timeout_s)
+    finally:
+        waiting.cancel()
+    return outcome.done()
+
+
+class FunctionThread(threading.Thread):
+    """The thread of a synchronous worker function."""
 
 
 def _start(function: Callable[[], Any]) -> Future[ThreadOutcome]:
@@ -92,7 +113,7 @@ def _start(function: Callable[[], Any]) -> Future[ThreadOutcome]:
             ended = ThreadOutcome(error=error)
         thread.set_result(ended)
 
-    threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()
+    FunctionThread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()
     return thread
 
 

@@ -38,8 +38,8 @@ from cluster.errors import (
     UnknownSpace,
     UploadLost,
 )
-from cluster.workers.calls import call, traceback_of
-from cluster.workers.functions import REASON_CHARACTERS_MAX, Ask, Backoff, Function, ask_for
+from cluster.workers.calls import traceback_of
+from cluster.workers.functions import REASON_CHARACTERS_MAX, Ask, Backoff, Function, with_client
 from cluster.workers.functions import Final as End
 from cluster.workers.ledger import Entry
 from cluster.workers.task_backend import Step, TaskBackend
@@ -93,9 +93,9 @@ class Job:
     entry: Entry
     backend: TaskBackend
 
-    def ask_for(self, function: Callable[..., Any]) -> Ask:
+    def ask_with_client(self) -> Ask:
         """Return the ask to pass to the worker function or its `undo`."""
-        return ask_for(function, self.ask, partial(self.backend.client, self.function.principal))
+        return with_client(self.ask, partial(self.backend.client, self.function.principal))
 
     def deferred(self, step: Step) -> Step:
         """Wrap a step that runs later, so that the ledger keeps the entry until then."""
@@ -226,7 +226,7 @@ async def try_undo(job: Job, value: Any, why: str, number: int) -> timedelta | N
         backend.report(f"{function.name}: the answer to {document} was not applied, and there is no undo function: {why}")
         return None
     try:
-        await call(function.undoes, (value, job.request, job.ask_for(function.undoes)), function.timeout)
+        await backend.call(function.undoes, (value, job.request, job.ask_with_client()), function.timeout)
     except End as end:
         backend.report(f"{function.name}: undo failed permanently for {document}: {end}")
     except Exception as error:

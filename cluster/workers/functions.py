@@ -10,6 +10,7 @@ async def refund(receipt: Receipt, order: Order, ask: Ask) -> None: ...
 from __future__ import annotations
 
 import inspect
+import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
@@ -18,6 +19,7 @@ from typing import Final as Constant
 
 from cluster.errors import InvalidName
 from cluster.ids import DocumentId, Principal
+from cluster.workers.calls import FunctionThread
 from cluster.workers.requests import RequestType
 
 if TYPE_CHECKING:
@@ -69,16 +71,15 @@ class Ask(_ClientSlot):
 
         It is available to `async` worker and undo functions. In tests and in `moot dev`, it cannot watch or query.
         """
-        if not hasattr(self, "_client"):
+        if not hasattr(self, "_client") or isinstance(threading.current_thread(), FunctionThread):
             raise RuntimeError("ask.client is available only in an `async` function that a worker calls")
         return self._client()
 
 
-def ask_for(function: Callable[..., Any], ask: Ask, client: Callable[[], Client]) -> Ask:
-    """Return the ask to pass to a function. A synchronous function runs in a thread, where it cannot use the client."""
-    if inspect.iscoroutinefunction(function):
-        ask = replace(ask)
-        object.__setattr__(ask, "_client", client)
+def with_client(ask: Ask, client: Callable[[], Client]) -> Ask:
+    """Return a copy of an ask that has a client."""
+    ask = replace(ask)
+    object.__setattr__(ask, "_client", client)
     return ask
 
 

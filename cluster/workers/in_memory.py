@@ -6,12 +6,13 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
-from datetime import datetime
-from typing import Protocol
+from datetime import datetime, timedelta
+from typing import Any, Protocol
 
 import msgspec
 
 from cluster.errors import ClusterError
+from cluster.workers.calls import call
 from cluster.workers.functions import Ask
 
 
@@ -21,6 +22,10 @@ class AnsweringBackend(Protocol):
     async def submitted(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
         """Send an answer as the principal `who`. Returns the resulting error, if any."""
         ...
+
+    async def call(self, function: Callable[..., Any], arguments: tuple[Any, ...], limit: timedelta) -> Any:
+        """See TaskBackend."""
+        return await call(function, arguments, limit)
 
     async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
         """See TaskBackend."""

@@ -40,6 +40,10 @@ class TaskBackend(Protocol):
         """Return a client that acts as the principal `who`, for `Ask.client`."""
         ...
 
+    async def call(self, function: Callable[..., Any], arguments: tuple[Any, ...], limit: timedelta) -> Any:
+        """Call a worker function or its `undo`. See `calls.call`."""
+        ...
+
     async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
         """Send an answer as the principal `who`, and return the resulting error, if any.
 

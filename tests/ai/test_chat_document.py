@@ -240,6 +240,21 @@ def test_only_the_stored_form_of_a_reply_counts_toward_the_limit(chat, end):
     ann.say(id="2", text="x" * 95_000)
 
 
+@pytest.mark.slow
+def test_typescript_compacts_a_long_stopped_reply_only_within_its_budget(simulate, tmp_path):
+    source = chat_project(tmp_path) / "chats.ts"
+    source.write_text(source.read_text().replace(", bytesMax: 100_000", ""))
+    build(tmp_path)
+    for word, size, is_compacted in [("привет ", 522_000, False), ("привет ", 409_000, True)]:
+        ann, _, assistant = visitors(simulate(tmp_path / "build", by="ann@acme"))
+        text = word * (size // len(word.encode())) + "\n"
+        ann.say(id="1", text="hello")
+        assistant.append_reply(attempt=assistant.claim_reply(), chunks=text)
+        ann.stop_reply()
+        assistant.finish_reply(attempt=1, compacted=word + text, approvals=[])
+        assert rows(ann, "content")[-1] == (word + text if is_compacted else text,)
+
+
 def test_a_decision_does_not_apply_to_a_later_call_with_the_same_id(chat):
     ann, bob, assistant = visitors(chat)
     ann.say(id="1", text="pay")

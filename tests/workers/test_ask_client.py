@@ -4,6 +4,7 @@ import asyncio
 import copy
 import time
 from dataclasses import asdict
+from functools import wraps
 from pathlib import Path
 
 import msgspec
@@ -87,3 +88,17 @@ def test_an_async_undo_has_a_client_and_a_synchronous_function_has_none():
         await ask.client.send(*ask.document, "draft", {"text": "erased"})
 
     assert ordered(paint)["drafts"] == [f"{ARTIST}: erased"]
+
+
+def test_an_async_function_behind_a_plain_decorator_is_awaited_and_has_a_client():
+    async def paint(subject: str, ask: Ask) -> str:
+        return str((await ask.client.send(*ask.document, "draft", {"text": subject})).value)
+
+    assert ordered(worker(ARTIST)(wraps(paint)(lambda *arguments: paint(*arguments))))["result"] == "1"
+
+
+def test_a_decorator_may_run_an_async_function_on_a_loop_of_its_own():
+    async def paint(subject: str) -> str:
+        return subject
+
+    assert ordered(worker(ARTIST)(wraps(paint)(lambda subject: asyncio.run(paint(subject)))))["result"] == "portrait"

@@ -77,6 +77,13 @@ const setTicksLeft = (doc, ctx, ticks) => { doc.reply_ticks_left = ctx.now - (ct
 /** Release 0.5 stored no time. */
 const isAbandoned = (doc, ctx) => doc.reply_ticks_left >= 1000 && ctx.now - doc.reply_ticks_left > CLAIM_TICKS * TICK_MS;
 
+// A handler cannot afford to measure a long reply twice. After an attempt, `reply_attempts_left` therefore holds the negated size
+// of the batches that were kept. Releases before 0.7 stored no size.
+const setKeptBytes = (doc, size) => { doc.reply_attempts_left = 0 - size; };
+const keptBytes = (doc, batches) => (doc.reply_attempts_left < 0 ? -doc.reply_attempts_left : bytes(batches));
+/** Whether storing a text beside its batches could exceed the step budget. Text that is not ASCII costs about twice as much per byte. */
+const isTooCostly = (text, bytesPerCharacter) => bytesPerCharacter > 1.1 && text.length * bytesPerCharacter > 400 * 1024;
+
 export function chatHandlers(chat, options) {
   const { mayChat, bytesMax = 2 * 1024 * 1024 } = checkedForBase("chatHandlers", options, { mayRead: chat.visible.messages });
   if (!mayChat) throw new TypeError("chatHandlers needs the policy `mayChat`");
@@ -261,24 +268,29 @@ export function chatHandlers(chat, options) {
   function endReply(doc, ctx, status, error = "", [kept, size] = linesWithin(doc.reply_chunks.join(""), room(doc))) {
     const message = doc.messages.get(doc.reply);
     doc.reply_bytes_left = status === "done" ? -1 : kept.length;
+    setKeptBytes(doc, size);
     doc.chat_bytes += size + bytes(error);
     Object.assign(message, { content: message.content + kept, status, error });
     doc.reply_state = "idle";
     ctx.cancel(check_lease);
   }
 
-  function room(doc) {
-    return Math.min(MESSAGE_BYTES_MAX - bytes(doc.messages.get(doc.reply).content), bytesMax - doc.chat_bytes);
+  function room(doc, contentBytes = bytes(doc.messages.get(doc.reply).content)) {
+    return Math.min(MESSAGE_BYTES_MAX - contentBytes, bytesMax - doc.chat_bytes);
   }
 
   function replaceBatches(doc, compacted) {
     const message = doc.messages.get(doc.reply), batches = doc.reply_chunks.join("").slice(0, doc.reply_bytes_left);
     if (!compacted || batches.length !== doc.reply_bytes_left || !message) return;
     doc.reply_bytes_left = -1;
-    const growth = bytes(compacted) - bytes(batches);
-    if (!message.content.endsWith(batches) || (growth > 0 && growth > room(doc))) return;
+    const { content } = message, earlier = content.slice(0, content.length - batches.length);
+    if (content.slice(earlier.length) !== batches) return;
+    const size = keptBytes(doc, batches);
+    if (isTooCostly(compacted, size / batches.length)) return;
+    const growth = bytes(compacted) - size;
+    if (growth > 0 && growth > room(doc, bytes(earlier) + size)) return;
     doc.chat_bytes += growth;
-    message.content = message.content.slice(0, message.content.length - batches.length) + compacted;
+    message.content = earlier + compacted;
   }
 
   return {

@@ -2,7 +2,7 @@
 
 import { isToolUIPart } from "ai";
 
-import { decode } from "./chunks.js";
+import { compact, decode } from "./chunks.js";
 import { conversation, messageOf, metadataOf } from "./messages.js";
 
 export { conversation };
@@ -10,6 +10,8 @@ export { conversation };
 /** How often `follow` checks whether the chat's own request has ended, for which the AI SDK has no public event. */
 const POLL_MS = 25;
 const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
+/** React renders each chunk, and reports an infinite loop after 50 renders in one task if an effect sets state. */
+const CHUNKS_PER_TASK = 20;
 
 export const mootTransport = (document) => new MootTransport(document);
 
@@ -155,7 +157,7 @@ class MootTransport {
       queueMicrotask(() => unsubscribe());
     };
     const update = (controller, view) => {
-      const enqueue = (stored) => decode(stored).forEach((chunk) => controller.enqueue(chunk));
+      const enqueue = (stored) => compact(decode(stored)).forEach((chunk) => controller.enqueue(chunk));
       const row = view?.messages?.[id];
       const end = (errorText) => {
         if (row && batches !== undefined) {
@@ -181,7 +183,8 @@ class MootTransport {
       }
       // A stream cannot retract chunks, so a new attempt needs a new stream, which `follow` opens.
       if (view.reply_attempt !== attempt) return end(this.#followers.size > 0 ? "" : "The reply was restarted. Resume the stream.");
-      while (batches < view.reply_chunks.length) enqueue(view.reply_chunks[batches++]);
+      enqueue(view.reply_chunks.slice(batches).join(""));
+      batches = view.reply_chunks.length;
       if (isStreaming) return;
       this.#reported = attempt;
       end(row.error);
@@ -196,8 +199,20 @@ class MootTransport {
         unsubscribe = document.subscribe((view) => this.#streams.has(close) && update(controller, view));
       },
       cancel: leave,
-    });
+    }).pipeThrough(paced());
   }
+}
+
+/** Returns a stream that spreads a burst over several tasks. Even a compacted reply has a few chunks for each of its parts. */
+function paced() {
+  let count = 0, nextTask;
+  return new TransformStream({
+    async transform(chunk, controller) {
+      if (count === CHUNKS_PER_TASK) await nextTask;
+      if (count++ === 0) nextTask = new Promise((resolve) => setTimeout(resolve)).then(() => (count = 0));
+      controller.enqueue(chunk);
+    },
+  });
 }
 
 const callOf = ({ type, toolName, toolCallId, input, approval }) => JSON.stringify([type, toolName, toolCallId, input, approval.id]);

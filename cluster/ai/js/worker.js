@@ -21,18 +21,27 @@ const MESSAGE_BYTES_MAX = 512 * 1024;
 const TOO_LONG = "The reply is too long.";
 /** What viewers see of an exception, whose message may hold secrets. */
 const HIDDEN_ERROR = "An error occurred.";
+/** The member that a pool adds to its asks (worker/job.js). Its `claim` renews a lease from a thread that `generate` cannot block. */
+const JOB = Symbol.for("moot.job");
+const LEASE = { claim: "claim_reply", renew: "append_reply", parameters: { chunks: "" } };
 
 const bytesOf = (chunks) => new TextEncoder().encode(encode(chunks)).length;
 const storedForm = (chunks) => compact(chunks.filter(({ transient }) => !transient));
 const isPreview = ({ type, transient, preliminary }) => transient || preliminary || type === "tool-input-delta";
 const replacesData = ({ type, id }, stored) => type.startsWith("data-") && id != null && stored.some((each) => each.type === type && each.id === id);
 
-export async function replyWith({ document, signal }, generate, { tools } = {}) {
-  const attempt = await document.send("claim_reply");
+export async function replyWith({ document, signal, [JOB]: job }, generate, { tools } = {}) {
+  const { claim, log = console.error } = job?.document === document ? job : {};
+  const attempt = await (claim?.(LEASE) ?? document.send(LEASE.claim));
   if (!attempt) return false;
   const send = (channel, parameters) => document.send(channel, { attempt, ...parameters });
   const stopped = new AbortController(), arrived = [];
   let row, stored = [], isDone = false;
+
+  function onError(error) {
+    log(`a tool or the model failed for ${document.space}/${document.key}\n${error?.stack ?? error?.message ?? error}`);
+    return HIDDEN_ERROR;
+  }
 
   /** Collects the model's output. Returns the error with which it ended early, which is empty if it was aborted. */
   async function produce() {
@@ -40,7 +49,7 @@ export async function replyWith({ document, signal }, generate, { tools } = {}) 
     row = view.messages[view.reply];
     const messages = (await convertToModelMessages(uiMessages, { tools, ignoreIncompleteToolCalls: true })).filter(hasContent);
     const output = await generate({ messages, uiMessages, abortSignal: stopped.signal });
-    for await (const chunk of output.toUIMessageStream?.({ onError: () => HIDDEN_ERROR }) ?? output) {
+    for await (const chunk of output.toUIMessageStream?.({ onError }) ?? output) {
       if (chunk.type === "error") return chunk.errorText || HIDDEN_ERROR;
       if (chunk.type === "abort" || stopped.signal.aborted) return "";
       arrived.push(JSON.parse(JSON.stringify(chunk))); // the generator may change its objects later
@@ -58,7 +67,7 @@ export async function replyWith({ document, signal }, generate, { tools } = {}) 
   const produced = produce().finally(() => (isDone = true));
   produced.catch(() => {}); // awaited below, unless the reply is stopped first
   try {
-    let waiting = [], skipped = [], sentBytes = 0, renewedAt = performance.now();
+    let waiting = [], skipped = [], sentBytes = 0, storedBytes = 0, renewedAt = performance.now();
     while (!isDone || arrived.length + waiting.length > 0) {
       const isSaving = sentBytes > PREVIEW_BYTES_MAX, intervalMs = isSaving && !isDone ? SAVING_BATCH_MS : BATCH_MS;
       await new Promise((resolve) => setTimeout(resolve, intervalMs));
@@ -68,7 +77,9 @@ export async function replyWith({ document, signal }, generate, { tools } = {}) 
       renewedAt = performance.now();
       const batch = takeBatch(waiting), longer = storedForm(stored.concat(batch));
       const shown = isSaving ? batch.filter((chunk) => !isPreview(chunk) && !replacesData(chunk, stored)) : batch;
-      if (Math.max(bytesOf(shown), bytesOf(longer)) > MESSAGE_BYTES_MAX) return await abandon(TOO_LONG);
+      storedBytes += bytesOf(storedForm(batch)); // an upper bound, which saves encoding the whole reply each time
+      if (storedBytes > MESSAGE_BYTES_MAX) storedBytes = bytesOf(longer);
+      if (Math.max(bytesOf(shown), storedBytes) > MESSAGE_BYTES_MAX) return await abandon(TOO_LONG);
       if (isSaving) skipped = storedForm(skipped.concat(batch.filter((chunk) => replacesData(chunk, stored))));
       sentBytes += bytesOf(shown);
       const isAccepted = await send("append_reply", { chunks: encode(shown) });

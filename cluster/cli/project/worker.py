@@ -7,13 +7,16 @@ import contextlib
 import os
 import signal
 import sys
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
+import uvloop
 
 from cluster.cli.cluster_calls import Cluster, reached, run
 from cluster.cli.output import command, err, failure_of, print_line, report, say, wants_json
@@ -31,6 +34,7 @@ from cluster.ids import check_space
 from cluster.tools.local.connections import NamedCluster
 from cluster.tools.projects.node_workers import NodeWorkers, typescript_workers
 from cluster.workers.calls import traceback_of
+from cluster.workers.function_loop import FunctionLoop, run_on
 from cluster.workers.functions import Function
 from cluster.workers.loading import Project, load, worker_files
 
@@ -47,6 +51,7 @@ class _WorkerConfig:
 
     first: whether this process prints the list of functions.
     parent: the ID of the process whose exit stops this one, or 0.
+    started: called once the functions are loaded and connected.
     """
 
     path: Path
@@ -55,6 +60,7 @@ class _WorkerConfig:
     way: NamedCluster
     first: bool = True
     parent: int = 0
+    started: Callable[[], None] = lambda: None
 
 
 @command
@@ -112,7 +118,11 @@ def worker(
         run(_work(order))
         return Exit.DONE
     order = replace(order, parent=os.getpid())
-    supervisor = Supervisor(lambda number: _in_child(replace(order, first=not number)), processes, path if reload else None)
+    supervisor = Supervisor(
+        lambda number, started: _in_child(replace(order, first=not number, started=started)),
+        processes,
+        path if reload else None,
+    )
     return Exit(supervisor.run(until_stdin_closes=until_stdin_closes))
 
 
@@ -141,23 +151,40 @@ async def _work(order: _WorkerConfig) -> None:
         else:
             err.print(text, soft_wrap=True)
 
+    def listed(functions: Mapping[str, str]) -> None:
+        order.started()
+        if order.first:
+            _tell_typescript(spaces, functions)
+
     principals: dict[str, list[Function[..., Any]]] = {}
     for function in project.functions:
         principals.setdefault(function.principal, []).append(function)
     async with contextlib.AsyncExitStack() as stack:
-        working = WorkerPool(order.concurrency, report)
-        for principal, functions in principals.items():
+        loops = {}
+        for principal in principals:
             client = await stack.enter_async_context(_client_of(order.way, principal))
-            for space in spaces:
-                working.serve(client, space, functions)
+            loops[principal] = FunctionLoop(client)
+        pool_loop = await stack.enter_async_context(_loop_in_thread())
+        working, pool_stack = WorkerPool(order.concurrency, report), contextlib.AsyncExitStack()
+        stack.push_async_callback(run_on, pool_loop, pool_stack.aclose)
+
+        async def serve() -> None:
+            clients = {each: await pool_stack.enter_async_context(_client_of(order.way, each)) for each in principals}
+            pool_stack.push_async_callback(working.stop, GRACE_S)
+            for principal, space in product(principals, spaces):
+                working.serve(clients[principal], space, principals[principal], loops[principal])
+
+        await run_on(pool_loop, serve)
+
         node = None
         if file := typescript_workers(order.path):
             if not principals:
                 client = await stack.enter_async_context(reached(order.way))
-            listed = partial(_tell_typescript, spaces) if order.first else lambda _: None
             node_workers = NodeWorkers(file, spaces, order.concurrency, partial(_access, order.way), listed, report)
             node = asyncio.ensure_future(node_workers.run(stop))
             node.add_done_callback(lambda _: stop.set())
+        else:
+            order.started()
         if order.first:
             _tell(project, spaces)
             stack.callback(asyncio.ensure_future(_tell_missing(client, spaces, report)).cancel)
@@ -165,9 +192,23 @@ async def _work(order: _WorkerConfig) -> None:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), LOOK_S)
         stop.set()
-        await working.stop(GRACE_S)
+        await run_on(pool_loop, pool_stack.aclose)
         if node is not None:
             await node
+
+
+@contextlib.asynccontextmanager
+async def _loop_in_thread() -> AsyncIterator[asyncio.AbstractEventLoop]:
+    """Yield an event loop for the pool. The functions keep the main thread, in which their modules were imported."""
+    loop = uvloop.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever, name="moot-pool", daemon=True)
+    thread.start()
+    try:
+        yield loop
+    finally:
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join()
+        loop.close()
 
 
 def _stop(stop: asyncio.Event, number: int) -> None:

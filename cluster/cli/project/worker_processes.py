@@ -6,6 +6,7 @@ The processes are forked from this one, which has imported their shared modules 
 from __future__ import annotations
 
 import contextlib
+import mmap
 import os
 import select
 import signal
@@ -17,26 +18,32 @@ from typing import Final
 
 from cluster.documents.deploy.project_files import saved_files
 from cluster.foundation import queued_output
+from cluster.foundation.command_errors import Exit
 from cluster.tools.projects.node_workers import SOURCES, typescript_workers
 
 LOOK_S: Final = 0.4
 AGAIN_S: Final = 1.0
-"""The delay before a killed process is replaced."""
+"""The delay before a process is replaced."""
 
 
 class Supervisor:
-    """A supervisor that forks worker processes, replaces any that are killed, and restarts all of them when a file changes.
+    """A supervisor that forks worker processes, replaces any that end, and restarts all of them when a file changes.
 
-    work: the function that each process runs. It takes the zero-based process number and returns the exit code.
+    A process is not replaced if it exits before it or a predecessor has started to work, or reports an invalid configuration.
+
+    work: the function that each process runs. It takes the zero-based process number and a function to call once it has
+    started to work, and returns the exit code.
     watched: the path to watch for changes, if any.
     """
 
-    def __init__(self, work: Callable[[int], int], processes: int, watched: Path | None) -> None:
+    def __init__(self, work: Callable[[int, Callable[[], None]], int], processes: int, watched: Path | None) -> None:
         self._work = work
         self._count = processes
         self._watched = watched
         self._running: dict[int, int] = {}
         """The number of each running process, by process ID."""
+        self._has_started = mmap.mmap(-1, processes)
+        """A flag for each process number, in memory that the processes share."""
         self._stopped = False
 
     def run(self, *, until_stdin_closes: bool) -> int:
@@ -50,7 +57,11 @@ class Supervisor:
                 break
             time.sleep(LOOK_S)
             for number, ended in self._reap():
-                if ended < 0:  # killed by a signal, for example by the OOM killer
+                if self._stopped:  # a service manager signals all processes at once
+                    break
+                if ended < 0 or (self._has_started[number] and ended != Exit.USAGE):
+                    with contextlib.suppress(OSError):
+                        print(f"a worker process ended with exit code {ended}, and is restarted", file=sys.stderr)
                     time.sleep(AGAIN_S)
                     self._start(number)
                 else:
@@ -66,6 +77,7 @@ class Supervisor:
 
     def _start_all(self) -> None:
         for number in range(self._count):
+            self._has_started[number] = False
             self._start(number)
 
     def _start(self, number: int) -> None:
@@ -80,7 +92,7 @@ class Supervisor:
             os.setpgid(0, 0)  # only the supervisor receives Ctrl-C, and it signals the workers
             signal.signal(signal.SIGINT, signal.default_int_handler)
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            code = self._work(number)
+            code = self._work(number, lambda: self._has_started.__setitem__(number, True))
         finally:
             with contextlib.suppress(OSError):
                 sys.stdout.flush()

@@ -34,9 +34,10 @@ function socketOfWs(ca, servername) {
 
 /** A client that stops when it has no WebSocket implementation, or trusts the certificate of none of its addresses. */
 export class NodeClient extends Client {
-  constructor({ url, ca, serverName, actingAs, WebSocket = (!ca && globalThis.WebSocket) || socketOfWs(ca, serverName), ...options }) {
+  constructor({ url, ca, serverName, actingAs, WebSocket, ...options }) {
     if (!url && !globalThis.location) throw new TypeError('connect needs a `url` outside a browser, such as "http://127.0.0.1:7400"');
-    super({ ...options, url, WebSocket });
+    super({ ...options, url, WebSocket: WebSocket ?? ((!ca && globalThis.WebSocket) || socketOfWs(ca, serverName)) });
+    this.hasDefaultSocket = !WebSocket && Boolean(this.Socket);
     this.actingAs = actingAs;
     this.tls = { ...(ca && { ca }), ...(serverName && { servername: serverName }) };
   }

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { jsonOf } from "../json.js";
 import { Refused } from "../refused.js";
-import { WorkConnection } from "./connection.js";
+import { connectBeside } from "./connection.js";
 
 /** The reasons that mean that an ask is not open. Deleting a document closes its asks. */
 export const CLOSED = new Set(["ASK_CLOSED", "DOCUMENT_DELETED", "UNKNOWN_DOCUMENT", "UNKNOWN_SPACE"]);
@@ -46,6 +46,8 @@ export class LeasedAsk {
   release = (afterMs = 0) => this.#connection.release(this.#leased, afterMs);
 
   announce = () => this.#connection.announce(this.#leased);
+
+  hold = (limitMs) => this.#connection.hold?.(this.#leased, limitMs);
 
   #finish({ error, payload }) {
     if (!error || CLOSED.has(error.reason)) this.release();
@@ -99,7 +101,7 @@ export class LeasedAsk {
   /** An answer needs no lease, so it can still be sent after the stream of asks has ended. */
   async #call(operation) {
     if (!this.#connection.isOver) return this.#connection.call(operation);
-    const connection = new WorkConnection(this.client);
+    const connection = connectBeside(this.client);
     try {
       return await (connection.isOver ? unknown("the client is closed") : connection.call(operation));
     } finally {
@@ -109,14 +111,17 @@ export class LeasedAsk {
 }
 
 /** Yields the asks to the client's principal in a space. See worker.d.ts. */
-export async function* asks(client, space, { take = 1, leaseMs = 60_000, undoes = false, signal } = {}) {
+export const asks = (client, space, options) => asksOver(connectBeside, client, space, options);
+
+/** Like `asks`, over the connection that `connect` opens. */
+export async function* asksOver(connect, client, space, { take = 1, leaseMs = 60_000, undoes = false, signal } = {}) {
   if (typeof space !== "string") throw new TypeError(`${space} is not the name of a space`);
   for (const [name, number] of Object.entries({ take, leaseMs })) {
     if (number !== number >>> 0) throw new RangeError(`\`${name}\` must be a whole number, not ${number}`);
   }
   const arrived = [];
   let wake = () => {};
-  const connection = new WorkConnection(client, { space, take, lease_ms: leaseMs, undoes }, (leased) => {
+  const connection = connect(client, { space, take, lease_ms: leaseMs, undoes }, (leased) => {
     arrived.push(leased);
     wake();
   });

@@ -8,10 +8,25 @@ import { bytesOf } from "../session.js";
 const FIRST_ID = 2 ** 50; // above the IDs that the session assigns
 const REPLY_MS = 30_000;
 const REOPEN_MS = 1000;
-const LOST = { reason: "UNAVAILABLE", message: "the connection was lost", applied: "unknown", retryable: true };
+export const LOST = { reason: "UNAVAILABLE", message: "the connection was lost", applied: "unknown", retryable: true };
+
+/** The options with which a client was created. */
+export function optionsOf({ gateways, as: principal, token, actingAs, tls, Socket: WebSocket }) {
+  return { url: gateways.given, principal, token, actingAs, ca: tls?.ca, serverName: tls?.servername, WebSocket };
+}
+
+/** Makes a connection end when a client does, and returns it. */
+export function closeWith(client, connection) {
+  if (client.isOver) connection.end(client.error);
+  else client.over.signal.addEventListener("abort", () => connection.end(client.error), { signal: connection.over.signal });
+  return connection;
+}
+
+/** Opens a second connection of a client, which closes with it. */
+export const connectBeside = (client, work, receive) => closeWith(client, new WorkConnection(optionsOf(client), work, receive));
 
 /**
- * A second connection of a client, which closes with it.
+ * A client that leases and answers asks.
  *
  * work: the `WorkOpen` of the stream, or undefined to send answers only.
  * receive: called with each `LeasedAsk`.
@@ -21,12 +36,9 @@ export class WorkConnection extends NodeClient {
   lastCall = FIRST_ID;
   unconfirmed = new Map();
 
-  constructor(client, work, receive) {
-    const { gateways, as: principal, token, actingAs, Socket: WebSocket } = client;
-    super({ url: gateways.given, principal, token, actingAs, WebSocket });
+  constructor(options, work, receive) {
+    super(options);
     Object.assign(this, { work, receive });
-    if (client.isOver) this.end(client.error);
-    else client.over.signal.addEventListener("abort", () => this.end(client.error), { signal: this.over.signal });
   }
 
   /** Sends a session operation once, as soon as there is a connection. Resolves to the reply, which may have an `error`. */

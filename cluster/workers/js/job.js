@@ -9,6 +9,7 @@ import { CLOSED } from "./asks.js";
 
 export const UNDO_PREFIX = "undo:";
 export const ALONE_AFTER = 2; // an ask that has lost this many attempts runs alone in its process
+const JOB = Symbol.for("moot.job"); // the member of an ask through which `replyWith` logs and claims its lease
 const CRASHED = "the worker's process ended while it was running only this ask";
 const SHARE = 0.9; // of an ask's remaining time, which leaves time to report the outcome
 const HOLD_MS = 300_000; // how long an ask is withheld from other workers while its result awaits delivery
@@ -65,11 +66,13 @@ export class Job {
     const timer = setTimeout(() => control.abort(new DOMException(cause, "TimeoutError")), limitMs);
     const stop = () => control.abort(this.pool.over.reason);
     this.pool.over.addEventListener("abort", stop);
-    const running = (async () => run({ client, document, id: id.replace(UNDO_PREFIX, ""), deadline, attempt, traceparent, signal }))();
+    const held = this.ask.hold(limitMs), job = { document, claim: held?.claim, log: (text) => this.log(text) };
+    const running = (async () => run({ client, document, id: id.replace(UNDO_PREFIX, ""), deadline, attempt, traceparent, signal, [JOB]: job }))();
     try {
       return await Promise.race([aborted, running]);
     } finally {
       clearTimeout(timer);
+      held?.end();
       this.pool.over.removeEventListener("abort", stop);
       this.pool.over.throwIfAborted();
       if (signal.aborted) late?.(running);

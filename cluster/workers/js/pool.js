@@ -8,8 +8,9 @@
 import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { asks } from "./asks.js";
+import { asksOver } from "./asks.js";
 import { ALONE_AFTER, Job, UNDO_PREFIX } from "./job.js";
+import { connectorFor } from "./threaded_connection.js";
 
 const CONCURRENCY_MAX = 1000;
 const LEASE_SPARE_MS = 60_000; // added to the timeout, to cover waiting for a slot and sending the answer
@@ -54,10 +55,11 @@ export class Pool {
 
   async #receive(client, space, workers) {
     const leaseMs = longestMs(workers) + LEASE_SPARE_MS;
+    const connect = await connectorFor(client, this.log);
     let reported;
     do {
       try {
-        for await (const lease of asks(client, space, { take: this.concurrency, leaseMs, undoes: true, signal: this.over })) {
+        for await (const lease of asksOver(connect, client, space, { take: this.concurrency, leaseMs, undoes: true, signal: this.over })) {
           this.#dispatch(lease, workers);
         }
       } catch (error) {

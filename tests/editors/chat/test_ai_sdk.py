@@ -10,6 +10,7 @@ from chaos.live.processes import LiveCluster, patient_client
 from cluster.documents.deploy.bundle import from_path
 from tests.documents.declaration.released_bases import with_released_bases
 from tests.editors.chat.project import chat_project
+from tests.editors.nodejs.processes import running, succeeds
 from tests.upgrade.release import files, packed
 
 pytestmark = pytest.mark.slow
@@ -48,6 +49,13 @@ async def test_every_tab_shows_each_reply_exactly(project, tmp_path):
     async with LiveCluster(tmp_path, shards=1, http=True) as live:
         await live.deploy("chats", DOCUMENT)
         await play(live, [*SCENARIOS, "outdated", "overload", "refusal", "leader", "worker"], project, project)
+
+
+async def test_late_pages_and_the_workers_costs_and_log(project, tmp_path):
+    async with LiveCluster(tmp_path, nodes=1, shards=1) as live:
+        await live.deploy("chats", DOCUMENT)
+        with running("node", "adapters.mjs", f"http://{live.addresses[0]}", cwd=project) as process:
+            succeeds(process)
 
 
 @pytest.mark.extended
