@@ -18,6 +18,7 @@ from cluster.documents.deploy.analysis import analyse
 from cluster.documents.deploy.bundle import decode
 from cluster.documents.deploy.loader import Loadable, is_loaded
 from cluster.errors import ClusterError, CodeMissing
+from cluster.foundation.frozen_heap import drop_frames
 from cluster.foundation.logs import log_event
 from cluster.node.core.deploy.analyses import AnalysedLoader
 from cluster.node.loop import NodeLoop
@@ -60,6 +61,7 @@ class CodeAnalysis:
             try:
                 analysis = await self._prepare(code_hash, bundle)
             except ClusterError as error:
+                drop_frames(error)
                 analysis = error
             except Exception:
                 _log.exception(

@@ -27,6 +27,7 @@ from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.logs import log_event
 from cluster.foundation.security.key_sets import KEY_SET_BYTES_MAX, read_key_set
 from cluster.foundation.text_files import plain_pem
+from cluster.node.transport.dialling import hang_up
 
 TIMEOUT_S: Final = 5.0
 DISCOVERY: Final = "/.well-known/openid-configuration"
@@ -128,7 +129,7 @@ async def _get(url: str, trust: ssl.SSLContext) -> _HttpResponse:
                     raise InvalidRequest(f"the response from {url} exceeds {KEY_SET_BYTES_MAX} bytes")
         return _HttpResponse(status, body)
     finally:
-        writer.transport.abort()
+        hang_up(reader, writer)
 
 
 class _Attempt(NamedTuple):

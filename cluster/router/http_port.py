@@ -6,6 +6,7 @@ The HTTP stack is imported on the first request, in a thread so that the event l
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any
 
@@ -44,6 +45,7 @@ class SharedPort:
         self._metrics = metrics
         self._port = 0
         self._protocols: HttpProtocols | None = None
+        self._loading = threading.Lock()
 
     def serve_as(self, port: int) -> None:
         """Set the bound port, which is used to validate the origin of requests."""
@@ -83,9 +85,14 @@ class SharedPort:
 
     async def _loaded(self) -> HttpProtocols:
         if self._protocols is None:
-            protocols = await asyncio.to_thread(self._load, self._entrance.dependencies())
-            self._protocols = self._protocols or protocols
+            return await asyncio.to_thread(self._load_once, self._entrance.dependencies())
         return self._protocols
+
+    def _load_once(self, known: Dependencies) -> HttpProtocols:
+        """Build one stack for all first requests, even canceled ones. A spare stack would be a dead reference cycle."""
+        with self._loading:
+            self._protocols = self._protocols or self._load(known)
+            return self._protocols
 
     def _load(self, known: Dependencies) -> HttpProtocols:
         from cluster.router.http.guard import Site

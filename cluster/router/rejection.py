@@ -11,6 +11,7 @@ import asyncio
 import math
 from http import HTTPStatus
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from cluster.errors import ClusterError, Overloaded, Unauthenticated
 from cluster.foundation.http2.server.asgi import send_whole
@@ -47,7 +48,7 @@ class RejectingServer(Http2Server):
         self._what = what
         self._answer = answer
         self._refusal = BidiStreamingMethod(self._refuse_call)
-        self._since: dict[object, float] = {}
+        self._since: WeakKeyDictionary[object, float] = WeakKeyDictionary()
         """When each connection was first seen by a tick."""
 
     def method(self, path: str) -> Method:
@@ -69,9 +70,8 @@ class RejectingServer(Http2Server):
 
     def _tick(self) -> None:
         now = self.loop.time()
-        self._since = {each: self._since.get(each, now) for each in self.connections}
         for connection in list(self.connections):
-            if now - self._since[connection] >= LIFE_S:
+            if now - self._since.setdefault(connection, now) >= LIFE_S:
                 connection.abort()
         super()._tick()
 

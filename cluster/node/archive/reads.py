@@ -16,6 +16,7 @@ from queue import SimpleQueue
 from typing import Any, Final
 
 from cluster.errors import Unavailable
+from cluster.foundation.frozen_heap import drop_frames
 from cluster.node.archive.object_store import ObjectStore
 from cluster.node.core.archiving.archiver import Archiver
 from cluster.node.loop import NodeLoop
@@ -53,9 +54,12 @@ class ArchiveReads:
         answer = self._event_loop.create_future()
         self._put(partial(self._call, question, answer))
         try:
-            return await asyncio.wait_for(answer, PATIENCE_S)
+            async with asyncio.timeout(PATIENCE_S):
+                return await answer
         except TimeoutError:
             raise Unavailable("the archive did not respond in time") from None
+        finally:
+            del answer  # its error refers to this frame
 
     def _put(self, job: Callable[[], None]) -> None:
         if self._threads < THREADS:
@@ -91,10 +95,11 @@ class ArchiveReads:
 
 
 def _outcome(work: Callable[[], object]) -> object:
-    """Return the result of `work`, or the exception that it raises."""
+    """Return the result of `work`, or the exception that it raises, without its frames."""
     try:
         return work()
     except Exception as error:
+        drop_frames(error)
         return error
 
 

@@ -8,6 +8,8 @@ import socket
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from cluster.foundation.frozen_heap import drop_frames
+
 T = TypeVar("T")
 
 
@@ -33,6 +35,13 @@ async def dial(host: str, port: int, timeout_ms: float, connect: Callable[[str, 
         raise failure
     finally:
         del failure  # avoids a reference cycle through its traceback
+
+
+def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Abort a connection. A reader keeps its error, whose frames would keep the reader in turn."""
+    writer.transport.abort()
+    if (error := reader.exception()) is not None:
+        drop_frames(error)
 
 
 async def addresses_of(host: str, port: int) -> list[tuple[str, int]]:

@@ -47,7 +47,7 @@ from cluster.gossip.effects import (
 )
 from cluster.gossip.messages import STREAM_BYTES_MAX, VERSION_MAX, VERSION_MIN, ForeignVersion, Load
 from cluster.ids import NodeId
-from cluster.node.transport.dialling import dial
+from cluster.node.transport.dialling import dial, hang_up
 
 if TYPE_CHECKING:
     from cluster.foundation.security.gossip_encryption import GossipCipher
@@ -300,7 +300,7 @@ class GossipTransport:
                     writer.write(_LENGTH.pack(len(question)) + question)
                     data = await _read_frame(reader, self._stream_bytes_max)
                 finally:
-                    writer.transport.abort()
+                    hang_up(reader, writer)
         except (OSError, ValueError, TimeoutError, asyncio.IncompleteReadError) as error:
             _log.debug(
                 "gossip stream to %(target)s failed: %(why)r",
@@ -345,7 +345,7 @@ class GossipTransport:
             )
         finally:
             self._streams.pop(stream, None)
-            writer.transport.abort()
+            hang_up(reader, writer)
 
 
 class _Datagrams(asyncio.DatagramProtocol):

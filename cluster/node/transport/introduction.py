@@ -29,7 +29,7 @@ from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Failure
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX
-from cluster.node.transport.dialling import dial
+from cluster.node.transport.dialling import dial, hang_up
 from cluster.node.transport.peer_wire import (
     HELLO_BYTES_MAX,
     MAGIC,
@@ -158,7 +158,7 @@ async def _ask(
                 writer.write(encode_opening(question))
                 frame = await _read(reader, answer_bytes_max)
             finally:
-                writer.transport.abort()
+                hang_up(reader, writer)
     except TimeoutError:
         raise Unavailable(f"{where} did not respond in time") from None
     except ssl.SSLError as error:

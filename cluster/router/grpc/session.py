@@ -41,6 +41,7 @@ class GrpcSession(GrpcStream):
         self._reading_done = False
         self._goodbye: wire.SessionResponse | None = None
         """A GoAway that has not been written yet."""
+        self._moving: asyncio.TimerHandle | None = None
         self._leader_gateway: Callable[[], str] | None = None
         """Locates the leader of `Open.near`, if the client has set it."""
         self._renewed = False
@@ -64,6 +65,8 @@ class GrpcSession(GrpcStream):
             raise
         finally:
             self._tasks = []  # avoids a reference cycle through their exceptions
+            if self._moving is not None:
+                self._moving.cancel()
             if not self._is_detached:
                 self._resumable.release(self._session, is_lost=is_lost)
 
@@ -114,7 +117,9 @@ class GrpcSession(GrpcStream):
         self.since_s = self._loop.time()
         self._goodbye = goaway(BALANCING, [gateway])
         self._arrived.set()
-        self._loop.call_later(MOVING_S, self._end_soon)
+        if self._moving is not None:
+            self._moving.cancel()
+        self._moving = self._loop.call_later(MOVING_S, self._end_soon)
 
     def _end_soon(self) -> None:
         self._leaving = True

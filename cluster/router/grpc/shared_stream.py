@@ -63,6 +63,7 @@ class SharedUser:
         "_held",
         "_held_bytes",
         "_is_leaving",
+        "_moving",
         "_proof",
         "_sent_bytes",
         "_session",
@@ -97,6 +98,7 @@ class SharedUser:
         self._greeting: wire.SessionResponse | None = None
         self.goodbye: wire.SessionResponse | None = None
         """A GoAway that has not been written yet."""
+        self._moving: asyncio.TimerHandle | None = None
         self._is_leaving = False
         """Whether the session ends once its queued output is written."""
         self.failure: Failure | None = None
@@ -216,7 +218,9 @@ class SharedUser:
         self.since_s = loop.time()
         self.goodbye = goaway(BALANCING, [gateway])
         self._arrived()
-        loop.call_later(MOVING_S, self.leave)
+        if self._moving is not None:
+            self._moving.cancel()
+        self._moving = loop.call_later(MOVING_S, self.leave)
 
     def leave(self) -> None:
         """End the session once its queued output is written."""
@@ -235,6 +239,8 @@ class SharedUser:
 
     def close(self, *, is_lost: bool) -> None:
         """End all of the user's operations and watches, unless the stream was lost and the user can resume."""
+        if self._moving is not None:
+            self._moving.cancel()
         if self._proof is not None:
             self._proof.close()
         if self._session is not None:
@@ -278,6 +284,7 @@ class SharedStream(GrpcStream):
                 task.cancel()
             for user in list(self._users.values()):
                 self._forget(user, is_lost=is_lost)
+            self._queue.clear()
             self._empty.cancel()
         self._raise_error_of(tasks)
 

@@ -164,6 +164,7 @@ class SseWatches:
                 task.cancel()
                 with contextlib.suppress(asyncio.CancelledError, ClusterError, FailedCall):
                     await task
+            del task, following  # the task's error refers to this frame
             await deltas.aclose()
         if not begun:
             raise Unavailable("the stream was closed before its first event")

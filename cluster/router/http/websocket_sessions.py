@@ -379,7 +379,11 @@ class WebSocketConnection:
         if self._session is None:
             self._gone()
         else:
-            self._timer = self._loop.call_later(self._limits.grace_ms / 1000, self._gone)
+            self._timer = self._loop.call_later(self._limits.grace_ms / 1000, self._expire)
+
+    def _expire(self) -> None:
+        self._timer.cancel()  # a timer may keep its callback after it has fired
+        self._gone()
 
     def _gone(self) -> None:
         """Stop waiting for the client to resume, and end its session."""
@@ -614,6 +618,7 @@ class WebSocketConnection:
         self._throttle = None
         if self._work is not None:
             self._work.take(None)
+            self._work = None
         if self._proof is not None:
             self._proof.close()
         if self._session is None:

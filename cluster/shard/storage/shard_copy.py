@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 
 from cluster.errors import StorageDamaged
+from cluster.foundation.session.failures import error_of, failure_of
 from cluster.ids import ShardId
 from cluster.shard.storage import keys
 from cluster.shard.storage.checkpoints import CheckpointStore
@@ -40,12 +41,12 @@ def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Bat
             elif family in (Family.RECORDS, Family.WAITS) and (yield from _copy_current(engine, family, source, target)):
                 yield _forget_transfer(target)
             elif family is not Family.LOG or not _ends_intact(engine, old):
-                damage = error
+                damage = failure_of(error)
     if lacks_history:
         yield _mark_history_missing(target)
     if damage is not None:
         yield mark_damaged(target, damage.message)
-        raise damage
+        raise error_of(damage)
 
 
 def _moved(family: Family, pairs: Pairs, prefix: bytes) -> Batch:

@@ -85,6 +85,7 @@ class DevelopmentStream:
         """Close the stream and all its watches."""
         self._simulated.close_stream(self._number)
         self._run([], [])
+        self._deliver = lambda events: None
 
     def _explained(self, events: list[Reply | Delta]) -> None:
         for event in events:

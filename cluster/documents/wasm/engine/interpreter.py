@@ -54,7 +54,7 @@ class JavaScript(Program):
         try:
             left = first.run(text, globals, START_STEPS_MAX * PROGRAM_FUEL_PER_STEP)
         except Trapped as error:
-            cause = f"it takes more than {START_STEPS_MAX} steps or recurses too deeply" if error.limit else error
+            cause = f"it takes more than {START_STEPS_MAX} steps or recurses too deeply" if error.limit else str(error)
             raise UnfitModule(f"the program failed to start: {cause}") from None
         finally:
             first.close()  # the traceback of an error would keep its engine slot

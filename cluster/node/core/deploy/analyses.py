@@ -16,6 +16,8 @@ from cluster.documents.deploy import bundle as bundles
 from cluster.documents.deploy.loader import BundleLoader, Loadable
 from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import ClusterError, CodeMissing
+from cluster.foundation.session.failures import error_of, failure_of
+from cluster.foundation.session.operations import Failure
 
 ANALYSES_KEPT_MAX: Final = 4
 """The number of cached analyses. Each takes a few megabytes and is needed until the code is loaded, which a deployment does
@@ -36,7 +38,7 @@ class AnalysedLoader:
 
     def __init__(self, loader: BundleLoader) -> None:
         self._loader = loader
-        self._analyses: dict[bytes, Loadable | ClusterError] = {}
+        self._analyses: dict[bytes, Loadable | Failure] = {}
         self._wanted: dict[bytes, bytes] = {}
         self._coming: set[bytes] = set()
         """The hashes of the bundles whose analysis is in progress."""
@@ -50,8 +52,8 @@ class AnalysedLoader:
                 self._wanted[code_hash] = bundle
             pause_ms = PAUSE_MS + len(bundle) // BYTES_PER_MS
             raise CodeMissing(f"the code {code_hash.hex()[:12]} is being compiled", retry_after_ms=pause_ms)
-        if isinstance(analysis, ClusterError):
-            raise analysis.with_traceback(None)
+        if isinstance(analysis, Failure):
+            raise error_of(analysis)
         return self._loader.load(analysis)
 
     def take_wanted(self) -> dict[bytes, bytes]:
@@ -66,6 +68,6 @@ class AnalysedLoader:
         analysis: an error if the code was rejected, or the bundle itself if this process has already loaded it.
         """
         self._coming.discard(code_hash)
-        self._analyses[code_hash] = analysis
+        self._analyses[code_hash] = failure_of(analysis) if isinstance(analysis, ClusterError) else analysis
         if len(self._analyses) > ANALYSES_KEPT_MAX:
             del self._analyses[next(iter(self._analyses))]
