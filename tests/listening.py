@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import socket
 import ssl
+import struct
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
@@ -59,3 +60,9 @@ async def listening(serve: Serve, tls: ssl.SSLContext | None = None) -> AsyncIte
             asyncio.get_running_loop().remove_reader(own)  # nobody else is let in
             own.hang_up()
             await own.all_gone()
+
+
+def reset(writer: asyncio.StreamWriter) -> None:
+    """End a connection with a TCP reset."""
+    writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    writer.transport.abort()

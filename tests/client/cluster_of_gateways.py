@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 from cluster.router import Gateway
 from cluster.router.sessions.session import Dependencies
+from tests.leaks.check import no_leaks
 from tests.router.echo_backend import EchoBackend
 
 HOST = "127.0.0.1"
@@ -44,13 +45,14 @@ class Gateways:
 async def gateways(count: int = 1, cluster_id: str = "") -> AsyncIterator[Gateways]:
     """`count` running gateways."""
     cluster = Gateways(EchoBackend(), cluster_id)
-    try:
-        for _ in range(count):
-            await cluster.start()
-        yield cluster
-    finally:
-        for number in range(len(cluster.running)):
-            await cluster.stop(number)
+    async with no_leaks(cluster.running):
+        try:
+            for _ in range(count):
+                await cluster.start()
+            yield cluster
+        finally:
+            for number in range(len(cluster.running)):
+                await cluster.stop(number)
 
 
 class Relay:

@@ -13,6 +13,7 @@ from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
 from cluster.router import Gateway
 from cluster.router.auth.token_identity import TokenIdentity
 from tests.client.cluster_of_gateways import HOST
+from tests.leaks.check import running
 from tests.router.echo_backend import EchoBackend
 
 CLUSTER = "c1" * 16
@@ -54,8 +55,6 @@ async def secure_gateway(
         tls=gateway_context(secrets.authority.sign_gateway(CLUSTER, "n1", hosts or (HOST, "localhost"))),
         access=lambda: ACCESS,
     )
-    made.address = f"{HOST}:{await gateway.start()}"
-    try:
+    async with running(gateway, grace_ms=0) as port:
+        made.address = f"{HOST}:{port}"
         yield made
-    finally:
-        await gateway.stop(0)

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from chaos.live.hooks import HookedLauncher
 from chaos.live.processes import LiveCluster
 from cluster.tools.local.examples import EXAMPLES, example
 from tests.end_to_end.clusters import kept_running
+from tests.leaks import processes
 
 
 @pytest.fixture(autouse=True)
@@ -24,7 +28,16 @@ def shared_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.Temp
     """Three nodes with the example document types. No controller gives shards to other leaders in the middle of a test."""
     live = LiveCluster(tmp_path_factory.mktemp("shared") / "cluster", shards=4, http=True, settings={"placement": "off"})
     request.config.pluginmanager.register(EndAfterLastUse(live, request.session.items))
-    yield from kept_running(live, {name: example(name) for name in EXAMPLES})
+    site = tmp_path_factory.mktemp("hooks") / "site"
+    with closing(HookedLauncher(site, [processes.install])) as live.local.launcher:
+        yield from kept_running(live, {name: example(name) for name in EXAMPLES})
+
+
+@pytest.fixture(scope="module")
+def _no_leaks(shared_cluster: LiveCluster) -> Iterator[None]:
+    """Check the shared cluster for leaks after each file. A check after each test would cost too much."""
+    yield
+    asyncio.run(processes.assert_no_leaks(shared_cluster))
 
 
 class EndAfterLastUse:
@@ -45,7 +58,7 @@ class EndAfterLastUse:
 
 
 @pytest.fixture(name="live")
-async def whole_cluster(shared_cluster: LiveCluster) -> AsyncIterator[LiveCluster]:
+async def whole_cluster(shared_cluster: LiveCluster, _no_leaks: None) -> AsyncIterator[LiveCluster]:
     """The cluster that tests share. Each uses its own keys, and may kill and pause nodes: they are started again after it."""
     if not shared_cluster.running():  # tests run in another order than they were collected in, so it was killed too early
         shared_cluster.start_all()

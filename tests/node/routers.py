@@ -10,6 +10,7 @@ from cluster.foundation.config import load
 from cluster.node.router.node import RouterNode
 from cluster.tools.local.examples import example
 from cluster.tools.local.ports import choose_ports
+from tests.leaks.check import no_leaks
 
 ROUTER = {"node_id": "r1", "role": "gateway", "join": "127.0.0.1:7401"}
 COUNTER = [{"path": "counter.py", "content": example("counter").read_bytes()}]
@@ -22,6 +23,7 @@ async def a_router(join: str, **settings: Any) -> AsyncIterator[tuple[RouterNode
     router = RouterNode(load(None, {}, {**ROUTER, "join": join, **ports, **settings}))
     try:
         await router.start()
-        yield router, f"127.0.0.1:{router.config.client_port}"
+        async with no_leaks(router):
+            yield router, f"127.0.0.1:{router.config.client_port}"
     finally:
         await router.stop()

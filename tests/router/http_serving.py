@@ -21,6 +21,7 @@ from cluster.router.http_server import HttpGateway
 from cluster.router.limits import Limits
 from cluster.router.sessions.session import Dependencies
 from cluster.simulate.node import SimulatedNode
+from tests.leaks.check import running
 
 TIMEOUT_S = 20.0
 NOW_MS = 1_800_000_000_000
@@ -59,6 +60,7 @@ class MemoryStream:
     def close(self) -> None:
         self._backend.closed += 1
         self._backend.node.close_stream(self._number)
+        self._deliver = lambda batch: None
 
 
 class MemoryBackend:
@@ -179,8 +181,5 @@ async def browsing(limits: Limits | None = None, webhooks: WebhookSecrets | None
     backend = MemoryBackend()
     known = Dependencies(code_keeps=ReservedPaths(backend.node.core.metadata, backend.node.core.code.bundles.get).code_keeps)
     gateway = HttpGateway(backend, limits=limits, dependencies=lambda: known, webhooks=webhooks)
-    port = await gateway.start()
-    try:
+    async with running(gateway) as port:
         yield Browser(port, backend)
-    finally:
-        await gateway.stop()

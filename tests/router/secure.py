@@ -19,6 +19,7 @@ from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
 from cluster.ids import NodeId
 from cluster.router import Gateway
 from cluster.router.auth.token_identity import TokenIdentity
+from tests.leaks.check import running
 from tests.router.echo_backend import EchoBackend
 from tests.router.serving import NOW_MS, Caller
 
@@ -59,10 +60,7 @@ async def serving_securely(backend: Any = None, **options: Any) -> AsyncIterator
     tls = gateway_context(AUTHORITY.sign_gateway(CLUSTER, "n1", NAMES))
     options = {"identity": identity(), "access": lambda: ACCESS, "names": NAMES, **options}
     gateway = Gateway(backend, tls=tls, **{"clock_ms": lambda: NOW_MS, **options})
-    port = await gateway.start()
-    credentials = grpc.ssl_channel_credentials(AUTHORITY.certificate_pem)
-    try:
+    async with running(gateway, grace_ms=50) as port:
+        credentials = grpc.ssl_channel_credentials(AUTHORITY.certificate_pem)
         async with aio.secure_channel(f"127.0.0.1:{port}", credentials) as channel:
             yield Caller(channel, backend, gateway, port)
-    finally:
-        await gateway.stop(grace_ms=50)

@@ -15,6 +15,7 @@ from grpc import aio
 from cluster.foundation.session.identity import new_identity
 from cluster.router import Gateway, Limits
 from cluster.v1 import documents_pb2 as wire
+from tests.leaks.check import running
 from tests.router.echo_backend import EchoBackend
 
 EOF: Any = aio.EOF  # type: ignore[attr-defined]
@@ -75,12 +76,11 @@ async def serving(backend: EchoBackend | None = None, limits: Limits | None = No
     """A running gateway and a channel to it."""
     backend = backend or EchoBackend()
     gateway = Gateway(backend, limits=limits, clock_ms=lambda: NOW_MS, **options)
-    port = await gateway.start()
-    try:
-        async with aio.insecure_channel(f"127.0.0.1:{port}", options=[("grpc.use_local_subchannel_pool", 1)]) as channel:
-            yield Caller(channel, backend, gateway, port)
-    finally:
-        await gateway.stop(grace_ms=50)
+    async with (
+        running(gateway, grace_ms=50) as port,
+        aio.insecure_channel(f"127.0.0.1:{port}", options=[("grpc.use_local_subchannel_pool", 1)]) as channel,
+    ):
+        yield Caller(channel, backend, gateway, port)
 
 
 def operation(identifier: int, key: str = "a", sequence: int = 0, space: str = "text", **request: Any) -> wire.Operation:

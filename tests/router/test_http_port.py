@@ -12,6 +12,7 @@ from cluster.errors import Unavailable
 from cluster.router.server import Gateway
 from cluster.router.sessions.session import Dependencies
 from cluster.v1 import documents_pb2 as wire
+from tests.leaks.check import running
 from tests.router.http.exchanges import watching
 from tests.router.http_serving import NOW_MS, TIMEOUT_S, Browser, MemoryBackend
 from tests.router.serving import SESSION, serving
@@ -24,9 +25,8 @@ async def browser():  # type: ignore[no-untyped-def]
     backend.deploy("pages", SOURCE)
     backend.create("pages", "a", "alice@acme")
     gateway = Gateway(backend, clock_ms=lambda: NOW_MS, dependencies=lambda: Dependencies(nodes=["10.0.0.2:7400"]))
-    port = await gateway.start()
-    yield Browser(port, backend)
-    await gateway.stop()
+    async with running(gateway) as port:
+        yield Browser(port, backend)
 
 
 async def test_one_port_speaks_grpc_http1_and_http2(browser: Browser) -> None:

@@ -2,7 +2,7 @@
 
 Invariant: a collection visits only the objects that were allocated since the previous one. Its survivors are frozen, and only
 reference counting frees them. So whatever outlives a turn must have no reference cycles, break them when it ends, or be passed
-to `cluster.foundation.frozen_heap.retire`. tests/node/garbage checks this.
+to `cluster.foundation.frozen_heap.retire`. tests/leaks checks this.
 
 A cycle that escapes this rule must not exhaust the memory. As a last resort, a node that nears its documented memory bound
 collects the whole heap, and reports what that achieved. The threshold is fixed. If the memory is in use, the node stays above

@@ -11,6 +11,7 @@ from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Operation, Reply
 from cluster.router import Gateway
 from tests.client.cluster_of_gateways import HOST, Gateways, Relay, gateways
+from tests.leaks.check import no_leaks
 from tests.router.echo_backend import EchoBackend, EchoStream
 
 
@@ -40,11 +41,12 @@ async def nodes(count: int) -> AsyncIterator[tuple[list[Apart], list[str]]]:
     backends = [first, *(Apart(first) for _ in range(count - 1))]
     gateways = [Gateway(backend) for backend in backends]
     addresses = [f"{HOST}:{await gateway.start()}" for gateway in gateways]
-    try:
-        yield backends, addresses
-    finally:
-        for gateway in gateways:
-            await gateway.stop(0)
+    async with no_leaks(gateways):
+        try:
+            yield backends, addresses
+        finally:
+            for gateway in gateways:
+                await gateway.stop(0)
 
 
 SHOP = "shop@acme"

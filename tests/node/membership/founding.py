@@ -21,6 +21,7 @@ from cluster.node.security import NodeSecurity
 from cluster.shard.map import nodes as registry
 from cluster.shard.map.nodes import RegisteredNode
 from cluster.tools.local.ports import choose_ports
+from tests.leaks.check import no_leaks
 
 PORTS = (1, 2, 3)
 STEADY = {"heartbeat_interval_ms": 150, "election_timeout_ms": 1_000}
@@ -49,7 +50,8 @@ async def a_cluster(folder: Path, **settings: Any) -> AsyncIterator[tuple[Node, 
     try:
         await comes(lambda: bool(node.core.metadata.current.nodes) and bool(known(node, "n1").directory))
         with patch.object(start_check, "CHECK_S", 20.0):  # it answers, also if this process stands still for a moment
-            yield node, f"127.0.0.1:{ports[1]}"
+            async with no_leaks(node):
+                yield node, f"127.0.0.1:{ports[1]}"
     finally:
         await node.stop()
 
@@ -66,7 +68,8 @@ async def comes(holds: Callable[[], bool]) -> None:
 
 async def boot(config: NodeConfig) -> Bootstrap:
     """Start as far as `bootstrap` goes, and close the store again."""
-    found = await asyncio.wait_for(bootstrap(config), 20)
+    async with asyncio.timeout(20):
+        found = await bootstrap(config)
     found.engine.close()
     return found
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, patch
@@ -92,7 +91,7 @@ async def test_a_newcomer_is_registered_under_its_advertised_address(tmp_path: P
 async def test_a_single_node_on_a_wildcard_address_serves_and_tells_joiners_what_is_missing(tmp_path: Path) -> None:
     async with a_cluster(tmp_path, host="0.0.0.0", insecure="on") as (n1, address):
         with pytest.raises(ConfigurationInvalid, match="set `advertise` on n1"):
-            await asyncio.wait_for(bootstrap(configured(tmp_path / "d", join=(address,))), 20)
+            await boot(configured(tmp_path / "d", join=(address,)))
         assert [each.node for each in n1.core.metadata.current.nodes] == ["n1"]
 
 

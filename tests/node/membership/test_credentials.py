@@ -150,7 +150,7 @@ async def test_unauthenticated_nodes_and_late_or_foreign_invitations_change_noth
         version = n1.core.metadata.current.version
         for given in ("", late, foreign, unknown, stolen):
             with pytest.raises(InvitationInvalid):
-                await asyncio.wait_for(boot(configured(tmp_path / "d", join=(address,), invitation=given)), 20)
+                await boot(configured(tmp_path / "d", join=(address,), invitation=given))
         assert n1.core.metadata.current.version == version
         assert load_credentials(tmp_path / "d") is None
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable, Sized
+from contextlib import AsyncExitStack
+from typing import Any
 
 from cluster.ids import NodeId
 from cluster.node.core.peers.lanes import Lane
@@ -14,6 +16,7 @@ from cluster.node.transport.peer import LaneBounds
 from cluster.node.transport.tcp import TcpPeerTransport
 from cluster.node.transport.tcp_inbound import OnIntroduction
 from cluster.tools.local.ports import choose_ports
+from tests.leaks.check import no_leaks
 from tests.listening import TIMEOUT_S
 
 HOST = "127.0.0.1"
@@ -107,10 +110,13 @@ class Peer:
 
     async def __aenter__(self) -> Peer:
         await self.transport.start()
+        self._stopping = AsyncExitStack()
+        self._stopping.push_async_callback(self.transport.stop)
+        await self._stopping.enter_async_context(no_leaks(self.transport))
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.transport.stop()
+    async def __aexit__(self, *raised: Any) -> None:
+        await self._stopping.__aexit__(*raised)
 
 
 async def join(first: Peer, second: Peer) -> None:

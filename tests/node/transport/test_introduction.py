@@ -20,6 +20,8 @@ from cluster.node.transport.peer import Refusal
 from cluster.node.transport.peer_wire import MAGIC, Introduction, encode_opening, frame_header
 from cluster.node.transport.tcp import TcpPeerTransport
 from cluster.node.transport.tcp_inbound import INTRODUCTIONS_MAX, InboundConnections
+from tests.leaks.check import no_leaks
+from tests.listening import reset
 from tests.nesting import TOO_DEEP
 from tests.node.transport.recorder import CLUSTER, HOST, Peer, Recorder, eventually, free_port, join
 
@@ -157,3 +159,13 @@ async def test_a_fenced_node_is_neither_dialled_nor_accepted() -> None:
         n2.transport.send(n1.name, Lane.RAFT, b"frame")
         await eventually(lambda: Refusal.REMOVED in n2.transport.counters.refusals)
         assert len(n1.events.frames) == heard
+
+
+async def test_a_reset_introduction_leaves_no_cycle():
+    async def reset_after_reading(reader, writer):
+        await reader.read(1)
+        reset(writer)
+
+    async with await asyncio.start_server(reset_after_reading, HOST, 0) as server, no_leaks(server):
+        with pytest.raises(Unavailable, match="reset"):
+            await introduce(HOST, server.sockets[0].getsockname()[1], NEWCOMER)

@@ -29,6 +29,7 @@ from cluster.router.http.guard import Guard
 from cluster.router.limits import Limits
 from cluster.router.server import Gateway
 from cluster.router.sessions.unary import UnaryCalls
+from tests.leaks.check import running
 from tests.router.http.exchanges import FILES, JSON, NOTE
 from tests.router.http.secure_browser import SecureBrowser, opened_to
 from tests.router.http_serving import NOW_MS, TIMEOUT_S, Browser, MemoryBackend
@@ -93,12 +94,10 @@ async def serving(limits: Limits | None = None) -> AsyncIterator[Browser]:
     backend.deploy("notes", Bundle("notes", tuple(sorted((*FILES, ("notes/static/large.txt", b"x" * 150_000))))))
     backend.create("notes", "one", "alice@acme")
     gateway = Gateway(backend, clock_ms=lambda: NOW_MS, limits=limits)
-    browser = Browser(await gateway.start(), backend)
-    try:
+    async with running(gateway) as port:
+        browser = Browser(port, backend)
         await browser.get("/-/live")  # HTTP has been loaded now
         yield browser
-    finally:
-        await gateway.stop()
 
 
 def written(browser: Browser, asked: Asked, connection: str = "keep-alive") -> bytes:

@@ -1,17 +1,18 @@
-"""Runs workloads on two real nodes and a router, and prints the reference cycles that they leave in the frozen heap.
+"""Takes documents, programs and replicas through their lives on two nodes, and prints the dead cycles that remain.
 
-    python -m tests.node.garbage.workloads
+    python -m tests.leaks.workloads
 
-The nodes freeze the heap after every turn, so that even short-lived cycles are found.
+The nodes freeze the heap after every turn, so that even short-lived cycles are found. Unlike the check of the fixtures, this
+one counts the cycles of authors and libraries too.
 """
 
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
-import os
 import tempfile
-import time
+from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -24,16 +25,11 @@ from cluster.client import Client, connect
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import is_loaded
 from cluster.errors import ClusterError
-from cluster.foundation.session.identity import new_identity
 from cluster.node.node import Node
 from cluster.node.watchdogs import gc_schedule
 from cluster.shard.model.code import program_cache
-from cluster.tools.local.ports import choose_ports
-from tests.node.garbage.cycles import leaked_cycles
+from tests.leaks.cycles import dead_cycles, free_retired, names_of
 from tests.node.membership.founding import a_cluster, comes, prepared
-from tests.node.routers import a_router
-from tests.router.http_serving import Browser
-from tests.router.live_serving import HELLO, socket
 
 SOURCE = Path(__file__).with_name("board.py").read_text()
 ADDED = "    one: int = 0\n"
@@ -48,13 +44,10 @@ def code(version: int, added: str) -> bytes:
 
 @dataclass
 class Site:
-    """The cluster under test. ports: the client ports of the nodes and the router."""
+    """The cluster under test."""
 
     nodes: list[Node]
-    ports: list[int]
     client: Client
-    visitors: list[Client]
-    """Closed clients stay referenced, because their garbage is not the nodes'."""
 
     async def deploy(self, space: str = SPACE, version: int = 1, added: str = "") -> None:
         await self.client.admin("DeploySpace", space=space, bundle=code(version, added))
@@ -71,10 +64,6 @@ async def failing() -> AsyncIterator[None]:
     except ClusterError:
         return
     raise AssertionError("the call succeeded")
-
-
-def hello() -> object:
-    return HELLO | {"open": {"session": new_identity(time.time_ns() // 1_000_000, os.urandom(10)).hex()}}
 
 
 async def rows(site: Site) -> None:
@@ -102,38 +91,6 @@ async def flows(site: Site) -> None:
             if change.view["top"] is None:
                 break
     await site.send("flows", "burn")
-
-
-async def grpc_viewers(site: Site) -> None:
-    for port in site.ports:
-        await site.send("grpc", "fill")
-        async with connect(f"127.0.0.1:{port}", principal=f"p{port}@acme") as client, client.watch(SPACE, "grpc") as watch:
-            site.visitors.append(client)
-            await anext(watch)
-            watch.present({"at": [1]})
-            file = await client.upload(SPACE, "grpc", bytes(300_000))
-            await client.send(SPACE, "grpc", "attach", {"file": file})
-            await client.send(SPACE, "grpc", "drop")
-            await anext(watch)
-            assert [key async for key in client.list(SPACE)]
-
-
-async def web_viewers(site: Site) -> None:
-    for port in site.ports:
-        await site.send("web", "fill")
-        async with socket(port, first=hello()) as page:
-            page.send({"operations": [{"id": 1, "document": {"space": SPACE, "key": "web"}, "watch": {}}]})
-            await page.reply(1)
-            browser = Browser(port, None)
-            for path in ("size", "-watch"):
-                assert (await browser.get(f"/{SPACE}/web/{path}")).status == 200
-            assert (await browser.post(f"/{SPACE}/web/visit")).status == 204
-            await site.send("web", "drop")
-            assert (await browser.get(f"/{SPACE}/web/size")).status == 500
-            assert (await browser.get("/none/none/none")).status == 404
-        async with socket(port, first=hello()) as page:
-            page.frame(b"{}", masked=False)
-            await page.refusal(1002)
 
 
 async def evictions(site: Site) -> None:
@@ -175,20 +132,6 @@ async def moves_and_splits(site: Site) -> None:
         await rows(site)
 
 
-async def peer_reconnections(site: Site) -> None:
-    first, second = site.nodes
-    first.transport.disconnect(second.node)
-    first.transport.connect(second.node, "127.0.0.1", second.config.peer_port)
-    await grpc_viewers(site)
-
-
-async def unreachable_peers(site: Site) -> None:
-    transport = site.nodes[0].transport
-    transport.connect("n3", "127.0.0.1", choose_ports(1, 1)[0][0])
-    await comes(lambda: transport._links["n3"].reported_dead)
-    transport.disconnect("n3")
-
-
 async def a_planted_leak(site: Site) -> None:
     knot: list[object] = []
     knot.append(knot)
@@ -199,10 +142,6 @@ WORKLOADS = (
     rows,
     failures,
     flows,
-    grpc_viewers,
-    web_viewers,
-    peer_reconnections,
-    unreachable_peers,
     evictions,
     inspections,
     deployments,
@@ -211,13 +150,23 @@ WORKLOADS = (
 )
 
 
+def leaked_cycles() -> Counter[str]:
+    """Count the dead cycles in the whole heap by the names of their members, and free them."""
+    free_retired()
+    gc.unfreeze()
+    found = Counter(map(names_of, dead_cycles()))
+    while gc.collect():
+        pass
+    gc.freeze()
+    return found
+
+
 async def run(folder: Path) -> None:
-    async with a_cluster(folder, **SETTINGS) as (first, join), a_router(join) as (router, _):
+    async with a_cluster(folder, **SETTINGS) as (first, join):
         second = prepared(folder / "n2", join=(join,), **SETTINGS)
         await second.start()
-        ports = [each.config.client_port for each in (first, second, router)]
-        async with connect(f"127.0.0.1:{ports[0]}", principal="ann@acme") as client:
-            site = Site([first, second], ports, client, [])
+        async with connect(f"127.0.0.1:{first.config.client_port}", principal="ann@acme") as client:
+            site = Site([first, second], client)
             await site.deploy()
             leaked_cycles()
             for workload in WORKLOADS:
