@@ -50,10 +50,9 @@ for (const charactersPerPart of [120, 1]) {
   test(`a component whose effect sets state opens during a reply with parts of ${charactersPerPart}`, async () => {
     const room = await streaming(`react-${charactersPerPart}`, charactersPerPart), root = createRoot(container());
     await new Promise((resolve, reject) => root.render(createElement(function Conversation() {
-      const { messages } = useMootChat(room, { onError: reject }), [shown, setShown] = useState(0);
-      const { length } = messages[1]?.parts.map(({ text }) => text).join("") ?? "";
-      useEffect(() => setShown(length), [length]);
-      if (shown === 120) resolve();
+      const { messages } = useMootChat(room, { onError: reject }), [shown, setShown] = useState([]);
+      useEffect(() => setShown(messages), [messages]);
+      if (shown[1]?.parts.map(({ text }) => text).join("").length === 120) resolve();
       return null;
     }))).finally(() => root.unmount());
   });
