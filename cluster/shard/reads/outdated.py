@@ -18,6 +18,8 @@ from cluster.shard.persistence.cache import DocumentCache
 
 OUTDATED_MAX: Final = 4096
 """The number of outdated documents at which the search for more pauses."""
+SHARES: Final = 8
+"""The search takes only this part of a slice, because each query that runs meanwhile needs several turns."""
 UPGRADED_AT_ONCE: Final = 256
 """The number of documents upgraded per housekeeping round. Rounds are about a second apart."""
 
@@ -47,7 +49,7 @@ class OutdatedDocuments:
 
     def search(self) -> None:
         """Examine the next documents whose code exports differently from the latest."""
-        budget = self._cache.begin_slice()
+        budget = self._cache.begin_slice(SHARES)
         while len(self._keys) < OUTDATED_MAX and (unsearched := self._unsearched or self._next_code()):
             self._unsearched = unsearched
             if not budget.take_row():
