@@ -96,7 +96,7 @@ def _failing_over_after_snapshots(seed: int) -> Scenario:
     plain, (late, *others) = steady(lagging_entries=2, snapshot_chunk_bytes=1, **limits).suite.draw(seed), node_names(3)
     faults = (
         Crash(100.0, 1_200.0, late, "anywhere", 1.0, False),
-        Slow(1_200.0, SAFETY_MS, tuple(permutations(others)), 80.0),
+        Slow(1_200.0, SAFETY_MS, tuple(permutations(others, 2)), 80.0),
     )
     triggers = (
         aimed.Trigger("stored_partial", aimed.Action.PAUSE, lasts_ms=1_000.0),
