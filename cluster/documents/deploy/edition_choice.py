@@ -127,25 +127,28 @@ def choose(
     Raises TooLarge, or InvalidBundle with the findings of the latest edition that was tried.
     """
     errors: dict[int, InvalidBundle] = {}
-    for bundle in candidates(files, deployed, newest):
-        try:
-            program = _checked(bundle, load(bundle))
-        except InvalidBundle as error:
-            if "classes" in error.details:  # the caller must select a class, which an earlier edition might guess
-                raise
-            errors[bundle.semantics] = error
-            continue
-        choice = Choice(bundle, program, next(((edition, error.message) for edition, error in errors.items()), None))
-        if errors and deployed is None and (lost := choice.lost_protections()):
-            rejection = errors[max(errors)]
-            raise InvalidBundle(
-                f"{rejection.message}\nedition {EDITIONS[bundle.semantics]} accepts the code, but may expose data: "
-                f"{'; '.join(lost)}. To accept that, {choice.how_to_pin(bundle.semantics)}",
-                findings=rejection.details.get("findings", 1),
-                first=rejection.details.get("first", "edition"),
-            )
-        return choice
-    raise errors[max(errors)]
+    try:
+        for bundle in candidates(files, deployed, newest):
+            try:
+                program = _checked(bundle, load(bundle))
+            except InvalidBundle as error:
+                if "classes" in error.details:  # the caller must select a class, which an earlier edition might guess
+                    raise
+                errors[bundle.semantics] = error
+                continue
+            choice = Choice(bundle, program, next(((edition, error.message) for edition, error in errors.items()), None))
+            if errors and deployed is None and (lost := choice.lost_protections()):
+                message, details = errors[max(errors)].message, errors[max(errors)].details
+                raise InvalidBundle(
+                    f"{message}\nedition {EDITIONS[bundle.semantics]} accepts the code, but may expose data: "
+                    f"{'; '.join(lost)}. To accept that, {choice.how_to_pin(bundle.semantics)}",
+                    findings=details.get("findings", 1),
+                    first=details.get("first", "edition"),
+                )
+            return choice
+        raise errors[max(errors)]
+    finally:
+        errors.clear()  # their tracebacks would form a cycle with this frame
 
 
 def _checked(bundle: Bundle, program: Loaded) -> Loaded:

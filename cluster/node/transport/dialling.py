@@ -40,6 +40,10 @@ async def dial(host: str, port: int, timeout_ms: float, connect: Callable[[str, 
 def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Abort a connection. A reader keeps its error, whose frames would keep the reader in turn."""
     writer.transport.abort()
+    asyncio.get_running_loop().call_soon(_release_error, reader)  # the error of a failed write arrives only then
+
+
+def _release_error(reader: asyncio.StreamReader) -> None:
     if (error := reader.exception()) is not None:
         drop_frames(error)
 
