@@ -87,6 +87,7 @@ FOLLOWED: Final = {
     "moot space feed": "first",
     "moot space find auctions Market.listed closed=false --limit 20 --watch": "a vase",
     "moot node start": "serves on",
+    "moot node drop-indexes": "needs the directory of a stopped node",
     "curl -N": "event: view",
 }
 """Commands that go on until Ctrl-C, with what they show when they have begun."""

@@ -55,7 +55,12 @@ EXCEPTIONS = {
         *("SplitCleanup._give", "SplitCleanup._take", "SplitCleanup._drop"),
     },
     "a recovery's source, of which a duplicate is retired first": {"ArchivedReplicas.install", "QuorumRecovery.revive"},
-    "nothing, because the call only appends entries or narrows a cache": {"QuorumRecovery._write", "RetiredReplay.apply_next"},
+    "nothing, because the call only appends entries or narrows a cache": {
+        *("QuorumRecovery._write", "RetiredReplay.apply_next", "DocumentCache.narrow", "Indexer.__init__"),
+    },
+    "indexes, which are derived from checkpoints": {
+        *("IndexStore._change_keys", "IndexStore.clear", "IndexStore.put", "drop_indexes"),
+    },
     "log entries that are applied and checkpointed, or were never committed": {"LostLogs.mend", "ShardReplica.handle"},
     "checkpoints under a complete snapshot, and a log that is applied as far as it can be": {"SnapshotReceiver._install"},
     "history that an isolation or a heal replaces": {"StoredShard.replace_history", "take_over"},

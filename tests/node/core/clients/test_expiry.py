@@ -167,7 +167,9 @@ def test_expired_rooms_leave_nothing_behind(in_full: bool) -> None:
     rows, disk, blocks = stored(world, *documents), stored(world, *Family), sys.getallocatedblocks()
     count = 10_000 if in_full else 10_000 // stride(100)
     hold_parties(world, client, [f"room{number}" for number in range(count + 1)])
-    assert (stored(world, *documents), stored(world, Family.WAITS)) == (rows, 0)
+    assert stored(world, *documents) == rows
+    left = {key[9:] for node in world.others() for key, _ in node.engine.scan(Family.WAITS, b"", b"\xff")}
+    assert left == {b"A", b"\0" + SPACE.encode()}, "the last document number, and the state of the space's index"
     assert stored(world, *Family) < disk + 100, "only counters have grown"
     assert sum(map(len, caches(world))) == 0
     assert sys.getallocatedblocks() < blocks + 500 + count // 2, "no object remains per room"
