@@ -5,6 +5,7 @@ from functools import cache, partial
 from types import SimpleNamespace
 
 from cluster.documents import canonical_json
+from cluster.documents.runtime import NO_LINK_USES
 from cluster.documents.views.contributions import DOCUMENTS
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.indexes.indexer import Indexer
@@ -57,7 +58,7 @@ class StoredIndex:
 
     def __init__(self, aggregate):
         self.aggregate, self.engine = aggregate, MemoryEngine()
-        programs = {CODE: SimpleNamespace(aggregates={aggregate.name: aggregate})}
+        programs = {CODE: SimpleNamespace(aggregates={aggregate.name: aggregate}, link_uses=NO_LINK_USES)}
         self.indexer = Indexer(CheckpointStore(self.engine, ShardId(1)), 0, programs, HASH_SPACE)
         self.indexer.require("items")
         self.store = self.indexer.store("items")

@@ -81,7 +81,7 @@ async def test_a_frozen_source_says_that_it_shows_nothing_new(monkeypatch: pytes
 
 async def test_a_value_that_does_not_fit_is_not_shown_as_one_that_the_document_has(monkeypatch: pytest.MonkeyPatch) -> None:
     asked, _ = linked(monkeypatch)
-    asked.code = BUNDLE.replace(b"peak: int", b"peak: str")
+    asked.code = BUNDLE.replace(b"peak: int", b"peak: str").replace(b"measure.sum", b"measure.max")
     found, _ = await links.links_of([], DocumentId(SPACE, "a"))
     assert {(each.held, each.why) for each in found} == {
         (None, "exports a value of the wrong type: Shown.peak: expected str, got int")
