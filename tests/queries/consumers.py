@@ -6,6 +6,7 @@ import msgspec
 
 from cluster.documents.state.patches.patch import apply_patch
 from cluster.foundation.session.operations import Kind
+from cluster.shard.reads import changes
 from tests.queries.model import comparable
 from tests.queries.notes import LISTER, USERS
 from tests.queries.sites import SPACE
@@ -36,7 +37,8 @@ class Mirror:
         reply = self._site.client.insist(Kind.QUERY, "", "Notes", token, space=SPACE, principal=who)
         if reply.failure is not None:
             assert reply.failure.reason == "HISTORY_TRIMMED", reply.failure
-            may_miss_removal = self.public and (self.redeployed or self._terms != self._site.terms)
+            may_forget = len(self.named) > changes.REMEMBERED_MAX  # only under the simulator's small bound
+            may_miss_removal = self.public and (self.redeployed or may_forget or self._terms != self._site.terms)
             assert self.may_miss_purge or may_miss_removal, reply.failure
             self.copy, self._after = {}, ""
             return True
