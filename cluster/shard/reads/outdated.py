@@ -1,7 +1,11 @@
-"""Finds and upgrades the idle documents whose exports newer code may change. Queries never wait for this."""
+"""Finds and upgrades the idle documents whose exports newer code may change. Queries never wait for this.
+
+Every replica indexes an upgraded document again, so the leader requests one small batch at a time, and pauses after each.
+"""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final
@@ -17,11 +21,17 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
 
 OUTDATED_MAX: Final = 4096
-"""The number of outdated documents at which the search for more pauses."""
+"""The maximum number of outdated documents that the search keeps in memory."""
 SHARES: Final = 8
 """The search takes only this part of a slice, because each query that runs meanwhile needs several turns."""
 UPGRADED_AT_ONCE: Final = 256
-"""The number of documents upgraded per housekeeping round. Rounds are about a second apart."""
+"""The maximum number of documents upgraded per housekeeping round. Rounds are about a second apart."""
+BYTES_PER_WEIGHT: Final = 512
+"""A document weighs 1, and 1 more for this much of its exports."""
+BATCH_WEIGHT: Final = 16
+BATCH_TIMEOUT_MS: Final = 250.0
+PAUSE_FACTOR: Final = 6
+"""The pause after a batch, as a multiple of its duration. The upgrades thus slow down on a busy cluster."""
 
 
 class OutdatedDocuments:
@@ -36,7 +46,13 @@ class OutdatedDocuments:
         self._codes = [code for code in self._store.census(cache.interval[1]).codes if code != space.code_hash]
         """The code versions whose documents have yet to be searched."""
         self._unsearched: Iterator[str] | None = None
-        self._keys: dict[str, None] = {}
+        self._keys: dict[str, int] = {}
+        """The weight of each outdated document."""
+        self._sought = 1
+        """The number of outdated documents at which the search pauses. It stays just ahead of the upgrades."""
+        self._allowance = 0
+        self._requested_ms: float | None = None
+        self._resumes_ms = 0.0
         self.search()
 
     def __bool__(self) -> bool:
@@ -45,12 +61,17 @@ class OutdatedDocuments:
 
     @property
     def is_searching(self) -> bool:
-        return self._unsearched is not None and len(self._keys) < OUTDATED_MAX
+        return self._unsearched is not None and len(self._keys) < self._sought
+
+    @property
+    def deadline_ms(self) -> float:
+        """When to call `upgrade`."""
+        return self._resumes_ms if self._allowance else math.inf
 
     def search(self) -> None:
         """Examine the next documents whose code exports differently from the latest."""
         budget = self._cache.begin_slice(SHARES)
-        while len(self._keys) < OUTDATED_MAX and (unsearched := self._unsearched or self._next_code()):
+        while len(self._keys) < self._sought and (unsearched := self._unsearched or self._next_code()):
             self._unsearched = unsearched
             if not budget.take_row():
                 return
@@ -80,14 +101,31 @@ class OutdatedDocuments:
             return False
         try:
             if differs := changes_exports(space, key, state.code_hash, self._programs):
-                self._keys[key] = None
+                self._keys[key] = 1 + len(state.shown or b"") // BYTES_PER_WEIGHT
         except CodeMissing:
-            differs, self._keys[key] = False, None
+            differs, self._keys[key] = False, 1
         return differs
 
-    def upgrade(self) -> None:
-        """Request the next upgrades. The documents take turns, so one that cannot be upgraded blocks no other."""
-        for key in list(islice(self._keys, UPGRADED_AT_ONCE)):
+    def begin_round(self) -> None:
+        self._allowance = UPGRADED_AT_ONCE
+
+    def note_upgrade(self, now_ms: float) -> None:
+        """Start the pause. A batch shares a log entry, so it ends with its first upgrade."""
+        if self._requested_ms is not None:
+            took_ms = min(now_ms - self._requested_ms, BATCH_TIMEOUT_MS)
+            self._requested_ms, self._resumes_ms = None, now_ms + PAUSE_FACTOR * took_ms
+
+    def upgrade(self, now_ms: float) -> None:
+        """Request a batch of upgrades. The documents take turns, so one that cannot be upgraded blocks no other."""
+        self._sought = min(len(self._keys) + BATCH_WEIGHT, OUTDATED_MAX)
+        self.search()
+
+        self._requested_ms, self._resumes_ms, room = now_ms, now_ms + BATCH_TIMEOUT_MS, BATCH_WEIGHT
+        if self._unsearched is None:  # otherwise the same documents would be retried until the round ends
+            self._allowance = min(self._allowance, len(self._keys))
+        for key, weight in list(islice(self._keys.items(), min(self._allowance, BATCH_WEIGHT))):
+            if room <= 0:
+                break
+            self._allowance, room = self._allowance - 1, room - weight
             if self.examine(key):
                 self._cache.touch((self._space.name, key))
-        self.search()

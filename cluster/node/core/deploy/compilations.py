@@ -1,7 +1,8 @@
 """Tracks which nodes have compiled which code. A leader upgrades documents only to code that a quorum of its voters can run.
 
 A node compiles new code as soon as it learns of the deployment, and notifies its peers. If a leader missed that notification or
-has restarted since, it asks when it needs to know. No messages are sent unless there is a deployment.
+has restarted since, it asks when it needs to know. A node that starts also compiles the code of its indexed spaces, because a
+first query would otherwise wait for the gateway's compilation and then for each leader's. No other messages are sent.
 
 In a large cluster, a node notifies and asks only its neighbors: the peers with which it shares a Raft group.
 
@@ -23,6 +24,7 @@ _NEVER = float("inf")
 
 ASK_AGAIN_MS = 1_000.0
 """The retry interval for peers that have not confirmed a compilation."""
+PRECOMPILED_MAX = 16
 
 
 class CompilationExchange:
@@ -41,7 +43,8 @@ class CompilationExchange:
         self._turn = context.turn
         self._known = context.metadata.codes
         self._deployments = _deployments(context.metadata.current.spaces)
-        self._new: list[bytes] = []
+        indexed = {name for replica in context.replicas.values() for name in replica.cache.indexer.progress}
+        self._new = [space.code_hash for space in context.metadata.current.spaces if space.name in indexed][:PRECOMPILED_MAX]
         self._unanalysed: set[bytes] = set()
         """Code that is awaiting analysis, and that must be announced to peers once it is compiled."""
         self._asked: dict[bytes, float] = {}
