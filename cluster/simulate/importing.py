@@ -106,12 +106,12 @@ def local_loader(root: Path, settings: Settings | None = None) -> Callable[[Bund
     return load
 
 
-def warn(choice: Choice[DocumentProgram]) -> None:
-    """Issue the warnings about a choice of edition. They never fail a test, even where warnings are errors."""
+def warn(choice: Choice[DocumentProgram], *others: str) -> None:
+    """Issue the warnings about a choice of edition, and others. They never fail a test, even where warnings are errors."""
     program = choice.program
     path, line = program.place_of("")
     file = next((name for name, each in program.files.items() if each == path), path)
-    for message in choice.warnings():
+    for message in (*choice.warnings(), *others):
         try:
             warnings.warn_explicit(message, EditionWarning, file, line, registry=_WARNED)
         except EditionWarning:

@@ -6,15 +6,18 @@ import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Generic
+from typing import Any, Final, Generic
 
-from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.deploy.bundle import Bundle, document_path
 from cluster.documents.deploy.edition_choice import Choice, Loaded, choose
-from cluster.documents.deploy.project import nearest_with, space_paths, split_class
+from cluster.documents.deploy.editions import EDITIONS
+from cluster.documents.deploy.project import check_keys, description_of, nearest_with, space_paths, split_class
 from cluster.errors import InvalidBundle, InvalidSetting
 from cluster.shard.model.settings import SETTINGS, parse
 from cluster.simulate.importing import each_class, inside
 from cluster.simulate.unbuilt_pages import local_bundle
+
+_IMPLIES_SINCE: Final = 6
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,12 +57,10 @@ class ProjectClass(Generic[Loaded]):
     """A document class of a project.
 
     path: the one of the project's `space_paths` that has its code.
-    is_implied: whether it belongs to the project only because it is in the code of a main class.
     """
 
     path: Path
     choice: Choice[Loaded]
-    is_implied: bool = False
 
     @property
     def space(self) -> str:
@@ -74,35 +75,65 @@ class ProjectClass(Generic[Loaded]):
 
 @dataclass(frozen=True, slots=True)
 class Project:
-    """A project's code, by path, and its settings. A single file or package counts as a project too."""
+    """A project's code, by path, and its settings. A single file or package counts as a project too.
+
+    pin: the edition in the project file, or else the one that the main code pins.
+    warnings: the keys of its project files that have no effect.
+    """
 
     path: Path
     code: Mapping[Path, Bundle]
     settings: DeclaredSettings
+    pin: int | None
+    warnings: tuple[str, ...]
 
     @classmethod
     def read(cls, path: Path, bundle_of: Callable[[Path], Bundle] = local_bundle) -> Project:
         """Read the project at a path. Raises InvalidBundle, or the errors of `bundle_of`."""
-        return cls(path, {each: bundle_of(each) for each in space_paths(path)}, declared_settings(split_class(path)[0]))
+        stated = description_of(path).members.get("edition")
+        pin = next((format for format, name in EDITIONS.items() if name == stated), None)
+        try:
+            code = {each: bundle_of(each) for each in space_paths(path)}
+        except InvalidBundle as error:  # a misspelled `document` may be the cause
+            error.message = "\n".join([*check_keys(path, None, SETTINGS), error.message])
+            raise
 
-    def classes(self, load: Callable[[Bundle], Loaded]) -> list[ProjectClass[Loaded]]:
+        if pin is None and code[path].is_pinned:
+            pin = code[path].format
+        warnings = dict.fromkeys(warning for each in code for warning in check_keys(document_path(each), pin, SETTINGS))
+        return cls(path, code, declared_settings(split_class(path)[0]), pin, tuple(warnings))
+
+    @property
+    def is_explicit(self) -> bool:
+        """Whether the project has only the classes and page access that it names, as in editions before 0.6."""
+        return self.pin is not None and self.pin < _IMPLIES_SINCE
+
+    def classes(
+        self, load: Callable[[Bundle], Loaded], includes: Callable[[str, ProjectClass[Loaded]], bool] | None = None
+    ) -> list[ProjectClass[Loaded]]:
         """Load the document classes, the main one first. Raises InvalidBundle or TooLarge.
 
         A class in `document` is the main one, and the others in its code get the spaces that are still free. A class in any
         other path is the only one that the path contributes.
+
+        includes: decides on each of those others, given its space and the main class. By default, the edition decides.
         """
         named = [ProjectClass(path, each) for path, files in self.code.items() for each in each_class(files, load)]
         check_distinct(list({(each.space, each.path): each for each in named}.values()))
         taken = {each.space for each in named}
-        implied = [
-            ProjectClass(path, choose(replace(self.code[path], entry=f"{inside(other)}:{other.__name__}"), load), True)
-            for path, program in {each.path: each.choice.program for each in named}.items()
-            if not split_class(path)[1]
-            for other in program.declaration.documents
+        others = [
+            (main, other)
+            for main in {each.path: each for each in named}.values()
+            if not split_class(main.path)[1]
+            for other in main.choice.program.declaration.documents
             if other._moot_space not in taken
         ]
-        self._check_settings(taken | {each.space for each in implied})
-        return named + implied
+        self._check_settings(taken | {other._moot_space for _, other in others})
+        return named + [
+            ProjectClass(main.path, choose(replace(self.code[main.path], entry=f"{inside(other)}:{other.__name__}"), load))
+            for main, other in others
+            if (includes(other._moot_space, main) if includes else not self.is_explicit)
+        ]
 
     def _check_settings(self, spaces: set[str]) -> None:
         """Raise InvalidBundle if the project's own file has settings for a space that it lacks."""

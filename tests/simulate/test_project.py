@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.cli.space.deploy import read_bundle
-from cluster.errors import BudgetExceeded, InvalidBundle
+from cluster.errors import BudgetExceeded, EditionWarning, InvalidBundle
 from cluster.simulate import load
 from cluster.simulate.importing import local_loader
 from cluster.simulate.project import Project
@@ -25,6 +25,9 @@ def spaces_of(folder: Path) -> list[str]:
     [
         ('document = "wiki"', ["search", "wiki"]),
         ('document = "wiki:Page"', ["wiki", "search"]),
+        ('document = "wiki:Page"\nedition = "0.6"', ["wiki", "search"]),
+        ('document = "wiki:Page"\nedition = "0.5"\nsettings.search.history_days = 1', ["wiki"]),
+        ('document = "wiki"\nedition = "0.5"', ["search", "wiki"]),
         ('document = "wiki:Page"\nspaces = ["wiki:Search"]', ["wiki", "search"]),
         ('document = "wiki"\nspaces = ["office.py:Desk"]', ["search", "wiki", "desk"]),
         ('document = "wiki"\rspaces = ["office.py"]\r', ["search", "wiki", "desk", "chair"]),
@@ -51,6 +54,36 @@ def test_invalid_settings_are_reported_with_their_file(tmp_path: Path, settings:
     write_wiki(tmp_path, f'document = "wiki"\nsettings = {settings}')
     with pytest.raises(InvalidBundle, match=f"pyproject.toml.*{cause}"):
         spaces_of(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("line", "package", "advice"),
+    [
+        ("Spases = []", "{}", "'Spases'; did you mean spaces"),
+        ("history_days = 30", "{}", "history_days under `settings`"),
+        ("wiki.history_days = 30", "{}", "wiki under `settings`"),
+        ("zzz = 1", "{}", "its keys are document"),
+        ("[moot.settings]\nhistory_days = 30", "{}", "misplaced"),
+        ("", '{"//": "a comment", "editon": "0.5"}', "package.json.*did you mean edition"),
+        ("", '{"spaces": []}', "reads it from pyproject.toml"),
+    ],
+)
+def test_an_ineffective_key_warns_until_edition_0_7_rejects_it(tmp_path, line, package, advice):
+    (tmp_path / "package.json").write_text(f'{{"moot": {package}}}')
+    write_wiki(tmp_path, f'document = "wiki:Page"\nedition = "0.6"\n{line}')
+    with pytest.warns(EditionWarning, match=advice) as caught:
+        load(tmp_path).simulate()
+    assert Project.read(tmp_path).warnings == (str(caught.pop(EditionWarning).message),)
+
+    write_wiki(tmp_path, f'document = "wiki:Page"\nedition = "0.7"\n{line}')
+    for use in (Project.read, lambda path: load(path).simulate()):
+        with pytest.raises(InvalidBundle, match=advice):
+            use(tmp_path)
+
+
+def test_a_misspelled_document_key_is_named(tmp_path):
+    write_wiki(tmp_path, 'documnet = "wiki"')
+    assert "did you mean document" in called("dev", ".", "--check", cwd=tmp_path).err
 
 
 def test_simulations_have_the_limits_of_their_project(tmp_path: Path) -> None:

@@ -3,7 +3,9 @@
 new.py               `moot new`
 dev.py               `moot dev`
 deploy.py            `moot deploy`
-deploy_scope.py      checks which spaces a deployment must include, and which it must not
+deploy_check.py      `moot deploy --check`
+deploy_plan.py       plans the code and settings of each space
+deploy_scope.py      selects the classes of a deployment
 dev_supervisor.py    restarts the server of `moot dev` when it gets stuck
 npm_package.py       `moot npm-package`
 testkit.py           `moot testkit`

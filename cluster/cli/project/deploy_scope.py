@@ -1,44 +1,65 @@
-"""Checks that `moot deploy` leaves out no class that a project needs, and takes over no space of another project."""
+"""Selects the classes that `moot deploy` deploys: all that a project needs, and none for a space of another project."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from cluster.cli.cluster_calls import Cluster
-from cluster.cli.space.deploy_edition import authors_code
+from cluster.cli.space.deploy_edition import authors_code, load
 from cluster.documents.api.document import Document
 from cluster.documents.deploy.checks.link_check import sources_of
 from cluster.documents.deploy.checks.send_check import targets_of
 from cluster.documents.execution.program import DocumentProgram
-from cluster.errors import InvalidBundle, PermissionDenied
+from cluster.errors import InvalidBundle, InvalidName, PermissionDenied
 
 if TYPE_CHECKING:
-    from cluster.simulate.project import ProjectClass
+    from cluster.simulate.project import Project, ProjectClass
 
 
-def is_foreign(
-    cluster: Cluster, candidate: ProjectClass[DocumentProgram], classes: list[ProjectClass[DocumentProgram]]
-) -> bool:
-    """Whether an implied class only stands for a space that another project has deployed, as the target of a link may.
+def select_classes(cluster: Cluster, project: Project) -> tuple[list[ProjectClass[DocumentProgram]], list[str]]:
+    """Return the classes to deploy, and warnings about the selection. Raises ClusterError."""
+    warnings = []
 
-    A project's own spaces have its main module, under its present name or the one that is deployed.
-    """
-    if not candidate.is_implied or (deployed := authors_code(cluster, candidate.space)) is None:
+    def includes(space: str, main: ProjectClass[DocumentProgram]) -> bool:
+        if _is_missing(cluster, space):
+            return not project.is_explicit
+        is_own = _is_own(cluster, space, main)
+        if is_own and project.is_explicit:
+            warnings.append(
+                f"{space} is already deployed and stays updated, although the project's edition leaves its class out. "
+                f"To keep it, list the class under `spaces`. To delete it with all its documents: moot space delete {space}"
+            )
+        elif not is_own and not project.is_explicit:
+            warnings.append(f"{space} keeps the code of another project; to replace it, list its class under `spaces`")
+        return is_own
+
+    classes = project.classes(load, includes)
+    gaps = list(_gaps(cluster, classes))
+    if gaps and not project.is_explicit:
+        raise InvalidBundle(gaps[0])
+    return classes, warnings + gaps
+
+
+def _is_own(cluster: Cluster, space: str, main: ProjectClass[DocumentProgram]) -> bool:
+    """Whether the caller may inspect a space, and it has the main module, under its present name or the deployed one."""
+    try:
+        deployed = authors_code(cluster, space)
+    except PermissionDenied:
         return False
-    main = next(each for each in classes if each.path == candidate.path)
     names = {code.entry.partition(":")[0] for code in (main.choice.bundle, authors_code(cluster, main.space)) if code}
-    return names.isdisjoint(name for name, _, _ in deployed.modules())
+    return deployed is not None and any(name in names for name, _, _ in deployed.modules())
 
 
-def check_complete(cluster: Cluster, classes: list[ProjectClass[DocumentProgram]]) -> None:
-    """Raise InvalidBundle if a class links or sends to a class in its code that would not be deployed afterwards."""
+def _gaps(cluster: Cluster, classes: list[ProjectClass[DocumentProgram]]) -> Iterator[str]:
+    """Describe each link or message to a class in the project's code that would not be deployed afterwards."""
     included = {each.space for each in classes}
     for each in classes:
         program = each.choice.program
         defined = {cls._moot_space: name for name, cls in program.classes.items() if issubclass(cls, Document)}
         for space in sorted((sources_of(each.space, program) | targets_of(each.space, program)) - included):
             if space in defined and _is_missing(cluster, space):
-                raise InvalidBundle(
+                yield (
                     f"{each.space} needs the class {defined[space]}, but neither the project nor the cluster has its space "
                     f"{space}: list it under `spaces`, as FILE.py:{defined[space]}"
                 )
@@ -47,5 +68,7 @@ def check_complete(cluster: Cluster, classes: list[ProjectClass[DocumentProgram]
 def _is_missing(cluster: Cluster, space: str) -> bool:
     try:
         return authors_code(cluster, space) is None
+    except InvalidName:
+        return True
     except PermissionDenied:  # it is another owner's to deploy
         return False

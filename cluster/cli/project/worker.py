@@ -243,13 +243,13 @@ def _loaded(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
 
 
 def _declared_spaces(project: Path) -> tuple[str, ...]:
-    """Return the spaces to which `moot deploy` deploys a project. Raises ClusterError or OSError."""
+    """Return the spaces to which `moot deploy` may have deployed a project. Raises ClusterError or OSError."""
     from cluster.cli.space.deploy_edition import load as load_document
     from cluster.simulate import project as described
 
     for path in space_paths(project):
         build(path)
-    return tuple(each.space for each in described.Project.read(project).classes(load_document))
+    return tuple(each.space for each in described.Project.read(project).classes(load_document, lambda *_: True))
 
 
 def _tell_typescript(spaces: tuple[str, ...], functions: Mapping[str, str]) -> None:

@@ -6,7 +6,7 @@ The check only reads from the cluster. Documents are sampled by key hash, so rep
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import asdict
 from hashlib import blake2b
@@ -46,13 +46,20 @@ DIFFERENCE_KINDS: Final = ("upgrade", "message", "outcome", "answer", "effect", 
 
 def check_code(name: str, agreed: NegotiatedCode, sample: int, cluster: Cluster) -> Exit:
     """Replay the histories and print the differences. The exit code indicates whether there are any."""
+    report = compare_code(name, agreed, sample, cluster, {})
+    if_json(report)
+    return Exit.NO if report["differs"] else Exit.DONE
+
+
+def compare_code(name: str, agreed: NegotiatedCode, sample: int, cluster: Cluster, new: Mapping[str, bytes]) -> dict[str, Any]:
+    """Print the differences as text, and return them for --json. new: the code of the spaces that are deployed together."""
     bundle, judged = agreed.bundle, agreed.dry_run
 
     gapped: dict[str, str] = {}
 
     async def ask() -> tuple[dict[str, Program] | None, list[dict[str, Any]]]:
         async with cluster.client() as client:
-            programs = await _linked_code(client, name, bundle)
+            programs = await _linked_code(client, name, {**new, name: bundle})
             try:
                 await client.admin("GetSpace", space=name)
             except UnknownSpace:
@@ -80,29 +87,27 @@ def check_code(name: str, agreed: NegotiatedCode, sample: int, cluster: Cluster)
     skipped |= gapped
     differs = bool(links or messages) or any(one.counts for one in found)
     dropped = list(judged.fields_dropped)
-    if_json(
-        {
-            "space": name,
-            "code_hash": judged.space.code_hash.hex(),
-            "version": judged.space.version,
-            "edition": agreed.edition,
-            "differs": differs,
-            "fields_dropped": dropped,
-            "warnings": warnings,
-            "links_broken": None if links is None else [asdict(each) for each in links],
-            "messages_broken": None if messages is None else [asdict(each) for each in messages],
-            "viewers_chosen": [asdict(each) for each in viewers],
-            "documents": [_row(one) for one in found],
-            "not_compared": skipped,
-        }
-    )
+    report = {
+        "space": name,
+        "code_hash": judged.space.code_hash.hex(),
+        "version": judged.space.version,
+        "edition": agreed.edition,
+        "differs": differs,
+        "fields_dropped": dropped,
+        "warnings": warnings,
+        "links_broken": None if links is None else [asdict(each) for each in links],
+        "messages_broken": None if messages is None else [asdict(each) for each in messages],
+        "viewers_chosen": [asdict(each) for each in viewers],
+        "documents": [_row(one) for one in found],
+        "not_compared": skipped,
+    }
     print_differences(found, skipped, dropped)
     say_warnings(warnings)
     if programs is None:
         say("links and messages were not checked: only operators may see the code of all spaces", "yellow")
     _say_broken(links or (), messages or ())
     _say_chosen(viewers)
-    return Exit.NO if differs else Exit.DONE
+    return report
 
 
 def say_doubts(name: str, bundle: bytes, cluster: Cluster) -> None:
@@ -115,7 +120,7 @@ def say_doubts(name: str, bundle: bytes, cluster: Cluster) -> None:
         program = BundleLoader().load(bundle)
         say_warnings(_warnings(program))
         _say_chosen(chosen_viewers(program))
-        if programs := cluster.call(lambda client: _linked_code(client, name, bundle)):
+        if programs := cluster.call(lambda client: _linked_code(client, name, {name: bundle})):
             _say_broken(broken_links(name, programs), broken_messages(name, programs))
 
 
@@ -141,18 +146,18 @@ def _say_chosen(viewers: Iterable[SpoofableViewer]) -> None:
         say(str(viewer), "yellow")
 
 
-async def _linked_code(client: Client, name: str, bundle: bytes) -> dict[str, Program] | None:
-    """Return the new code of a space, and the code of every space that may exchange links or messages with it.
+async def _linked_code(client: Client, name: str, new: Mapping[str, bytes]) -> dict[str, Program] | None:
+    """Return the new code by space, and the code of every other space that may exchange links or messages with `name`.
 
     Returns None if the caller cannot read the code of other spaces, as is the case for a space owner.
     """
     loader = BundleLoader()
-    programs: dict[str, Program] = {name: loader.load(bundle)}
+    programs: dict[str, Program] = {space: loader.load(bundle) for space, bundle in new.items()}
     others = sources_of(name, programs[name]) | targets_of(name, programs[name])
     try:
         listed: Any = await client.admin("ListSpaces")
         for space in listed.spaces:
-            if space.name != name:
+            if space.name not in new:
                 code: Any = await client.admin("GetBundle", code_hash=space.code_hash)
                 if space.name in others or may_link(code.bundle) or may_send(code.bundle):
                     programs[space.name] = loader.load(code.bundle)

@@ -15,11 +15,13 @@ from cluster.cli.space.check import check_code, say_doubts, say_warnings
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.cli.space.deploy_edition import NegotiatedCode, agree
 from cluster.client import Client
-from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash, from_path
+from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash, document_path, from_path
 from cluster.documents.deploy.checks.omitted_files import omission_warnings
+from cluster.documents.deploy.project import check_keys
 from cluster.documents.typescript.building import build, is_typescript
 from cluster.errors import Applied, ClusterError, CodeMissing, InvalidBundle, OutcomeUnknown, Unavailable, UnknownSpace
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
+from cluster.shard.model.settings import SETTINGS
 from cluster.tools.rpc.rows import row_of
 
 CodePath = Annotated[Path, typer.Argument(help="Python file, FILE.py:Class, or the directory of a package or project.")]
@@ -116,6 +118,8 @@ def deploy(
     checked_space(name)
     chosen = plan_of(plan)
     files = read_bundle(file)
+    about_keys = check_keys(document_path(file), files.semantics, SETTINGS)
+    say_warnings(about_keys)
     was = ".was()" if is_typescript(file) else "was="
     order: dict[str, Any] = {"space": name, "force": force}
     with classes_as_typed(file):
@@ -129,7 +133,7 @@ def deploy(
     row = {**row_of(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}
     urls = [url for host in hosts or () for url in urls_of(cluster, host.lower())]
     if wants_json():
-        print_json({**row, "edition": agreed.edition, "warnings": [*judged.warnings, *warnings], "urls": urls})
+        print_json({**row, "edition": agreed.edition, "warnings": [*about_keys, *judged.warnings, *warnings], "urls": urls})
         return Exit.DONE
     if answer.changed:
         whom = "" if not chosen else f" for {plan}"

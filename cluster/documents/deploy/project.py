@@ -11,8 +11,9 @@ Only this module parses those files. `cluster.simulate.project` loads the classe
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
+from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -21,6 +22,8 @@ from cluster.foundation.text_files import json_of, toml_of
 
 PYPROJECT: Final = "pyproject.toml"
 PACKAGE_JSON: Final = "package.json"
+_KEYS: Final = ("document", "edition", "settings", "spaces", "vendor")
+_STRICT_SINCE: Final = 7
 _INSTALLED: Final = frozenset({"site-packages", "dist-packages", "node_modules"})
 
 
@@ -48,6 +51,41 @@ def nearest_with(member: str, code: Path) -> Description | None:
             if _mentions(file, "moot", member) and (found := read_description(file)).members.get(member) is not None:
                 return found
     return None
+
+
+def check_keys(code: Path, edition: int | None, settings: Collection[str]) -> list[str]:
+    """Return a warning for each ineffective key in the descriptions around code. From edition 0.7 on, raises InvalidBundle.
+
+    settings: the names of the space settings.
+    """
+    found = []
+    for file in (folder / name for folder in enclosing(code) for name in (PYPROJECT, PACKAGE_JSON)):
+        with suppress(InvalidBundle):  # a broken file is reported only where it is needed
+            found += [f"{file}: {each}" for each in _ineffective_keys(file, settings)] if _mentions(file, "moot") else []
+    if found and (edition or 0) >= _STRICT_SINCE:
+        raise InvalidBundle("\n".join(found))
+    return found
+
+
+def _ineffective_keys(file: Path, settings: Collection[str]) -> Iterator[str]:
+    is_json = file.name == PACKAGE_JSON
+    table = '"moot"' if is_json else "[tool.moot]"
+    if _table(file, "tool", "moot") if is_json else _table(file, "moot"):
+        yield f"Moot's table is misplaced; its keys belong under {'the top-level ' if is_json else ''}{table}"
+
+    main = description_of(file.parent).file.name
+    homes = {"document": main, "spaces": main, "vendor": PYPROJECT}
+    for key, value in read_description(file).members.items():
+        if homes.get(key, file.name) != file.name:
+            yield f"{key!r} has no effect here, because Moot reads it from {homes[key]}"
+        elif key not in _KEYS and not key.startswith("//"):  # npm's convention for comments
+            if near := get_close_matches(key.lower(), [*_KEYS, *settings], n=1):
+                advice = f"did you mean {near[0]}{'' if near[0] in _KEYS else ' under `settings`'}?"
+            elif isinstance(value, dict) and not value.keys().isdisjoint(settings):
+                advice = f"did you mean {key} under `settings`?"
+            else:
+                advice = f"its keys are {', '.join(_KEYS)}"
+            yield f"{table} has no key {key!r}; {advice}"
 
 
 def is_project(folder: Path) -> bool:

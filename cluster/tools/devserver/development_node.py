@@ -161,7 +161,7 @@ class DevelopmentNode:
         self._programs |= {space: program for space, (_, program) in zip(spaces, made, strict=True)}
         self.findings = ""
         self.pin_advice = next(filter(None, (each.pin_advice() for each in choices)), "")
-        for warning in dict.fromkeys(warning for each in choices for warning in each.warnings()):
+        for warning in (*files.warnings, *dict.fromkeys(warning for each in choices for warning in each.warnings())):
             self._on_print(f"warning: {warning}\n")
         self.settle()
         return True

@@ -1,0 +1,95 @@
+"""The plan that `moot deploy` applies and `moot deploy --check` shows. Planning only reads from the cluster."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from cluster.cli.cluster_calls import Cluster
+from cluster.cli.output import note
+from cluster.cli.project.deploy_scope import select_classes
+from cluster.cli.space.check import say_warnings
+from cluster.cli.space.commands import checked_space
+from cluster.cli.space.deploy import checked, read_bundle
+from cluster.cli.space.deploy_edition import NegotiatedCode
+from cluster.documents.deploy.checks.omitted_files import omission_warnings
+from cluster.errors import UnknownSpace
+from cluster.shard.model.settings import PAGE_SPACES
+from cluster.tools.projects.page_build import build_pages
+
+
+@dataclass(frozen=True, slots=True)
+class SpacePlan:
+    """What a deployment gives one space.
+
+    hosts: the host names to add.
+    declared: its settings in the project file.
+    pages: the spaces to add to its `page_spaces`.
+    """
+
+    space: str
+    path: Path
+    code: NegotiatedCode
+    hosts: list[str]
+    declared: dict[str, Any]
+    pages: set[str]
+
+    def implied(self, current: dict[str, Any]) -> dict[str, Any]:
+        """Return the settings that admit the project's pages, given the current ones."""
+        return {PAGE_SPACES: sorted(self.pages.union(current.get(PAGE_SPACES, ())))} if self.pages else {}
+
+
+def plan_project(cluster: Cluster, path: Path, hosts: list[str], options: dict[str, Any]) -> tuple[list[SpacePlan], list[str]]:
+    """Build a project, and have the cluster check its spaces. Raises CommandFailed or ClusterError.
+
+    Returns their plans, those with pages first, and the warnings about the project, which it also prints.
+    options: further fields of each DeploySpace request.
+    """
+    from cluster.simulate.project import Project, check_distinct
+
+    build_pages(path)
+    note("building the documents ...")
+    project = Project.read(path, read_bundle)
+    say_warnings(project.warnings)  # they may explain why the code is rejected
+    classes, warnings = select_classes(cluster, project)
+    check_distinct(classes)
+    warnings += dict.fromkeys(warning for each in classes for warning in omission_warnings(each.path, each.choice.bundle))
+    say_warnings(warnings)
+
+    plans: list[SpacePlan] = []
+    for each in sorted(classes, key=lambda each: not each.has_page):
+        checked_space(each.space)
+        note(f"checking {each.space} ...")
+        names = [] if plans else [host.lower() for host in hosts]
+        code = checked(cluster, each.choice.bundle, {"space": each.space, "hosts": names, **options})
+        declared = project.settings.of(each.space)
+        pages = {other.space for other in classes if other.has_page and other is not each and PAGE_SPACES not in declared}
+        if project.is_explicit and (warning := _open_access(cluster, each.space, pages)):
+            say_warnings([warning])
+            warnings.append(warning)
+        plans.append(SpacePlan(each.space, each.path, code, names, declared, set() if project.is_explicit else pages))
+    return plans, [*project.warnings, *warnings]
+
+
+def settings_of(cluster: Cluster, space: str) -> dict[str, Any]:
+    """Return the settings that a space overrides."""
+    try:
+        settings = cluster.ask("GetSpaceSettings", space=space).settings
+    except UnknownSpace:
+        return {}
+    return {each.name: json.loads(each.value) for each in settings if each.value}
+
+
+def _open_access(cluster: Cluster, space: str, pages: set[str]) -> str:
+    """Return a warning if a space admits any of these pages, which release 0.6.0 arranged in every edition."""
+    admitted = set(settings_of(cluster, space).get(PAGE_SPACES, ())) if pages else set()
+    if not admitted & pages:
+        return ""
+    rest = ",".join(sorted(admitted - pages))
+    return (
+        f"{space} stays open to the pages of {', '.join(sorted(admitted & pages))}, although the project's edition does not "
+        f"grant that. To keep it open, declare {PAGE_SPACES} in its settings. "
+        f"To close it: moot space settings {space} {f'--set {PAGE_SPACES}={rest}' if rest else f'--reset {PAGE_SPACES}'}"
+    )
