@@ -90,3 +90,13 @@ def export_trusts_the_copy(patch: Patch) -> None:
 @mutant("a document's subscribers do not keep its links followed", case="relayed gate/relayed read/healthy/evicted")
 def idle_relay_misses_the_update(patch: Patch) -> None:
     patch.set(Subscribers, "depends_on_links", lambda subscribers, name: False)
+
+
+@mutant("a handler waits for a link with `stale_ok`", checker="availability", case="linked view/read/cut off/in memory")
+def handler_waits_for_the_last_value(patch: Patch) -> None:
+    patch.set(link_uses._LinkReaders, "links", link_uses._LinkReaders.all_links)
+
+
+@mutant("an export passes on a link with `stale_ok` as current", case="relayed last value/relayed read/cut off/in memory")
+def export_trusts_the_last_value(patch: Patch) -> None:
+    patch.set(link_uses._LinkReaders, "all_links", link_uses._LinkReaders.links)

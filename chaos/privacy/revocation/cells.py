@@ -64,7 +64,7 @@ class Cell(NamedTuple):
         if dismissed(self._replace_secret(first) if is_suspended else secret_of(first)):
             raise Violation("revocation", f"{DISMISSED} still has access after the source has revoked it")
         if condition.takes_writes and GUARDS[self.guard].is_open and (reason := pad(first, 1)):
-            raise Violation("availability", f"a message that cannot read the link fails with {reason}")
+            raise Violation("availability", f"a message that reads only a link with `stale_ok` fails with {reason}")
 
         if condition.may_fail_closed:
             for subject in (first, second):

@@ -31,6 +31,7 @@ class Staff(Document, space="staff"):
 
 class Subject(Document, space="subjects"):
     staff = link(Staff.listed, key=lambda self: "document")
+    last_staff = link(Staff.listed, key=lambda self: "document", stale_ok=True)
     padding: str = field.private("")
 
     @read.policy
@@ -39,6 +40,7 @@ class Subject(Document, space="subjects"):
 
     @on.message
     def pad(self, ctx: Command, length: int) -> None:
+        assert self.last_staff.present
         self.padding = "x" * length
 
     @on.message
@@ -194,4 +196,7 @@ GUARDS: Final = {
         _OPEN + _LINE.replace("export", "export(to=is_staff)"), ("new link", "open link"), beside=_READER + _KEEPS
     ),
     "relayed gate": Guard(_OPEN + _LINE, ("relayed read",), beside=_READER + _RELAYED_GATE),
+    "relayed last value": Guard(
+        _OPEN + _LINE.replace("staff", "last_staff"), ("relayed read",), beside=_READER + _RELAYED_GATE
+    ),
 }

@@ -2,6 +2,9 @@
 
 It may report a link that is never read, but misses none (see reachability.py). A WebAssembly program is opaque, so each of its
 functions is assumed to read all links.
+
+No operation waits for a link with `stale_ok`, so code that decides on access must not read one. An export that reads one still
+reports its doubt, because another document's gate may read that export.
 """
 
 from __future__ import annotations
@@ -46,7 +49,7 @@ def link_uses(declaration: Declaration) -> LinkUses:
         answer |= gate
     access = watch | answer | handlers.all
     export_policies = reader.links(export.to for export in declaration.exports)
-    exported = reader.links(export.function for export in declaration.exports) | export_policies
+    exported = reader.all_links(export.function for export in declaration.exports) | export_policies
     if not (access or exported):
         return NO_LINK_USES
     return LinkUses(
@@ -58,15 +61,58 @@ def link_uses(declaration: Declaration) -> LinkUses:
         access=access,
         exported=exported,
         export_policies=export_policies,
-        counted=reader.links(export.function for export in declaration.counted),
+        counted=reader.all_links(export.function for export in declaration.counted),
     )
+
+
+def stale_decisions(declaration: Declaration) -> Iterator[tuple[object, str, str, str]]:
+    """Yield a finding for each Python function that decides on access and can read a link with `stale_ok`."""
+    if declaration.engine or not any(link.stale_ok for link in declaration.links):
+        return
+    reader = _LinkReaders(declaration)
+    for function in dict.fromkeys([*_policies(declaration, reader), *access_exports(declaration).values()]):
+        for link in reader.read_by([function]):
+            if link.stale_ok:
+                name = getattr(function, "__name__", "a policy")
+                reason = f"{name} decides on access and can read {link.name}, a link with `stale_ok`"
+                yield function, "link", reason, "read a second link without the option, or rename the link if it is not meant"
+
+
+def access_exports(declaration: Declaration) -> dict[str, object]:
+    """Return the functions of the exports that name the readers of an index's entries, by name."""
+    names = {each.export for each in declaration.aggregates.values() if any(order.people for order in each.indexes.values())}
+    return {export.name: export.function for export in declaration.exports if export.name in names}
+
+
+def handler_only_links(declaration: Declaration, uses: LinkUses) -> list[Linked]:
+    """Return the links for which operations wait only because a command's handler can read them."""
+    if not uses.access:
+        return []
+    reader = _LinkReaders(declaration)
+    pages = [route.function for route in declaration.routes.all if route.method == "GET"]
+    prefixes = uses.access - uses.view - reader.links([*_policies(declaration, reader), *pages])
+    return [link for link in declaration.links if link.prefix in prefixes]
+
+
+def _policies(declaration: Declaration, reader: _LinkReaders) -> Iterator[object]:
+    """Yield the functions whose result is a permission."""
+    yield from (declaration.gate, declaration.command_gate, declaration.delete and declaration.delete.function)
+    yield from _field_policies(declaration)
+    yield from (channel.allow for channel in (*declaration.channels.values(), *declaration.routes.all))
+    yield from (export.to for export in declaration.exports)
+    yield from reader.event_policies()
+    yield from filter(is_policy, (inspect.getattr_static(declaration.cls, name) for name in dir(declaration.cls)))
 
 
 def _view_deciders(declaration: Declaration) -> Iterator[object]:
     """Yield the functions that decide what a principal who has passed the gate sees."""
+    yield from _field_policies(declaration)
+    yield from (view.function for view in declaration.views if view.per_viewer)
+
+
+def _field_policies(declaration: Declaration) -> Iterator[object]:
     yield from declaration.class_policies
     yield from (guarded.policy for guarded in declaration.guarded)
-    yield from (view.function for view in declaration.views if view.per_viewer)
     yield declaration.presence and declaration.presence.policy
 
 
@@ -75,15 +121,22 @@ class _LinkReaders:
 
     def __init__(self, declaration: Declaration) -> None:
         self._declaration = declaration
-        self._prefixes = frozenset(link.prefix for link in declaration.links)
         self._reach = None if declaration.engine else Reachability(declaration)
 
     def links(self, functions: Iterable[object]) -> frozenset[str]:
-        """Return the prefixes of the links that any of these functions can read."""
+        """Return the prefixes of the links that must be current before any of these functions runs."""
+        return frozenset(link.prefix for link in self.read_by(functions) if not link.stale_ok)
+
+    def all_links(self, functions: Iterable[object]) -> frozenset[str]:
+        """Like `links`, including the links with `stale_ok`."""
+        return frozenset(link.prefix for link in self.read_by(functions))
+
+    def read_by(self, functions: Iterable[object]) -> Iterable[Linked]:
+        """Return the links that any of these functions can read."""
         roots = [each for each in functions if each not in (None, anyone, do_nothing)]
         if self._reach is None:
-            return frozenset() if all(isinstance(each, TallyIncrementHandler) for each in roots) else self._prefixes
-        return self._prefixes & {each.prefix for each in self._reach.of(roots) if isinstance(each, Linked)}
+            return () if all(isinstance(each, TallyIncrementHandler) for each in roots) else self._declaration.links
+        return [each for each in self._reach.of(roots) if isinstance(each, Linked) and each in self._declaration.links]
 
     def event_policies(self) -> list[object]:
         """Return the policies that a handler can pass to `ctx.emit`, and their overrides."""

@@ -16,6 +16,8 @@ from functools import cached_property
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from msgspec import UNSET
+
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, class_of, marks_of
 from cluster.documents.api.newer_values import without_unknown
@@ -36,6 +38,9 @@ T = TypeVar("T")
 
 LINKS_MAX: Final = 16
 """Maximum number of links per class."""
+STALE_OK_SINCE: Final = 7
+"""The first runtime version with the option `stale_ok`."""
+_OMITTED: Final[Any] = UNSET
 _UNFIT: Final = (TypeError, ValueError, InvalidName)
 """The exceptions that a state type raises for an invalid value."""
 
@@ -46,31 +51,49 @@ class Link:
 
     many: whether the function `keys`, which selects the linked documents, returns several keys.
     steps: the step budget for computing the keys.
+    stale_ok: see `link`.
     """
 
     export: Callable[..., Any]
     keys: Callable[[Any], Any]
     many: bool
     steps: int = KEYS_STEPS_MAX
+    stale_ok: bool = False
 
     def __set__(self, document: Document, value: object) -> None:
         """Distinguishes a link from a constant. It is never called, because `Linked` replaces this object."""
 
 
-def link(export: Callable[[Any], T], *, key: Callable[[Any], str | Principal | None]) -> Maybe[T]:
+def link(export: Callable[[Any], T], *, key: Callable[[Any], str | Principal | None], stale_ok: bool = _OMITTED) -> Maybe[T]:
     """Declares a link to another document's export: `card = link(Profile.card, key=lambda self: self.host)`.
 
     Reading the attribute returns a Maybe with the most recently received value. The function `key` returns the other document's
     key, as a string or Principal. If it returns None or "", no document is linked.
+
+    With `stale_ok=True`, handlers read the last value instead of failing while the source is unreachable, and gates and
+    policies cannot read the link. The option needs edition 0.7.
     """
-    return Link(export, key, many=False)  # type: ignore[return-value]  # until the class is read
+    return Link(export, key, many=False, stale_ok=is_stale_ok(stale_ok))  # type: ignore[return-value]  # see `read_links`
 
 
-def links(export: Callable[[Any], T], *, keys: Callable[[Any], Iterable[str | Principal]]) -> dict[str, Maybe[T]]:
+def links(
+    export: Callable[[Any], T], *, keys: Callable[[Any], Iterable[str | Principal]], stale_ok: bool = _OMITTED
+) -> dict[str, Maybe[T]]:
     """Declares links to the same export of up to 256 documents: `cards = links(Profile.card, keys=lambda self: self.members)`.
-    Reading the attribute returns a dictionary with a Maybe for each key.
+    Reading the attribute returns a dictionary with a Maybe for each key. For `stale_ok`, see `link`.
     """
-    return Link(export, keys, many=True)  # type: ignore[return-value]
+    return Link(export, keys, many=True, stale_ok=is_stale_ok(stale_ok))  # type: ignore[return-value]
+
+
+def is_stale_ok(given: object, semantics: int | None = None) -> bool:
+    """Validate the option `stale_ok`, by default for the running code. Raises TypeError."""
+    if given is UNSET:
+        return False
+    if (semantics or METER.semantics) < STALE_OK_SINCE:  # nodes of earlier releases reject even False
+        raise TypeError("a link's option `stale_ok` (`staleOk` in TypeScript) needs a pin to edition 0.7 or later")
+    if not isinstance(given, bool):
+        raise TypeError("`stale_ok` must be True or False")
+    return given
 
 
 class Linked:
@@ -79,10 +102,10 @@ class Linked:
     prefix: `space.export`. Together with a document's key, it identifies one linked value (see handlers/links.py).
     type: the type of the exported values.
     handler: the handler that is called when a linked value changes, if any.
-    steps: see `Link`.
+    steps, stale_ok: see `Link`.
     """
 
-    __slots__ = ("_link", "handler", "name", "prefix", "steps", "type")
+    __slots__ = ("_link", "handler", "name", "prefix", "stale_ok", "steps", "type")
 
     def __init__(self, name: str, link: Link, prefix: str, type: StateType) -> None:
         self.name = name
@@ -90,6 +113,7 @@ class Linked:
         self.prefix = prefix
         self.type = type
         self.steps = link.steps
+        self.stale_ok = link.stale_ok
         self.handler: Channel | None = None
 
     @property

@@ -112,7 +112,7 @@ def _restricted_presence(program: DocumentProgram) -> list[SourceLine]:
 def _asks_behind_a_gate(program: DocumentProgram) -> list[SourceLine]:
     if program.declaration.gate is anyone:
         return []
-    return [*_nodes(ast.Call, r"ctx\.ask\(", containing="ctx.ask")(program), *_manifest(r'"answers": ?\{\s*"')(program)]
+    return [*_nodes(ast.Call, r"(?!self\.)\w+\.ask\(", containing=".ask")(program), *_manifest(r'"answers": ?\{\s*"')(program)]
 
 
 def _repriced_calls(program: DocumentProgram) -> Iterator[SourceLine]:
@@ -133,6 +133,9 @@ def _feature(since: int, names: str) -> EditionChange:
     return EditionChange(since, what, _nodes(ast.Attribute, rf"ctx\.({'|'.join(names.split())})$"), is_feature=True)
 
 
+GATED_ASKS: Final = EditionChange(
+    6, "the recipient of an ask loses it when the gate no longer admits them", _asks_behind_a_gate
+)
 CHANGES: Final = (
     _feature(2, "key due refused send"),
     EditionChange(2, "a refusal that the handler catches no longer refuses the command", _nodes(ast.ExceptHandler, "")),
@@ -196,7 +199,7 @@ CHANGES: Final = (
         before="a write that makes an export too large for its index succeeds, and the document leaves the index",
     ),
     EditionChange(6, "only the viewers that may see a presence field appear in it", _restricted_presence),
-    EditionChange(6, "the recipient of an ask loses it when the gate no longer admits them", _asks_behind_a_gate),
+    GATED_ASKS,
     EditionChange(6, "`values()` of a table, `update` of a stored dict and `maketrans` cost more steps", _repriced_calls),
     EditionChange(
         7,

@@ -16,9 +16,11 @@ from dataclasses import dataclass, replace
 from typing import Generic, TypeVar
 
 from cluster.documents.api.policies import RESOLVING_SEMANTICS
+from cluster.documents.declaration.link_uses import handler_only_links
+from cluster.documents.declaration.links import STALE_OK_SINCE
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle
 from cluster.documents.deploy.checks.findings import Finding, invalid
-from cluster.documents.deploy.edition_changes import CHANGES, EditionChange, missing_features
+from cluster.documents.deploy.edition_changes import CHANGES, GATED_ASKS, EditionChange, missing_features
 from cluster.documents.deploy.editions import EDITIONS, UNPINNED, UNPINNED_FORMAT, how_to_pin
 from cluster.documents.deploy.version_check import author_file
 from cluster.documents.execution.program import DocumentProgram
@@ -40,7 +42,8 @@ class Choice(Generic[Loaded]):
 
     def warnings(self) -> list[str]:
         """Return what the author should know about this code in this edition."""
-        return [*self._fallback(), *self.program.declaration.doubts, *self._exposures(), *self._conflicts()]
+        conflicts = [*self._conflicts(), *self._gated_asks(), *self._awaited_links()]
+        return [*self._fallback(), *self.program.declaration.doubts, *self._exposures(), *conflicts]
 
     def how_to_pin(self, semantics: int) -> str:
         """Return the instruction that pins an edition, in the terms of the code's language."""
@@ -90,6 +93,25 @@ class Choice(Generic[Loaded]):
                     f"{places}: as in edition {EDITIONS[same]}, {here}. In {EDITIONS[other]}, {there}. "
                     f"If the code expects that, {self.how_to_pin(other)}"
                 )
+
+    def _gated_asks(self) -> Iterator[str]:
+        if self.bundle.gates_asks and not self.bundle.is_pinned and (places := self._places(GATED_ASKS)):
+            yield (
+                f"{places}: as in edition 0.6, {GATED_ASKS.what}. In 0.5, an answer bypasses the gate. "
+                f"If the code expects that, {self.how_to_pin(5)}"
+            )
+
+    def _awaited_links(self) -> Iterator[str]:
+        program = self.program
+        option = "staleOk: true" if program.engine else "stale_ok=True"
+        for link in handler_only_links(program.declaration, program.link_uses) if program.semantics < 6 else ():
+            file, line = program.place_of(link.name)
+            yield (
+                f"{file}:{line}: a handler that can read the link {link.name} fails while its source is unreachable. Up to "
+                f"release 0.5, it read the last value. If the link does not decide on access, add `{option}` to it, and "
+                f"{self.how_to_pin(STALE_OK_SINCE)}{', in place of the current pin' * self.bundle.is_pinned}. "
+                "`moot space check` lists what else that edition changes in the code"
+            )
 
     def _places(self, change: EditionChange) -> str:
         return ", ".join(f"{file}:{line}" for file, line in change.places(self.program))

@@ -23,6 +23,7 @@ from cluster.documents.declaration.base_check import may_contain_base, typescrip
 from cluster.documents.declaration.class_reader import read_class
 from cluster.documents.declaration.class_source import ClassSource
 from cluster.documents.declaration.declaration import Declaration, InvalidDeclaration
+from cluster.documents.declaration.link_uses import access_exports
 from cluster.documents.deploy.analysis import filename_of, namespace_of
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.checks.findings import Finding, invalid
@@ -245,6 +246,7 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     if module.is_generated and may_contain_base(module.text.encode()):
         made.exposures += typescript_exposures(made, module_of(bundle)[1])
     made.zones = found.declared.zones = zones
+    found.declared.access_exports = frozenset(access_exports(made))
     made.engine = guest.engine
     made.fingerprints = manifest_fingerprints(bundle)
     return made

@@ -113,10 +113,10 @@ export class Description {
     this.parts.set(member, part);
   }
 
-  #linked({ source, many, run }) {
+  #linked({ source, many, run, staleOk }) {
     const { space, name } = this.#names.get(source) ?? {}; // the build tells of an export that is not exported
     this.#noteRecords(source.returns);
-    return { export: name, ...(space && { space, value: source.returns.spelt }), many, told: run !== undefined };
+    return { export: name, ...(space && { space, value: source.returns.spelt }), many, told: run !== undefined, ...(staleOk && { stale_ok: staleOk }) };
   }
 
   #aggregated(part) {

@@ -442,6 +442,8 @@ export interface Link<S extends Fields, T> {
 interface News<S extends Fields> {
   /** Called when a new value arrives, even if the document is idle. `ctx.cause` is the key of the linked document. */
   run?(doc: Values<S>, ctx: Ctx): Nothing;
+  /** Declares that the link does not decide on access, so no operation waits for its source. Needs edition 0.7. */
+  staleOk?: boolean;
 }
 /** @hidden */
 export interface Presence<W> {
@@ -552,7 +554,8 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   export<R, W>(of: { returns: Type<R, W>; to?: Policy<S>; run(doc: Reading<S>): NoInfer<R> }): Export<R, W>;
   /**
    * Declares a subscription to another document's export. `key` returns that document's key, or null or "" for none. The optional
-   * `run(doc, ctx)` is called on each update, with the source's key in `ctx.cause`.
+   * `run(doc, ctx)` is called on each update, with the source's key in `ctx.cause`. With `staleOk: true`, handlers read the
+   * last value instead of failing while the source is unreachable.
    */
   link<R>(source: Export<R, any>, of: { key(doc: Reading<S>): string | null } & News<S>): Link<S, R | null>;
   /** Like `link`, but for up to 256 documents. */

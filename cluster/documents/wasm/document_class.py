@@ -21,7 +21,7 @@ from msgspec import UNSET
 
 from cluster.documents.api.document import RESERVED, Before, Document, DocumentType, anyone, on, read
 from cluster.documents.declaration.aggregates import Aggregate
-from cluster.documents.declaration.links import Link
+from cluster.documents.declaration.links import Link, is_stale_ok
 from cluster.documents.declaration.presence import Presence
 from cluster.documents.declaration.sent_tables import table_warning
 from cluster.documents.handlers.context import Command, Maybe
@@ -387,7 +387,8 @@ class DocumentClasses:
             raise ValueError("links are supported only in JavaScript programs")
         self._take_name(name, "links", name)
         keys, _, _ = self._function("keys", name, declared.Function(), {}, "list[str]" if link.many else "str | None")
-        made = Link(self._source_of(link), lambda document: keys.read(document, None, {}), link.many, KEYS_STEPS_MAX)
+        stale_ok = is_stale_ok(link.stale_ok, self._semantics)
+        made = Link(self._source_of(link), lambda document: keys.read(document, None, {}), link.many, KEYS_STEPS_MAX, stale_ok)
         self._body[name] = made
         if link.told:
             self._add_write("link", name, declared.Handler(), on.link(made), {})

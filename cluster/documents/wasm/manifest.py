@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Final, Literal
 
-from msgspec import UNSET, Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 IDS_MAX: Final = 16
 SINCE_FORMAT_3: Final = ("routes", "sends", "presence", "links", "record_upgrades", "aggregates")
@@ -131,6 +131,7 @@ class Link(Struct, frozen=True, forbid_unknown_fields=True):
     value: the type of the export, if it belongs to another class.
     many: whether the link has several keys.
     told: whether a handler is called for each update.
+    stale_ok: whether handlers read the last value while the source is unreachable.
     """
 
     export: str
@@ -138,6 +139,7 @@ class Link(Struct, frozen=True, forbid_unknown_fields=True):
     value: str = ""
     many: bool = False
     told: bool = False
+    stale_ok: bool | UnsetType = UNSET
 
 
 class Presence(Struct, frozen=True, forbid_unknown_fields=True):

@@ -76,7 +76,7 @@ class ProgramFunction(GuestFunction):
         kind = self.declared.fields.get(name)
         if kind is None:
             zones = self.declared.zones
-            return _offsets(zones, key) if name == ZONE and zones.rules else _arrived(document, name, key)
+            return _offsets(zones, key) if name == ZONE and zones.rules else self._arrived(document, name, key)
         try:
             value = document._moot_root.get(name)
         except AttributeError:  # unset during creation or an upgrade
@@ -95,6 +95,17 @@ class ProgramFunction(GuestFunction):
         if size // ITEMS_PER_STEP > METER.steps_left:  # check the budget before doing the work
             METER.exhaust("steps")
         return canonical_json.encode(kind.to_json(value))
+
+    def _arrived(self, document: Document, name: str, key: str) -> bytes:
+        """Return a link's value for one key. The program computes the key, because only it knows its pending writes."""
+        link = vars(type(document)).get(name)
+        if not isinstance(link, Linked):
+            raise Unreadable(f"there is no field {name!r}")
+        is_access_export = self.do == "export" and self.name in self.declared.access_exports
+        if link.stale_ok and (is_access_export or self.do in ("gate", "delete")):
+            raise Unreadable(f"this function decides on access, so it cannot read {name}, a link with `staleOk`")
+        arrived = link.arrived(document, key)
+        return canonical_json.encode(link.type.to_json(arrived.value)) if arrived.present else b""
 
     def _check(self, patch: list[dict[str, Any]]) -> None:
         """Validate a patch, allowing `put`. Only the step budget limits row writes, because each is charged its full cost."""
@@ -124,12 +135,3 @@ def _offsets(zones: Zones, key: str) -> bytes:
     return canonical_json.encode(
         [current.offset, current.abbreviation, *(timeline.at_wall(seconds, fold).offset for fold in (0, 1))]
     )
-
-
-def _arrived(document: Document, name: str, key: str) -> bytes:
-    """Return a link's value for one key. The program computes the key, because the host has not seen its pending writes."""
-    link = vars(type(document)).get(name)
-    if not isinstance(link, Linked):
-        raise Unreadable(f"there is no field {name!r}")
-    arrived = link.arrived(document, key)
-    return canonical_json.encode(link.type.to_json(arrived.value)) if arrived.present else b""

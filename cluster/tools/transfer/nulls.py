@@ -109,4 +109,5 @@ class Nulls:
             if self.is_blank_text(cell):
                 note(f"{sample} is read as text, because the file writes a missing value differently")
             elif cell.text or self._is_marked_as_text(cell):
-                note(f"{sample} is read as a missing value; use --null '' if it is text")
+                marker = min(self._markers | self._likely, default="")  # the option replaces the file's own marker
+                note(f"{sample} is read as a missing value; use --null '{marker}' if it is text")

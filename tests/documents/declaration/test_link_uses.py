@@ -20,6 +20,7 @@ from cluster.documents.runtime import (
     LinkUses,
     Settings,
 )
+from cluster.errors import InvalidBundle
 
 SOURCE = """
 from dataclasses import dataclass
@@ -210,3 +211,47 @@ def test_exports_are_distinguished_by_their_recipients() -> None:
         found = uses(OPEN + "@read.export\n" + EXPORT, after)
         assert (found.access, found.exported, found.export_policies, found.counted) == (set(), STAFF, set(), counted)
     assert uses(POLICY + "@read.export(to=agents)\ndef line(self) -> int:\n    return 0").export_policies == STAFF
+
+
+def with_stale_staff(members, after="", pin=7, option="True"):
+    source = SOURCE.replace('"acme")', f'"acme", stale_ok={option})', 1) + indent(members, "    ") + "\n" + after
+    return BundleLoader().load(bundle.from_source(source, entry="document:Ticket").pinned(pin).encode()).link_uses
+
+
+def test_no_operation_waits_for_a_link_with_stale_ok_but_exports_report_it() -> None:
+    found = with_stale_staff(gate("self.org.present") + handler("on.message") + "@read.export\n" + EXPORT)
+    assert (found.access, found.exported) == (NAME, STAFF)
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        gate("self.rule.admits(self, who)"),
+        gate("who in STAFF_OF(self).value"),
+        "parent = link(Org.name, key=lambda self: str(self.staff.get([])))\n" + gate("self.parent.present"),
+        POLICY,
+        POLICY + "note: str = field.visible(agents, '')",
+        POLICY + handler("on.message(allow=agents)", "pass"),
+        OPEN + "@on.delete\ndef remove(self, ctx: Command) -> bool:\n    return is_staff(self, ctx.sender)",
+    ],
+)
+def test_code_that_decides_on_access_cannot_read_a_link_with_stale_ok(members: str) -> None:
+    with pytest.raises(InvalidBundle, match="decides on access and can read staff"):
+        with_stale_staff(members)
+
+
+def test_only_an_index_without_readers_may_depend_on_a_link_with_stale_ok() -> None:
+    export = OPEN + "@read.export\ndef line(self) -> 'Line':\n    return Line(1, self.staff.get([]))"
+    after = "class Line(Record):\n    size: int\n    readers: list[Principal]\n"
+    after += "class Lines(Aggregate, source=Ticket.line):\n    gate = anyone\n    found = measure.index('size'{})\n"
+    assert with_stale_staff(export, after.format("")).counted == STAFF
+    with pytest.raises(InvalidBundle, match="line decides on access"):
+        with_stale_staff(export, after.format(", of='readers'"))
+
+
+@pytest.mark.parametrize(
+    ("pin", "option", "reason"), [(None, "True", "edition 0.7"), (6, "False", "edition 0.7"), (7, "'no'", "True or False")]
+)
+def test_stale_ok_needs_its_edition_and_a_bool(pin, option, reason) -> None:
+    with pytest.raises(InvalidBundle, match=reason):
+        with_stale_staff(OPEN, pin=pin, option=option)

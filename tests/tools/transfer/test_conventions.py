@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import json
+import re
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -343,3 +344,19 @@ async def test_a_refused_record_is_named_by_its_line():
     text = json.dumps({"a": {"tags": ["x"] * 50}, "b": {"count": "x"}, "c": {}}, indent=1)
     states, (problem,) = await import_file(BUNDLE, text.encode())
     assert (list(states), problem.line, problem.key) == (["a", "c"], 56, "b")
+
+
+@pytest.mark.parametrize(
+    ("text", "column", "default", "advised"),
+    [
+        ('"key","name","count"\n"a",NA,1\n"b","Oslo",2\n', "name", ["NA", "Oslo"], ["unnamed", "Oslo"]),
+        ('"key","note","count"\n"a","",1\n"b","Jr",2\n', "note", [None, "Jr"], ["", "Jr"]),
+        ("key,note,count\na, ,1\nb,,2\n", "note", [None, None], [" ", None]),
+        ("key,note,count\na, ,NA\nb,NA,\n", "note", [None, None], [" ", None]),
+    ],
+)
+async def test_a_note_names_the_option_for_the_other_reading(text, column, default, advised):
+    notes = []
+    assert await stored(text, column, notes=notes) == default
+    (null,) = re.findall(r"use --null '(.*?)'", "\n".join(notes))
+    assert await stored(text, column, null=null) == advised

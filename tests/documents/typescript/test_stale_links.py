@@ -1,0 +1,61 @@
+"""Tests the option `staleOk` of a TypeScript link."""
+
+from __future__ import annotations
+
+import json
+from datetime import timedelta
+
+import pytest
+
+from cluster.documents.deploy.bundle import from_path
+from cluster.documents.deploy.edition_choice import choose
+from cluster.errors import HandlerFailed, InvalidBundle
+from cluster.simulate.importing import load, local_loader
+from tests.documents.typescript.project import build, needs_node, project, with_packages
+
+pytestmark = needs_node
+
+ROOM = """import * as m from "moot-client/document";
+export const room = m.document({ gate: m.anyone, state: {} });
+export const owner = room.export({ returns: m.principal, run: () => "ann@acme" });
+export const host = room.link(owner, { key: () => "host", staleOk: true });
+export const greet = room.message({ returns: m.str, run: (doc) => host.of(doc) ?? "?" });
+"""
+DECISIONS = """export const remove = room.delete({ run: (doc, ctx) => host.of(doc) === ctx.sender });
+const Line = m.record("Line", { size: m.int, reader: m.principal });
+const run = (doc) => ({ size: 1, reader: host.of(doc) ?? "ann@acme" });
+export const line = room.export({ returns: Line, run }), entry = room.export({ returns: Line, run });
+export const Mine = room.aggregate(line, { gate: m.anyone, measures: { found: m.measure.index(["size"], { of: "reader" }) } });
+export const All = room.aggregate(entry, { gate: m.anyone, measures: { found: m.measure.index(["size"]) } });
+"""
+
+
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory):
+    return with_packages(tmp_path_factory.mktemp("links"))
+
+
+def test_handlers_read_the_last_value_and_decisions_cannot(installed):
+    folder = project(installed, "room", ROOM + DECISIONS)
+    (folder / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "room.ts", "edition": "0.7"}}))
+    cls = load(folder)
+    room = cls.simulate()
+    host, user = room.beside(cls, key="host"), room.visitor("ann@acme")
+    user.watch()
+    assert [len(room.find(index, by="ann@acme").rows) for index in ("All.found", "Mine.found")] == [2, 0]
+    with pytest.raises(HandlerFailed):
+        user.delete()
+
+    room.part(host)
+    room.advance(timedelta(seconds=10))
+    assert user.greet() == "ann@acme"
+    with pytest.raises(InvalidBundle, match=r"room.ts:4: .*needs a pin to edition 0.7"):
+        choose(from_path(folder).pinned(6), local_loader(folder))
+
+
+def test_a_warning_names_the_option_and_the_pin(installed):
+    folder = project(installed, "earlier", ROOM.replace(", staleOk: true", ""))
+    assert build(folder) == ""
+    (warning,) = choose(from_path(folder), local_loader(folder)).warnings()
+    assert warning.startswith("earlier.ts:4: ")
+    assert 'add `staleOk: true` to it, and add `"edition": "0.7"`' in warning
