@@ -1,8 +1,8 @@
 """`ChatDocument`: a base class that stores a conversation with an assistant, and the reply that a worker is streaming.
 
-A reply is a sequence of the AI SDK's UI message chunks, one JSON text per line, which handlers never parse. The worker
-streams batches of chunks, and then replaces them with the fewest chunks that build the same parts. Only those count toward the
-size of the conversation. Pages and workers of every release can read this form.
+A reply is a sequence of the AI SDK's UI message chunks, one JSON text per line, of which handlers parse only tool calls. The
+worker streams batches of chunks, and then replaces them with the fewest chunks that build the same parts. Only those count
+toward the size of the conversation. Pages and workers of every release can read this form.
 
 The document holds the lease on a reply. An ask only wakes a worker, and may be delivered twice; the first worker to claim the
 attempt writes it. The lease counts the ticks of an alarm rather than time, so it cannot expire while the shard has no leader.
@@ -17,6 +17,9 @@ from datetime import timedelta
 from typing import ClassVar, Literal
 
 from cluster import Command, Document, Maybe, Principal, Record, Refused, Table, field, on, read
+
+_HAS_0_5_RULES = False
+"""True in the copy of a bundle that pins edition 0.5 or earlier (see `vendoring.with_pin`)."""
 
 ASSISTANT = Principal("assistant", "service")
 MESSAGE_BYTES_MAX = 512 * 1024
@@ -101,6 +104,8 @@ class ChatDocument(Document):
 
     `reply` is the id of the last message, which is always the assistant's. While it streams, its chunks are its `content`
     followed by `reply_chunks`. `approvals` lists its tool approval requests that have no decision yet.
+
+    A subclass may set `tools_safe_to_repeat` to a tuple of tool names, whose calls do not cause `ToolHasRun`.
     """
 
     assistant: ClassVar[Principal] = ASSISTANT
@@ -211,10 +216,10 @@ class ChatDocument(Document):
         If the attempt has already been stopped or has failed, `compacted` only replaces the batches that were kept.
         """
         if not self.holds_lease(attempt):
-            if attempt == self.reply_attempt and self.reply_state == "idle":
+            if attempt == self.reply_attempt and self.reply_state == "idle" and not _HAS_0_5_RULES:
                 _replace_batches(self, compacted)
             return False
-        if len((compacted or "".join(self.reply_chunks)).encode()) > _room(self):
+        if not _HAS_0_5_RULES and len((compacted or "".join(self.reply_chunks)).encode()) > _room(self):
             self.end_reply(ctx, "failed", TOO_LONG)
             return False
         self.end_reply(ctx, "done", chunks=compacted)
@@ -223,9 +228,9 @@ class ChatDocument(Document):
 
     @on.message(allow=is_assistant)
     def fail_reply(self, ctx: Command, attempt: int, error: str) -> None:
-        """End the reply with an error, which viewers see. Without an error, the reply counts as stopped."""
+        """End the reply with an error, which viewers see. From edition 0.6 on, a reply without one counts as stopped."""
         if self.holds_lease(attempt):
-            self.end_reply(ctx, "failed" if error else "stopped", error[:NOTE_LENGTH_MAX])
+            self.end_reply(ctx, "failed" if error or _HAS_0_5_RULES else "stopped", error[:NOTE_LENGTH_MAX])
 
     @on.alarm
     def check_lease(self, ctx: Command) -> None:
@@ -263,7 +268,7 @@ class ChatDocument(Document):
             message = self.messages.pop(self.reply)
             if message.role == "user" and message.author != ctx.sender:
                 raise NotAuthor()
-            if message.role == "assistant" and _may_have_run_tool(message):
+            if message.role == "assistant" and not _is_removable(self, message):
                 raise ToolHasRun()
             self.chat_bytes -= message_bytes(message)
             self.reply = message.previous
@@ -283,12 +288,14 @@ class ChatDocument(Document):
         self.reply_attempt += 1
         self.reply_attempts_left -= 1
         self.reply_state, self.reply_ticks_left, self.reply_chunks = "asked", CLAIM_TICKS, []
-        self.reply_bytes_left = STREAM_BYTES_MAX
+        self.reply_bytes_left = _room(self) if _HAS_0_5_RULES else STREAM_BYTES_MAX
         ctx.cancel(self.worker_returned)  # at most one ask is open, and it has the full timeout
         ctx.ask(self.assistant, self.reply, then=self.worker_returned, within=ASK_TIMEOUT)
 
     def end_reply(self, ctx: Command, status: ChatStatus, error: str = "", chunks: str = "") -> None:
-        message, kept = self.messages[self.reply], _lines_within(chunks or "".join(self.reply_chunks), _room(self))
+        message, kept = self.messages[self.reply], chunks or "".join(self.reply_chunks)
+        if not _HAS_0_5_RULES:
+            kept = _lines_within(kept, _room(self))
         self.reply_bytes_left = -1 if status == "done" else len(kept)
         self.chat_bytes += len(kept.encode()) + len(error.encode())
         message.content += kept
@@ -316,6 +323,47 @@ def _replace_batches(chat: ChatDocument, compacted: str) -> None:
     if message.content.endswith(batches) and (growth <= 0 or growth <= _room(chat)):
         chat.chat_bytes += growth
         message.content = message.content.removesuffix(batches) + compacted
+
+
+def _is_removable(chat: ChatDocument, reply: ChatMessage) -> bool:
+    if _HAS_0_5_RULES or not _may_have_run_tool(reply):
+        return True
+    try:
+        # The base declares no default, which would conflict with a member of that name in an existing subclass or mixin.
+        safe = chat.tools_safe_to_repeat  # type: ignore[attr-defined]
+        return isinstance(safe, (tuple, frozenset)) and _has_run_only(reply, tuple(safe))
+    except (AttributeError, LookupError):  # no tools are named, or a chunk is malformed
+        return False
+
+
+def _has_run_only(reply: ChatMessage, safe: tuple[str, ...]) -> bool:
+    """Whether every call of a tool that is not in `safe` requested an approval and did not get it. Calls may reuse an id."""
+    lines = [line for line in reply.content.split("\n") if '"tool-input-available"' in line or '"tool-approval-' in line]
+    approved = {decision.id for decision in reply.decisions if decision.approved}
+    latest: dict[str, list[str]] = {}  # the approval requests of the last call with each id
+    unsafe: list[list[str]] = []
+    for line in lines:
+        chunk = _members(line)
+        if chunk["type"] == "tool-input-available":
+            requests = latest[chunk["toolCallId"]] = []
+            if chunk["toolName"] not in safe:
+                unsafe.append(requests)
+        elif chunk["type"] == "tool-approval-request":
+            latest[chunk["toolCallId"]].append(chunk["approvalId"])
+        elif chunk["type"] == "tool-approval-response" and chunk["approved"] == "true":
+            approved.add(chunk["approvalId"])
+    return all(requests and approved.isdisjoint(requests) for requests in unsafe)
+
+
+def _members(line: str) -> dict[str, str]:
+    """Return the strings and booleans at the top level of a chunk, as text. Documents cannot import `json`."""
+    pieces = line.replace("\\\\", "\\u005c").replace('\\"', "\\u0022").split('"')  # every second piece is a string
+    members, depth = {}, 0
+    for at in range(1, len(pieces), 2):
+        depth += pieces[at - 1].count("{") - pieces[at - 1].count("}")
+        if depth == 1 and ":" in pieces[at + 1]:
+            members[pieces[at]] = pieces[at + 1].strip(": ,}\t\r") or pieces[at + 2]
+    return members
 
 
 def _may_have_run_tool(reply: ChatMessage) -> bool:

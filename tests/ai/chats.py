@@ -9,6 +9,7 @@ from cluster.ai.chat_document import ChatDocument
 class Chats(ChatDocument, on_missing="create"):
     gate = anyone
     chat_bytes_max: ClassVar[int] = 100_000
+    tools_safe_to_repeat = ("search",)
 
     @read.policy
     def may_chat(self, who: Principal) -> bool:

@@ -296,6 +296,60 @@ def test_a_reply_can_be_removed_only_if_no_tool_has_run(chat, chunks, decision, 
         ann.regenerate(after="1")
 
 
+def call(tool, id, approval=None):
+    decoy = {"text": '"}\\', "list": [{}], "toolName": "search"}
+    chunks = [CALL | {"providerMetadata": decoy, "toolCallId": id, "toolName": tool, "input": decoy}]
+    return encode([*chunks, REQUEST | {"toolCallId": id, "approvalId": approval}] if approval else chunks)
+
+
+@pytest.mark.parametrize(
+    ("content", "is_removable"),
+    [
+        (call("search", "1"), True),
+        (call("search", "1", "granted") + call("pay", "2", "denied") + call("pay", "3", "open"), True),
+        (call("search", "1") + call("pay", "2"), False),
+        (call("search", "1") + call("pay", "2", "granted"), False),
+        (call("pay", "1") + call("search", "1", "denied"), False),
+        (call("pay", "1", "a") + encode([{"type": "tool-approval-response", "approvalId": "a", "approved": True}]), False),
+        (encode([CALL | {"toolCallId": "1", "input": ["word"] * 2_000, "toolName": "search"}]), True),
+        (call("sea", "1"), False),
+        (call("search", "1")[:40], False),
+    ],
+    ids=range(9),
+)
+def test_a_reply_can_be_removed_if_only_safe_tools_have_run(chat, content, is_removable):
+    ann, _, assistant = visitors(chat)
+    ann.say(id="1", text="find and pay")
+    answer(assistant, content, ["granted", "denied", "open"])
+    ann.decide(approval="granted", approved=True)
+    ann.decide(approval="denied", approved=False)
+    if is_removable:
+        assert ann.regenerate(after="1")["attempt"] == 2
+    else:
+        assert refusal(ann.regenerate, after="1") == "ToolHasRun"
+
+
+@pytest.mark.parametrize(
+    ("member", "is_removable"),
+    [
+        ("tools_safe_to_repeat = ('search',)", True),
+        ("tools_safe_to_repeat = frozenset({'search'})", True),
+        ("pass", False),
+        ("tools_safe_to_repeat = 'research'", False),
+        ("tools_safe_to_repeat: int = field.public(0)", False),
+        ("def tools_safe_to_repeat(self) -> None: ...", False),
+    ],
+)
+def test_a_mixin_in_edition_0_6_may_use_the_name_for_anything(simulate, tmp_path, member, is_removable):
+    text = Path(__file__).with_name("chats.py").read_text().replace("tools_safe_to_repeat", "unused")
+    mixin = f'# moot: edition = "0.6"\nfrom cluster import Document, field\nclass Mixin(Document):\n    {member}\n'
+    (tmp_path / "mixed.py").write_text(mixin + text.replace("(ChatDocument", "(ChatDocument, Mixin"))
+    ann, _, assistant = visitors(simulate(tmp_path / "mixed.py:Chats", by="ann@acme"))
+    ann.say(id="1", text="find")
+    answer(assistant, call("search", "1"))
+    assert ann.regenerate(after="1") if is_removable else refusal(ann.regenerate, after="1") == "ToolHasRun"
+
+
 @pytest.mark.slow
 def test_a_chunk_costs_the_same_in_a_long_conversation(chat):
     ann, _, assistant = visitors(chat)

@@ -36,10 +36,11 @@ export declare function chatVisible<P>(policy: P): Record<"messages" | "reply" |
 /**
  * Declares the handlers and refusals of a chat. The document's file must export each of them under its name.
  * @param options `mayChat` decides who may chat. `bytesMax` limits the size of the conversation, to 2 MiB by default.
+ * `toolsSafeToRepeat` names the tools whose calls do not cause `ToolHasRun`.
  */
 export declare function chatHandlers<S extends typeof chatState>(
   chat: Document<S, any, any>,
-  options: { mayChat: Policy<NoInfer<S>>; bytesMax?: number },
+  options: { mayChat: Policy<NoInfer<S>>; bytesMax?: number; toolsSafeToRepeat?: readonly string[] },
 ): {
   say: Message<{ id: Str; text: Str }, ChatReply>;
   regenerate: Message<{ after: Str }, ChatReply>;

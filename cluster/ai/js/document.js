@@ -5,6 +5,8 @@
 import { bool, hours, int, list, literal, maybe, principal, record, refusal, seconds, str, table } from "../document/document.js";
 import { checkedForBase } from "../document/options.js";
 
+/** Whether the project pins edition 0.5 or earlier. The build defines it. */
+const HAS_0_5_RULES = globalThis.mootHas05Rules;
 const MESSAGE_BYTES_MAX = 512 * 1024;
 const STREAM_BYTES_MAX = 768 * 1024;
 const MESSAGE_OVERHEAD_BYTES = 512;
@@ -70,6 +72,26 @@ function mayHaveRunTool({ content, decisions }) {
   return calls > count('"tool-approval-request"') || isAutomatic || decisions.some(({ approved }) => approved);
 }
 
+/** Whether every call of a tool that is not in `safe` requested an approval and did not get it. Calls may reuse an id. */
+function hasRunOnly({ content, decisions }, safe) {
+  const lines = content.split("\n").filter((line) => line.includes('"tool-input-available"') || line.includes('"tool-approval-'));
+  const approved = new Set(decisions.filter((each) => each.approved).map(({ id }) => id)), latest = new Map(), unsafe = [];
+  try {
+    for (const chunk of lines.map((line) => JSON.parse(line))) {
+      if (chunk.type === "tool-input-available") {
+        latest.set(chunk.toolCallId, []);
+        if (!safe.includes(chunk.toolName)) unsafe.push(latest.get(chunk.toolCallId));
+      } else if (chunk.type === "tool-approval-request") latest.get(chunk.toolCallId).push(chunk.approvalId);
+      else if (chunk.type === "tool-approval-response" && chunk.approved) approved.add(chunk.approvalId);
+    }
+  } catch {
+    return false; // a chunk is malformed
+  }
+  return unsafe.every((requests) => requests.length > 0 && requests.every((id) => id && !approved.has(id)));
+}
+
+const isRemovable = (reply, safe) => HAS_0_5_RULES || !mayHaveRunTool(reply) || (safe.length > 0 && hasRunOnly(reply, safe));
+
 // TypeScript has no `ctx.due`, so a reply shows that its alarm exists by the time of its last tick. Another field would force a new
 // version on every chat, so `reply_ticks_left` holds that time in whole seconds, with the ticks in place of the milliseconds.
 const ticksLeft = (doc) => doc.reply_ticks_left % 1000;
@@ -85,8 +107,11 @@ const keptBytes = (doc, batches) => (doc.reply_attempts_left < 0 ? -doc.reply_at
 const isTooCostly = (text, bytesPerCharacter) => bytesPerCharacter > 1.1 && text.length * bytesPerCharacter > 400 * 1024;
 
 export function chatHandlers(chat, options) {
-  const { mayChat, bytesMax = 2 * 1024 * 1024 } = checkedForBase("chatHandlers", options, { mayRead: chat.visible.messages });
+  const { mayChat, bytesMax = 2 * 1024 * 1024, toolsSafeToRepeat = [] } = checkedForBase("chatHandlers", options, { mayRead: chat.visible.messages });
   if (!mayChat) throw new TypeError("chatHandlers needs the policy `mayChat`");
+  if (!Array.isArray(toolsSafeToRepeat) || toolsSafeToRepeat.some((name) => typeof name !== "string")) {
+    throw new TypeError("`toolsSafeToRepeat` must be an array of tool names");
+  }
   const isAssistant = (doc, who) => who === doc.assistant;
   const ReplyInProgress = refusal("The assistant is still replying.");
   const ConversationFull = refusal("The conversation has reached its size limit.");
@@ -183,11 +208,11 @@ export function chatHandlers(chat, options) {
     allow: isAssistant,
     run(doc, ctx, { attempt, compacted, approvals }) {
       if (!holdsLease(doc, attempt)) {
-        if (attempt === doc.reply_attempt && doc.reply_state === "idle") replaceBatches(doc, compacted);
+        if (attempt === doc.reply_attempt && doc.reply_state === "idle" && !HAS_0_5_RULES) replaceBatches(doc, compacted);
         return false;
       }
       const content = compacted || doc.reply_chunks.join(""), size = bytes(content);
-      if (size > room(doc)) {
+      if (!HAS_0_5_RULES && size > room(doc)) {
         endReply(doc, ctx, "failed", TOO_LONG);
         return false;
       }
@@ -201,7 +226,7 @@ export function chatHandlers(chat, options) {
     args: { attempt: int, error: str },
     allow: isAssistant,
     run(doc, ctx, { attempt, error }) {
-      if (holdsLease(doc, attempt)) endReply(doc, ctx, error ? "failed" : "stopped", truncated(error));
+      if (holdsLease(doc, attempt)) endReply(doc, ctx, error || HAS_0_5_RULES ? "failed" : "stopped", truncated(error));
     },
   });
 
@@ -233,7 +258,7 @@ export function chatHandlers(chat, options) {
     while (doc.reply !== last) {
       const message = doc.messages.get(doc.reply);
       if (message.role === "user" && message.author !== ctx.sender) throw new NotAuthor();
-      if (message.role === "assistant" && mayHaveRunTool(message)) throw new ToolHasRun();
+      if (message.role === "assistant" && !isRemovable(message, toolsSafeToRepeat)) throw new ToolHasRun();
       doc.chat_bytes -= messageBytes(message);
       doc.reply = message.previous;
       doc.messages.delete(message.id);
@@ -260,12 +285,12 @@ export function chatHandlers(chat, options) {
     doc.reply_state = "asked";
     setTicksLeft(doc, ctx, CLAIM_TICKS);
     doc.reply_chunks = [];
-    doc.reply_bytes_left = STREAM_BYTES_MAX;
+    doc.reply_bytes_left = HAS_0_5_RULES ? room(doc) : STREAM_BYTES_MAX;
     ctx.cancel(worker_returned);
     ctx.ask(doc.assistant, doc.reply, worker_returned, ASK_TIMEOUT_MS);
   }
 
-  function endReply(doc, ctx, status, error = "", [kept, size] = linesWithin(doc.reply_chunks.join(""), room(doc))) {
+  function endReply(doc, ctx, status, error = "", [kept, size] = linesWithin(doc.reply_chunks.join(""), HAS_0_5_RULES ? MESSAGE_BYTES_MAX : room(doc))) {
     const message = doc.messages.get(doc.reply);
     doc.reply_bytes_left = status === "done" ? -1 : kept.length;
     setKeptBytes(doc, size);

@@ -91,7 +91,7 @@ class Bundle:
 
     def pinned(self, format: int | None) -> Bundle:
         """Return this bundle with a pin to a format, or without a pin if that is None."""
-        files = {path: content for path, content in self.files if path != PIN_FILE}
+        files = {path: vendoring.with_pin(path, content, format) for path, content in self.files if path != PIN_FILE}
         if format is not None:
             files[PIN_FILE] = EDITIONS[format].encode()
         return replace(self, files=tuple(sorted(files.items())), format=format or self.format)

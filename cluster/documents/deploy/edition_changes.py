@@ -35,7 +35,8 @@ class EditionChange(NamedTuple):
     is_feature: whether the affected lines load in earlier formats, but fail when they run.
     before: the earlier behavior, if correct programs exist that need either one. Unpinned code is then warned.
     protects: whether the earlier behavior discloses data or admits strangers.
-    advisory: the earlier behavior, if it loses work. Each deployment that has it is then warned.
+    advisory: the earlier behavior, if it loses or repeats work. Each deployment that has it is then warned.
+    is_in_base: whether it is a rule of a library base, which unpinned code has as in edition 0.6.
     """
 
     since: int
@@ -45,6 +46,7 @@ class EditionChange(NamedTuple):
     before: str = ""
     protects: bool = False
     advisory: str = ""
+    is_in_base: bool = False
 
     def places(self, program: DocumentProgram) -> list[SourceLine]:
         """Return the lines of a program that the change may affect, in order."""
@@ -52,6 +54,8 @@ class EditionChange(NamedTuple):
 
     def applies_to(self, bundle: Bundle) -> bool:
         """Return whether the code of a bundle has the later behavior."""
+        if self.is_in_base and not bundle.is_pinned:
+            return self.since <= 6
         return self.since <= (bundle.conflict_semantics if self.before else bundle.semantics)
 
 
@@ -78,6 +82,11 @@ def _nodes(kinds: type | tuple[type, ...], pattern: str, containing: str = "") -
 def _manifest(pattern: str) -> Search:
     """Return a search for the WebAssembly programs whose manifest contains a pattern."""
     return lambda program: [program.place_of("")] if program.engine and re.search(pattern, program.text) else []
+
+
+def _base_with(*messages: str) -> Search:
+    """Return a search for the classes that have a library base, whose messages have the same names in both languages."""
+    return lambda program: [program.place_of("")] if program.declaration.channels.keys() >= set(messages) else []
 
 
 def _strings_of_records(program: DocumentProgram) -> Iterator[SourceLine]:
@@ -201,6 +210,14 @@ CHANGES: Final = (
     EditionChange(6, "only the viewers that may see a presence field appear in it", _restricted_presence),
     GATED_ASKS,
     EditionChange(6, "`values()` of a table, `update` of a stored dict and `maketrans` cost more steps", _repriced_calls),
+    EditionChange(
+        6,
+        "a chat refuses to edit or regenerate past a tool that has run, and limits a reply by its compacted size",
+        _base_with("claim_reply", "regenerate"),
+        advisory="regenerating a reply or editing a message can repeat a tool call, such as a payment",
+        is_in_base=True,
+    ),
+    EditionChange(6, "a Yjs document also asks for compaction when idle", _base_with("push_file", "compact"), is_in_base=True),
     EditionChange(
         7,
         "an index limit fails only a client's write; after any other command, the document leaves the index",

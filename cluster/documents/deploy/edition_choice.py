@@ -55,7 +55,7 @@ class Choice(Generic[Loaded]):
         return "" if self.bundle.is_pinned else f"without a pin, the code stays in edition {edition}; {self.how_to_pin(FORMAT)}"
 
     def advisories(self) -> Iterator[str]:
-        """Yield the ways in which the code may lose work in this edition, each with the pin that prevents it."""
+        """Yield the ways in which the code may lose or repeat work in this edition, each with the pin that prevents it."""
         for change in CHANGES:
             if change.advisory and not change.applies_to(self.bundle) and (places := self._places(change)):
                 edition = EDITIONS[self.bundle.semantics]

@@ -134,6 +134,7 @@ async function compiled(bundle, source, others, program, edition) {
       "globalThis.mootCallsHasOwnProperty": `${callsIt}`,
       "globalThis.mootIsEarlyEdition": `${edition === EARLY_EDITION}`,
       "globalThis.mootIsStrictEdition": `${!LENIENT_EDITIONS.includes(edition)}`,
+      "globalThis.mootHas05Rules": `${edition !== undefined && OPEN_EDITIONS.includes(edition)}`, // for the chat and Yjs bases
       "globalThis.mootRequiresReaders": `${!OPEN_EDITIONS.includes(edition)}`,
     };
     const { outputFiles } = await bundle({ ...options, define });

@@ -48,7 +48,7 @@ export const OPTIONS = {
 const BASE_OPTIONS = {
   yjsVisible: ["mayEdit", "mayRead"],
   yjsParts: ["edited", "logBytesMax"],
-  chatHandlers: ["mayChat", "bytesMax"],
+  chatHandlers: ["mayChat", "bytesMax", "toolsSafeToRepeat"],
 };
 /** Those options that admit nobody if they are misplaced, because they are no policy or their function requires them. */
 const HARMLESS = [...BASE_OPTIONS.yjsParts, ...BASE_OPTIONS.chatHandlers, "mayEdit"];

@@ -4,6 +4,8 @@
 import { anyone, blob, bool, days, hours, int, maybe, minutes, principal, record, refusal, str, table } from "../document/document.js";
 import { checkedForBase } from "../document/options.js";
 
+/** Whether the project pins edition 0.5 or earlier. The build defines it. */
+const HAS_0_5_RULES = globalThis.mootHas05Rules;
 const ROW_BYTES = 128;
 const INLINE_FILE_BYTES_MAX = 256 * 1024;
 const COMPACT_BYTES_MIN = 64 * 1024;
@@ -28,7 +30,9 @@ export const yjsState = {
   content_id: str.default(""),
   editable: bool.default(true),
   log_bytes: int.default(0),
-  compacting: int.default(0), // the time until which a full log refuses updates. It stands in for Python's `ctx.due`
+  // The time until which a full log refuses updates, which stands in for Python's `ctx.due`. Until the log is full, edition 0.5 stores
+  // the `through` of its request here.
+  compacting: int.default(0),
   compactor: principal.default("compactor@service"), // a field, because a policy cannot read the options of `yjsParts`
 };
 
@@ -60,6 +64,13 @@ export function yjsParts(document, options = {}) {
     doc.updates.put(update);
     doc.log_bytes += storedBytes(update);
     edited?.(doc, ctx);
+
+    if (HAS_0_5_RULES) {
+      if (!doc.compacting) requestCompaction(doc, ctx);
+      else refuseWhileFull(doc, ctx);
+      return;
+    }
+
     requestWhenIdle(ctx);
     if (logLevel(doc) > level || isFull(doc)) requestCompaction(doc, ctx);
   }
@@ -69,7 +80,7 @@ export function yjsParts(document, options = {}) {
     doc.snapshot = snapshot;
     doc.through = through;
     trimLog(doc, ctx);
-    if (through === doc.last) {
+    if (through === doc.last && !HAS_0_5_RULES) {
       ctx.cancel(parts.request_compaction);
       doc.compacting = 0;
     }
@@ -85,15 +96,22 @@ export function yjsParts(document, options = {}) {
   }
 
   function compactionEnded(doc, ctx) {
+    const hasSucceeded = () => (doc.compacting > doc.last ? !isFull(doc) : doc.through >= doc.compacting);
+    if (HAS_0_5_RULES && hasSucceeded()) return requestCompaction(doc, ctx);
     if (doc.last === doc.through) return;
-    ctx.after(logLevel(doc) ? RETRY_DELAY_MS : SHORT_LOG_RETRY_DELAY_MS, parts.request_compaction, {}, { id: "retry_compaction" });
+    ctx.after(HAS_0_5_RULES || logLevel(doc) ? RETRY_DELAY_MS : SHORT_LOG_RETRY_DELAY_MS, parts.request_compaction, {}, { id: "retry_compaction" });
   }
 
   function requestCompaction(doc, ctx) {
     doc.compacting = 0;
-    if (doc.last === doc.through) return;
+    if (doc.last === doc.through || (HAS_0_5_RULES && !logLevel(doc))) return;
+    if (HAS_0_5_RULES) doc.compacting = doc.last;
     ctx.cancel(parts.compaction_ended);
     ctx.ask(doc.compactor, { through: doc.last }, parts.compaction_ended, ASK_TIMEOUT_MS);
+    refuseWhileFull(doc, ctx);
+  }
+
+  function refuseWhileFull(doc, ctx) {
     if (isFull(doc)) {
       requestWhenIdle(ctx);
       doc.compacting = +ctx.now + 2 * IDLE_DELAY_MS; // the alarm extends it, unless a restore or fork has left the alarm behind

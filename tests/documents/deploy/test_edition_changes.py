@@ -63,7 +63,7 @@ SAMPLES = {
 }
 SAMPLES["an index limit"] = SAMPLES["too large for its index"]
 (RECORD_STRINGS,) = [change for change in CHANGES if "string of a record" in change.what]
-IN_PYTHON = [change for change in CHANGES if "TypeScript" not in change.what]
+IN_PYTHON = [change for change in CHANGES if "TypeScript" not in change.what and not change.is_in_base]
 
 
 @pytest.mark.parametrize("change", IN_PYTHON, ids=lambda change: change.what)

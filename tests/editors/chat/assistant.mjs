@@ -17,7 +17,8 @@ const pay = tool({
   needsApproval: true,
   execute: ({ cents }, { abortSignal }) => (cents > 0 ? `paid ${cents}` : once(abortSignal, "abort")),
 });
-const options = { model, tools: { pay }, onError() {}, _internal: { generateId: () => "call_0" } }; // every approval has this id
+const search = tool({ inputSchema: z.object({}), execute: () => "found" });
+const options = { model, tools: { pay, search }, onError() {}, _internal: { generateId: () => "call_0" } }; // every approval has this id
 
 /** Makes each iteration of the event loop take 750 ms, for longer than a lease lasts. */
 async function overload() {

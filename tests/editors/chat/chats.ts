@@ -11,4 +11,4 @@ export const chat = document({ gate: anyone, onMissing: "create", state: { ...ch
 export const {
   say, regenerate, decide, stop_reply, claim_reply, append_reply, finish_reply, fail_reply, check_lease, worker_returned,
   ReplyInProgress, ConversationFull, InvalidMessage, NotAuthor, ToolHasRun, UnknownApproval,
-} = chatHandlers(chat, { mayChat, bytesMax: 100_000 });
+} = chatHandlers(chat, { mayChat, bytesMax: 100_000, toolsSafeToRepeat: ["search"] });

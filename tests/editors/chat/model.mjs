@@ -16,8 +16,8 @@ export async function mockModel() {
     const send = (delta, finish_reason = null) =>
       response.write(`data: ${JSON.stringify({ id: `${number}`, choices: [{ index: 0, delta, finish_reason }] })}\n\n`);
     response.writeHead(200, { "content-type": "text/event-stream" });
-    if (content.startsWith("pay ")) {
-      const called = { name: "pay", arguments: JSON.stringify({ cents: Number(content.slice(4)) }) };
+    if (content.startsWith("pay ") || content === "search") {
+      const [name, cents] = content.split(" "), called = { name, arguments: JSON.stringify({ cents: cents && Number(cents) }) };
       send({ tool_calls: [{ index: 0, id: `call-${number}`, function: called }] }, "tool_calls");
       return response.end("data: [DONE]\n\n");
     }

@@ -94,6 +94,17 @@ const scenarios = {
     assert.deepEqual([calls.length, calls[1].messages, authors(ann).length], [2, calls[0].messages, 2]);
   },
 
+  async search() {
+    const ann = open("ann@acme");
+    const hasFound = (id) => ann.has("done") && ann.chat.lastMessage.parts.some(({ toolCallId, output }) => toolCallId === id && output === "found");
+    await ann.chat.sendMessage({ text: "search" });
+    await until(() => hasFound("call-1"));
+    await ann.chat.regenerate();
+    assert.deepEqual(ann.errors, []);
+    await until(() => hasFound("call-2"));
+    assert.deepEqual([calls[1].messages, ann.chat.messages.length], [calls[0].messages, 2]);
+  },
+
   async approval() {
     const ann = open("ann@acme"), bob = open("bob@acme");
     for (const [approved, state, result] of [[true, "output-available", "paid 5"], [false, "output-denied", "why not"]]) {

@@ -16,7 +16,7 @@ from tests.upgrade.release import files, packed
 pytestmark = pytest.mark.slow
 
 DOCUMENT = Path(__file__).parents[2] / "ai" / "chats.py"
-SCENARIOS = ["shared", "reload", "stop", "regenerate", "approval", "interruption", "error"]
+SCENARIOS = ["shared", "reload", "stop", "regenerate", "search", "approval", "interruption", "error"]
 
 
 @pytest.fixture(scope="module")
