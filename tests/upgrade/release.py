@@ -5,6 +5,8 @@
 This packs the commit's `cluster/`, without files that no test needs, into `releases/VERSION-COMMIT.tar.bz2`. The file is
 committed, because a checkout may be shallow and a source distribution has no history. VERSION overrides the version in the
 commit: the code of 0.2.0 reports 0.1.0, and that of 0.3.0 to 0.5.0 reports a development version.
+
+From 0.5.0 on, a file of the same name in `release_tools` has the further modules that `moot deploy` and `moot space` import.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from collections import ChainMap
 from collections.abc import Sequence
 from hashlib import blake2b
 from pathlib import Path
@@ -26,6 +29,7 @@ import cluster
 
 ROOT: Final = Path(__file__).parents[2]
 RELEASES: Final = Path(__file__).parent / "releases"
+TOOLS: Final = Path(__file__).parent / "release_tools"
 NOT_NEEDED: Final = (
     "examples",
     "stubs",
@@ -70,6 +74,12 @@ def released(commit: str, omitted: Sequence[str] = NOT_NEEDED) -> bytes:
     return subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
 
 
+def released_tools(commit: str) -> bytes:
+    """The modules of a commit that its CLI needs in addition to `released`, as a tar archive."""
+    command = ["git", "archive", "--format=tar", commit, "cluster/tools/stubs", "cluster/tools/devserver/*.py"]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
+
+
 def files(tar: bytes) -> dict[str, bytes]:
     """The contents of a tar archive, packed or not."""
     with tarfile.open(fileobj=io.BytesIO(tar)) as opened:
@@ -78,12 +88,12 @@ def files(tar: bytes) -> dict[str, bytes]:
 
 def unpacked(release: Release, cache: Path) -> Path:
     """A folder in `cache` that has the code of a release. It is kept, with the modules that Python compiles there."""
-    archive = release.archive.read_bytes()
-    folder = cache / blake2b(archive, digest_size=8).hexdigest()
+    archives = [path.read_bytes() for path in (release.archive, TOOLS / release.archive.name) if path.exists()]
+    folder = cache / blake2b(b"".join(archives), digest_size=8).hexdigest()
     if not folder.exists():
         with tempfile.TemporaryDirectory(dir=cache) as made:
             complete = Path(made) / "complete"
-            for name, content in files(archive).items():
+            for name, content in ChainMap(*map(files, archives)).items():
                 (complete / name).parent.mkdir(parents=True, exist_ok=True)
                 (complete / name).write_bytes(content)
             with contextlib.suppress(OSError):  # another worker was faster
@@ -100,6 +110,7 @@ def pack(commit: str, version: str = "") -> Path:
         version = own[1].decode()
     path = RELEASES / f"{version}-{commit}.tar.bz2"
     path.write_bytes(bz2.compress(tar))
+    (TOOLS / path.name).write_bytes(bz2.compress(released_tools(commit)))
     return path
 
 
@@ -107,7 +118,7 @@ def main(arguments: Sequence[str]) -> str:
     """Returns why nothing was packed; empty if it was."""
     if len(arguments) not in (1, 2) or arguments[0].startswith("-"):
         return "usage: python -m tests.upgrade.release COMMIT [VERSION]"
-    print(f"{pack(*arguments)}: commit it")
+    print(f"{pack(*arguments)}: commit it, and the file of that name in {TOOLS}")
     return ""
 
 

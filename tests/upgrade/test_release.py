@@ -11,7 +11,7 @@ import pytest
 
 from tests.seeds import share
 from tests.upgrade.record import SAMPLES
-from tests.upgrade.release import ROOT, Release, files, packed, released
+from tests.upgrade.release import ROOT, TOOLS, Release, files, packed, released, released_tools
 
 pytestmark = pytest.mark.slow
 
@@ -22,6 +22,8 @@ def test_a_packed_release_is_its_commit(release: Release) -> None:
     except (OSError, subprocess.CalledProcessError):
         pytest.skip(f"this checkout does not have commit {release.commit}")
     assert files(release.archive.read_bytes()) == files(original)
+    if (tools := TOOLS / release.archive.name).exists():
+        assert files(tools.read_bytes()) == files(released_tools(release.commit))
 
 
 @pytest.mark.parametrize("release", share(packed()[::-1], 1), indirect=True, ids=lambda release: release.version)
