@@ -279,6 +279,7 @@ def search_first(world):
     create(world, "rare", PAGE, "notes", text="tea cake")
     world.settle()
     world.restart()
+    world.settle()  # followers replay their logs
     with world.measured():
         for text in ("tea", "cake", "tea ca*"):
             page = request(world, Kind.QUERY, "", "Notes.every", {"where": {"text": text}, "limit": PAGE}, "notes")
