@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from cluster import Refused
 from cluster.ai.chat_document import ASK_TIMEOUT, STREAM_BYTES_MAX
 from cluster.ai.chunks import encode
 from cluster.documents.typescript.building import build
-from cluster.errors import HandlerRefused, PermissionDenied
+from cluster.errors import PermissionDenied
 from cluster.replay.timeline import steps
 from cluster.simulate import load
+from tests.ai.chat_steps import CALL, REQUEST, answer, call, refusal, rows, visitors
 from tests.editors.chat.project import chat_project
 from tests.restores import copies, has_timers, record_states, restore, saved
 
@@ -30,30 +30,6 @@ def source(request, tmp_path_factory):
 @pytest.fixture
 def chat(simulate, source):
     return simulate(source, by="ann@acme")
-
-
-def visitors(chat):
-    return map(chat.visitor, ("ann@acme", "bob@acme", "assistant@service"))
-
-
-def answer(assistant, content="reply\n", approvals=()):
-    assert assistant.finish_reply(attempt=assistant.claim_reply(), compacted=content, approvals=list(approvals))
-
-
-def rows(visitor, *names):
-    view, found = visitor.view(), []
-    id = view["reply"]
-    while id:
-        found.insert(0, tuple(view["messages"][id][name] for name in names))
-        id = view["messages"][id]["previous"]
-    assert len(found) == len(view["messages"])
-    return found
-
-
-def refusal(send, **parameters):
-    with pytest.raises((Refused, HandlerRefused)) as raised:
-        send(**parameters)
-    return raised.value.details["name"] if isinstance(raised.value, HandlerRefused) else type(raised.value).__name__
 
 
 @pytest.mark.slow
@@ -266,9 +242,6 @@ def test_a_decision_does_not_apply_to_a_later_call_with_the_same_id(chat):
     assert ann.decide(approval="call_0", approved=False, attempt=ann.view()["reply_attempt"])
 
 
-CALL, REQUEST = {"type": "tool-input-available"}, {"type": "tool-approval-request"}
-
-
 @pytest.mark.parametrize(
     ("chunks", "decision", "has_run"),
     [
@@ -294,12 +267,6 @@ def test_a_reply_can_be_removed_only_if_no_tool_has_run(chat, chunks, decision, 
         assert ann.view() == before
     else:
         ann.regenerate(after="1")
-
-
-def call(tool, id, approval=None):
-    decoy = {"text": '"}\\', "list": [{}], "toolName": "search"}
-    chunks = [CALL | {"providerMetadata": decoy, "toolCallId": id, "toolName": tool, "input": decoy}]
-    return encode([*chunks, REQUEST | {"toolCallId": id, "approvalId": approval}] if approval else chunks)
 
 
 @pytest.mark.parametrize(

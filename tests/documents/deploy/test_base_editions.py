@@ -17,7 +17,7 @@ from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.vendoring import BASES
 from cluster.documents.typescript.building import build
 from cluster.simulate import load
-from tests.ai.test_chat_document import answer, call, refusal, rows, visitors
+from tests.ai.chat_steps import answer, call, refusal, rows, visitors
 from tests.documents.typescript.project import needs_node, with_packages
 from tests.restores import fork, saved
 from tests.upgrade.release import files, packed
