@@ -20,7 +20,8 @@ from chaos.live.soak.verdict import ALLOWED, ERROR_SHARE_MAX
 from cluster.errors import OutcomeUnknown, RetryableError
 
 ROUNDS: Final = 10
-WARM_UP_ROUNDS: Final = 3
+WARM_UP_ROUNDS: Final = 5
+"""A node's bounded tables, such as those of sessions and handler errors, take about 60,000 failures to fill."""
 CLIENTS: Final = 48
 GROWTH_SHARE_MAX: Final = ALLOWED["memory (MiB)"][0]
 

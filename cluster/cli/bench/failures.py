@@ -13,13 +13,13 @@ from cluster.foundation.command_errors import Exit
 
 @command
 def failures(
-    count: Annotated[int, typer.Option("--failures", help="Number of failed requests and resets.", min=100)] = 100_000,
+    count: Annotated[int, typer.Option("--failures", help="Number of failed requests and resets.", min=100)] = 200_000,
     nodes: Nodes = 3,
     folder: InFolder = None,
 ) -> Exit:
     """Check that failed requests and reset connections leave memory flat.
 
-    Clients cause them on every port of a secure cluster with one router. After the first 30%, no process may grow by more than
+    Clients cause them on every port of a secure cluster with one router. After the first half, no process may grow by more than
     3%, and none may ever pause for a full garbage collection. A short run can fail because its warm-up is incomplete.
 
     Exit codes: 0 memory is flat. 1 a check or a node failed. 2 invalid usage.
