@@ -21,7 +21,7 @@ from cluster.errors import ClusterError, InvalidPayload
 from cluster.foundation.session.operations import Reply
 from cluster.router.grpc.typed.api import Api
 from cluster.router.grpc.typed.files import descriptor, proto_text
-from cluster.router.grpc.typed.service import Translator
+from cluster.router.grpc.typed.translator import Translator
 
 SEEDS = range(int(os.environ.get("TYPED_SEEDS", "20")))
 HEAD = """
