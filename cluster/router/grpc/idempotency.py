@@ -1,0 +1,26 @@
+"""Finds the idempotency key of a unary write, and recognizes the retries of gRPC libraries."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+from cluster.foundation.http2.server.call import Call
+from cluster.router.limits import IDEMPOTENCY_KEY_BYTES_MAX
+
+
+def find_key(field: bytes, call: Call) -> bytes:
+    """Return the key in the request's field, or else in the `idempotency-key` header. It is empty if there is none.
+
+    Releases up to 0.6.0 accept any header, so one that differs from the field is ignored, and a long one is hashed.
+    """
+    if not field:
+        for name, value in call.metadata:
+            if name == "idempotency-key":
+                key = str(value).encode("latin-1")
+                return key if len(key) <= IDEMPOTENCY_KEY_BYTES_MAX else sha256(key).digest()
+    return field
+
+
+def is_marked_retry(call: Call) -> bool:
+    """Whether the client's gRPC library has sent this call before. Proxies and applications do not mark their retries."""
+    return dict(call.metadata).get("grpc-previous-rpc-attempts", "0") != "0"
