@@ -10,6 +10,7 @@
 | `history.json` | the history of that document, as `moot doc log --export` writes it |
 | `flows.json` | from 0.3 on: the store of a node with a document whose flows wait |
 | `proto.txt` | the fields and methods of the public protocol |
+| `typed.txt` | from 0.7 on: the typed gRPC service of a class with every type |
 | `IDENTITY`, `CLUSTER`, `cluster.json` | files beside the store, and of `moot up` |
 
 The same release always records the same bytes.
@@ -40,6 +41,7 @@ Kind, Operation = at("cluster.foundation.session.operations:Kind"), at("cluster.
 
 SAMPLES: Final = Path(__file__).parent / "samples"
 WITHOUT_FLOWS: Final = ("0.1.0", "0.2.0")
+WITHOUT_TYPED_GRPC: Final = (*WITHOUT_FLOWS, "0.3.0", "0.4.0", "0.5.0", "0.6.0")
 OWNER: Final = "ann@acme"
 DOCUMENT: Final = DocumentId("simulated", "vitrine")
 Showcase._moot_space = DOCUMENT.space  # where 0.1.0 simulated documents
@@ -202,6 +204,10 @@ def record(folder: Path) -> None:
     if cluster.__version__ not in WITHOUT_FLOWS:
         (folder / "flows.json").write_text(_readable({"stored": stored(waiting_flows().node._engine)}))
     (folder / "proto.txt").write_text("\n".join(public_protocol()) + "\n")
+    if cluster.__version__ not in WITHOUT_TYPED_GRPC:
+        from tests.upgrade.typed_mapping import mapping  # earlier releases cannot import it
+
+        (folder / "typed.txt").write_text("\n".join(mapping()) + "\n")
     write_files(folder)
 
 
