@@ -12,6 +12,7 @@ RUN pip wheel --no-cache-dir --require-hashes -r requirements.lock -w /wheels \
 COPY pyproject.toml README.md LICENSE ./
 COPY cluster ./cluster
 COPY chaos ./chaos
+COPY proto ./proto
 COPY deploy/hatch_build.py deploy/
 COPY deploy/checkout ./deploy/checkout
 RUN pip wheel --no-cache-dir --no-deps --no-build-isolation -w /wheels .

@@ -2,7 +2,8 @@
 
 The hook maps `cluster/` to `moot` and `chaos/` to `moot.harness`. It rewrites only imports and string literals that are exactly
 a module name, so line numbers match the repository. `checkout/moot.py` becomes `cluster.py`, an alias of the package
-(`cluster.foundation.import_alias`) that keeps `import cluster` working. `DEVELOPER_TOOLS` are left out.
+(`cluster.foundation.import_alias`) that keeps `import cluster` working. `DEVELOPER_TOOLS` are left out. The .proto files
+are copied to `moot/proto`.
 
 The `moot-client` wheel contains only the modules listed under `only` in its pyproject.toml, and their imports. Its sdist cannot
 refer to the repository, so it contains the same renamed modules and a pyproject.toml that needs no hook.
@@ -81,6 +82,7 @@ def write_package(target: Path, only: Collection[str]) -> None:
                     place.write_text(renamed(path.read_text("utf-8"), modules), "utf-8")
                 else:
                     shutil.copyfile(path, place)
+    shutil.copytree(ROOT / "proto" / "cluster", target / "moot" / "proto" / "cluster")
     (target / "cluster.py").write_text(renamed((ROOT / "deploy" / "checkout" / "moot.py").read_text("utf-8"), modules), "utf-8")
 
 

@@ -92,3 +92,9 @@ def test_session_messages_keep_one_byte_field_numbers_free(described: dict[str, 
 def test_the_committed_code_matches_the_compiler_output() -> None:
     run = subprocess.run([*GENERATE, "--check"], capture_output=True, text=True, timeout=60, check=False)
     assert (run.returncode, run.stderr) == (0, "")
+
+
+def test_the_only_file_option_is_the_package_that_go_requires(described: dict[str, FileDescriptorProto]) -> None:
+    """Other options, such as `java_package`, would rename generated code."""
+    for file in described.values():
+        assert {option.name: value for option, value in file.options.ListFields()} == {"go_package": "moot/cluster/v1"}
