@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ from cluster.documents.runtime import Code, Invocation, Outcome, Program, Settin
 from cluster.documents.state import apply_patch
 from cluster.ids import DocumentId, Principal
 from cluster.pytest_plugin import RunChaos
+from tests.documents.declaration.view_validation import validated_views
 from tests.examples.upsets import Upset, new_code, nothing, restart
 from tests.seeds import first_seed
 
@@ -116,6 +117,12 @@ class Deployed:
     def patches(self) -> list[Any]:
         """The patches of all commands with changes, for documents that look the same to everybody."""
         return [json.loads(patch) for patch in self._patches if patch is not None]
+
+
+@pytest.fixture(autouse=True)
+def views_match_their_schema() -> Iterator[None]:
+    with validated_views():
+        yield
 
 
 @pytest.fixture

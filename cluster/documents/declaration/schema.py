@@ -19,6 +19,7 @@ from cluster.documents.declaration.routes import Route
 from cluster.documents.handlers.refusals import constructor_of
 from cluster.documents.state import Event, FieldSpec, Refused
 from cluster.documents.state.values.record import record_type_of
+from cluster.documents.views.evaluator import ERRORS_MEMBER
 
 
 def document_schema(declaration: Declaration) -> dict[str, Any]:
@@ -29,6 +30,7 @@ def document_schema(declaration: Declaration) -> dict[str, Any]:
     shown = [spec for spec in declaration.fields.values() if spec.visibility != "private"]
     aggregates = {name: list(each.measures) for name, each in declaration.aggregates.items() if each.measures}
     orders = [order for each in declaration.aggregates.values() for order in each.indexes.values()]
+    error_ids = {"type": "object", "additionalProperties": {"type": "string"}}
     return {
         "document": declaration.cls.__name__,
         "version": declaration.version,
@@ -53,6 +55,7 @@ def document_schema(declaration: Declaration) -> dict[str, Any]:
         },
         "presence": {} if declaration.presence is None else declaration.presence.schema(definitions),
         "views": {view.name: view_schema(view, definitions) for view in declaration.views},
+        "errors": {ERRORS_MEMBER: error_ids} if declaration.sources else {},
         "exports": {
             one.name: {"to": "owners" if one.to is None else "by policy"} | one.type.json_schema(definitions)
             for one in declaration.exports
@@ -71,6 +74,8 @@ def field_schema(spec: FieldSpec, definitions: dict[str, Any]) -> dict[str, Any]
     return {
         "type": "object",
         "properties": {"rows": schema, "total": {"type": "integer", "minimum": 0}},
+        # Up to release 0.6.0, stub generators require everything in `properties`, and they may fetch this schema from a node.
+        "patternProperties": {"^older$": {"type": "integer", "minimum": 0}, "^order$": names},
         "required": ["rows", "total"],
         "arguments": {"latest": count | {"default": spec.window.latest}, "before": names, "first": count, "after": names},
     }

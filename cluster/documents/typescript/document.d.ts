@@ -144,6 +144,7 @@ export interface Window<R> {
   rows: R;
   total: number | string;
   older?: number;
+  order?: string[];
 }
 /** The JSON type of a key. Pages look up principals by plain strings, such as `client.principal`. */
 type Name<K> = [K] extends [string] ? (Principal extends K ? string : K) : string;

@@ -99,7 +99,17 @@ class Enums:
         return [(name, [value for _, value in values]) for (_, values), name in self.found.items()]
 
 
-def by_connection(value: Schema) -> Schema:
-    """Return the schema of a presence field in a view: a map from connection name to value."""
-    shown = {name: part for name, part in value.items() if name != "visible"}
-    return {"type": "object", "additionalProperties": shown}
+def window_members(window: Schema) -> dict[str, tuple[Schema, bool]]:
+    """Return the schema of each member of a window, and whether it is required. Each pattern matches exactly one name."""
+    matched = {pattern.strip("^$"): kind for pattern, kind in window.get("patternProperties", {}).items()}
+    return {name: (kind, name in window["required"]) for name, kind in (window["properties"] | matched).items()}
+
+
+def view_members(schema: Schema) -> dict[str, tuple[Schema, bool]]:
+    """Return the schema of each member of a view, and whether it is required.
+
+    A computed view is omitted if it fails, and reads return no presence. Schemas up to release 0.6.0 have no `errors`.
+    """
+    fields = {name: (kind, kind["visible"] == "public") for name, kind in schema["fields"].items()}
+    presence = {name: {"type": "object", "additionalProperties": kind} for name, kind in schema["presence"].items()}
+    return fields | {name: (kind, False) for name, kind in (schema["views"] | presence | schema.get("errors", {})).items()}

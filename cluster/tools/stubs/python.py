@@ -17,13 +17,14 @@ from cluster.tools.stubs.names import (
     Names,
     Schema,
     arguments_of,
-    by_connection,
     giving_way,
     is_blob,
     is_integer,
     is_integer_text,
     optional,
     pascal,
+    view_members,
+    window_members,
 )
 from cluster.tools.stubs.records import Records
 
@@ -185,7 +186,7 @@ class _Writer:
             many = self._used("Mapping") if self._takes_two(schema) else "dict"
             return f"{many}[{name}, {self._type(schema['additionalProperties'], member)}]"
         window = self.names.take(f"{self.handle}{member[:1].upper()}{member[1:]}Window")
-        members = {name: (self._type(each, member), True) for name, each in schema["properties"].items()}
+        members = {name: (self._type(each, member), required) for name, (each, required) in window_members(schema).items()}
         self.windows += self._typed_dict(window, members, "The visible rows of a table, and its total row count.")
         return window
 
@@ -223,8 +224,8 @@ class _Writer:
         used, base = {*USED, *self.records.names()}, self._used("TypedDict")
         if any("date" in kind.replace("datetime", "") for kind in types.values()):
             used.add("date")
-        hiding = [each for each in members if each in used or each.startswith("__")]
-        if hiding:  # in a class body, these names would shadow types that later members use
+        # In a class body, these names would be invalid, or shadow types that later members use.
+        if any(each in used or each.startswith("__") or not each.isidentifier() for each in members):
             parts = "".join(f"\n    {_literal(each)}: {_literal(kind)}," for each, kind in types.items())
             return ["", "", f"{name} = {base}({_literal(name)}, {{{parts}\n}})", _docstring(description, 0)]
         return ["", "", f"class {name}({base}):", _docstring(description), *self._members(types)]
@@ -239,12 +240,7 @@ class _Writer:
         return self._typed_dict(name, types, f"A record of {self.handle}{use}.")
 
     def _view_members(self) -> dict[str, tuple[str, bool]]:
-        members = {name: (self._type(kind, name), kind["visible"] == "public") for name, kind in self.schema["fields"].items()}
-        for name, kind in self.schema["views"].items():
-            members[name] = (self._type(kind, name), False)  # a view that fails is omitted
-        for name, kind in self.schema["presence"].items():
-            members[name] = (self._type(by_connection(kind), name), False)  # reads return only the state, without presence
-        return members
+        return {name: (self._type(kind, name), required) for name, (kind, required) in view_members(self.schema).items()}
 
     def _arguments(self) -> list[str]:
         """Generate an arguments type for each view and window, and one that combines them."""

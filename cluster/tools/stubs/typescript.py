@@ -14,11 +14,12 @@ from cluster.tools.stubs.names import (
     Names,
     Schema,
     arguments_of,
-    by_connection,
     giving_way,
     is_blob,
     is_integer,
     optional,
+    view_members,
+    window_members,
 )
 from cluster.tools.stubs.records import Records
 
@@ -155,7 +156,10 @@ class _Writer:
         if kind == "array":
             return f"Array<{self._type(schema.get('items', {}), member)}>"
         if kind == "object" and "properties" in schema:
-            members = (f"{_key(name)}: {self._type(each, member)}" for name, each in schema["properties"].items())
+            members = (
+                f"{_key(name)}{'' if required else '?'}: {self._type(each, member)}"
+                for name, (each, required) in window_members(schema).items()
+            )
             return f"{{ {'; '.join(members)} }}"
         if kind == "object":
             return f"Record<string, {self._type(schema['additionalProperties'], member)}>"
@@ -176,13 +180,9 @@ class _Writer:
 
     def _view(self) -> list[str]:
         lines = ["", f"/** One viewer's view of {self.document}. */", f"export interface {self.view} {{"]
-        for name, kind in self.schema["fields"].items():
-            mark = "" if kind["visible"] == "public" else "?"
-            lines.append(f"  {_key(name)}{mark}: {self._type(kind, name)};")
-        for name, kind in self.schema["views"].items():
-            lines += [*_comment(kind.get("description", ""), "  "), f"  {_key(name)}?: {self._type(kind, name)};"]
-        for name, kind in self.schema["presence"].items():
-            lines.append(f"  {_key(name)}?: {self._type(by_connection(kind), name)};")
+        for name, (kind, required) in view_members(self.schema).items():
+            lines += _comment(kind.get("description", ""), "  ")
+            lines.append(f"  {_key(name)}{'' if required else '?'}: {self._type(kind, name)};")
         return [*lines, "}"]
 
     def _arguments(self) -> list[str]:
