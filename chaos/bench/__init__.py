@@ -8,6 +8,7 @@ editors/      keystroke latency and CPU time of Yjs editors, compared with the y
 rooms/        message rate, latency and CPU time of many small rooms over WebSockets, compared with workerd
 pauses/       the longest turn and the p99.9 latency as the data grows, compared with etcd
 http.py       the CPU cost of an HTTP POST, compared with the same message over gRPC
+typed.py      the cost of typed gRPC writes and watches, compared with generic ones
 failover.py   write unavailability when a leader is killed, paused or transferred, optionally compared with etcd
 flood.py      the throughput of other principals while one principal floods a node
 runaways.py   the latency of a document while code in its shard's other documents loops forever, for every trigger

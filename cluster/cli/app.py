@@ -169,6 +169,7 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
             ".bench.operations": "operations",
             ".bench.failures": "failures",
             ".bench.scale": "scale",
+            ".bench.typed": "typed",
         },
     ),
     "chaos": Group(

@@ -243,6 +243,17 @@ def test_links_propagate_a_change_through_a_chain_and_a_cycle_settles(tmp_path: 
     assert nodes_below(tmp_path) == []
 
 
+@pytest.mark.extended
+def test_typed_calls_are_compared_with_generic_ones(tmp_path: Path, run: Run) -> None:
+    shown = run("bench", "typed", "--seconds", "0.5", "--repeat", "1", "--watchers", "2")
+    assert shown.code == Exit.DONE, shown.err
+    assert [level["in_flight"] for level in shown.json["writes"]] == [1, 64]
+    for level in shown.json["writes"]:
+        assert level["ratio"]["cpu_us"] == pytest.approx(level["typed"]["cpu_us"] / level["generic"]["cpu_us"], abs=0.01)
+    assert 0 < shown.json["neighbor"]["typed"]["p50_ms"] <= shown.json["neighbor"]["typed"]["p99_ms"]
+    assert nodes_below(tmp_path) == []
+
+
 def test_three_services_are_measured_together_apart_and_without_moot(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "services", "--levels", "2", "--seconds", "0.2", "--repeat", "1")
     assert shown.code == Exit.DONE, shown.err

@@ -10,4 +10,5 @@ operations.py  `moot bench operations`
 failures.py    `moot bench failures`
 search.py      `moot bench search`
 scale.py       `moot bench scale`
+typed.py       `moot bench typed`
 """
