@@ -15,6 +15,7 @@ from cluster.foundation.frozen_heap import drop_frames
 from cluster.foundation.http2.server.call import BidiStreamingMethod, Call, FastPath, UnaryRequestMethod
 from cluster.foundation.http2.status import Metadata
 from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Failure
 from cluster.router.auth import audit
 from cluster.router.auth.identity import Caller, host_of
 from cluster.router.auth.stream_token import StreamToken
@@ -140,7 +141,7 @@ async def hear_first_message(call: Call) -> None:
             await call.read()
 
 
-def end(call: Call, error: Exception, what: str) -> None:
+def end(call: Call, error: Exception, what: str, amend: Callable[[Failure], Failure] | None = None) -> None:
     """End a call with the error's status. An unexpected exception is logged, and the client gets only an error ID."""
     if isinstance(error, Unauthenticated) and (cause := error.details.get("cause")):
         audit.failed_proof(host_of(call.peer()), what, cause)
@@ -150,7 +151,7 @@ def end(call: Call, error: Exception, what: str) -> None:
         failure = failure_of(error)
     else:
         failure = internal_failure(error, what, call.metadata)
-    call.finish(*status_of(failure))
+    call.finish(*status_of(amend(failure) if amend else failure))
     drop_frames(error)
 
 

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
+from tests.manual.pages import sample
 from tests.node.transport.recorder import free_port
 
 NGINX = """
@@ -16,27 +17,23 @@ http {{
     access_log off;
     client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;
     server {{
-        listen 127.0.0.1:{port} http2;
-        location /cluster.v1. {{ grpc_pass grpc://{target}; }}
-        location /grpc. {{ grpc_pass grpc://{target}; }}
-        location / {{ proxy_pass http://{target}; }}
+        listen 127.0.0.1:{port} {protocol};
+        {location}
     }}
 }}
 """
-TRAEFIK_ROUTES = """
-[http.routers.moot]
-rule = "PathPrefix(`/`)"
-service = "moot"
-[[http.services.moot.loadBalancer.servers]]
-url = "h2c://{target}"
-"""
+
+
+def _recipe(text: str, target: str) -> str:
+    """Return the manual's recipe that contains this text, with only its address replaced."""
+    return sample(text).replace("127.0.0.1:7400", target)
 
 
 @asynccontextmanager
-async def nginx(folder: Path, target: str) -> AsyncIterator[str]:
+async def nginx(folder: Path, target: str, protocol: str = "http2") -> AsyncIterator[str]:
     """Run nginx in front of a gateway, and yield its address."""
     port = free_port()
-    (folder / "nginx.conf").write_text(NGINX.format(port=port, target=target))
+    (folder / "nginx.conf").write_text(NGINX.format(port=port, protocol=protocol, location=_recipe("grpc_pass", target)))
     async with _running(port, "nginx", "-p", str(folder), "-c", "nginx.conf"):
         yield f"127.0.0.1:{port}"
 
@@ -45,7 +42,7 @@ async def nginx(folder: Path, target: str) -> AsyncIterator[str]:
 async def traefik(folder: Path, target: str, *options: str) -> AsyncIterator[str]:
     """Run Traefik in front of a gateway, and yield its address. It responds with 404 until it has loaded its routes."""
     port, routes = free_port(), folder / "routes.toml"
-    routes.write_text(TRAEFIK_ROUTES.format(target=target))
+    routes.write_text(_recipe("h2c://", target))
     offline = ("--global.checkNewVersion=false", "--global.sendAnonymousUsage=false")
     routing = (f"--entryPoints.moot.address=127.0.0.1:{port}", f"--providers.file.filename={routes}")
     async with _running(port, "traefik", *offline, *routing, *options):

@@ -8,7 +8,9 @@ import logging
 from pathlib import Path
 
 import pytest
+from websockets.asyncio.client import connect as open_websocket
 
+from chaos.live.processes import LiveCluster, until
 from cluster.client import Refusal, connect
 from cluster.documents.http.requests import REQUEST_HEADER_BYTES_MAX
 from cluster.errors import Applied, HandlerRefused, Unavailable
@@ -20,6 +22,7 @@ from cluster.tools.rpc.calls import ask_one
 from tests.client.cluster_of_gateways import gateways
 from tests.foreign.commands import needs, run
 from tests.foreign.proxies import nginx, traefik
+from tests.manual.pages import ROOT
 from tests.router.echo_backend import EchoBackend
 
 ANN = "ann@acme"
@@ -112,3 +115,27 @@ async def test_a_session_outlives_the_time_limit_of_traefik(tmp_path: Path, capl
         with pytest.raises(Unavailable) as raised:
             await ask_one(NamedCluster([proxy], by_name).places[0], "FreezePlacement", timeout_s=PATIENCE_MS / 1000)
         assert raised.value.applied is Applied.UNKNOWN
+
+
+@needs("nginx", "traefik", "grpcurl", "curl")
+async def test_the_recipes_forward_typed_calls_and_websockets(tmp_path: Path) -> None:
+    async def is_ready() -> bool:
+        return await run("curl", "-so", "/dev/null", "-w", "%{http_code}", f"http://{second}/-/ready") == "200"
+
+    async def call(proxy: str, method: str) -> dict:
+        options = ("-plaintext", "-H", f"moot-principal: {ANN}", "-d", '{"key": "a"}')
+        return json.loads(await run("grpcurl", *options, proxy, f"counter.v1.CounterService/{method}"))
+
+    async with LiveCluster(tmp_path / "cluster", nodes=1, shards=1) as live:
+        await live.deploy("counter", ROOT / "cluster" / "examples" / "counter.py")
+        (node,) = live.addresses
+        async with nginx(tmp_path, node) as first, traefik(tmp_path, node) as second:
+            await until(is_ready, "Traefik has loaded its routes")
+            await call(first, "Create")
+            assert [(await call(proxy, "Add"))["result"] for proxy in (first, second)] == ["1", "2"]
+
+            # Without TLS, a port of nginx speaks only one version of HTTP.
+            async with nginx(tmp_path, node, protocol="") as third:
+                for proxy in (second, third):
+                    async with open_websocket(f"ws://{proxy}/-/session?as={ANN}", proxy=None) as socket:
+                        await (await socket.ping())

@@ -34,9 +34,9 @@ def matches(shown: str, output: str) -> bool:
 
 def check_watch(shell: CloneShell, block: str) -> None:
     with shell.following(block) as output:
-        until(output.read_text, lambda text: "view:" in text)
+        until(output.read_text, lambda text: '"total": "5"' in text)
         shell.paste("moot doc send counter/calls add")
-        until(output.read_text, lambda text: "patch:" in text and "/total" in text)
+        until(output.read_text, lambda text: '"total": "6"' in text)
 
 
 @pytest.mark.extended
@@ -45,7 +45,7 @@ def test_calls_run_as_printed(tmp_path: Path) -> None:
     with closing(CloneShell(tmp_path)) as shell:
         shell.reserve_ports("build/secure", secure=True)
         for block, shown in examples():
-            if "DocumentService/Watch" in block:
+            if "CounterService/Watch" in block:
                 check_watch(shell, block)
                 continue
             done = shell.run(block)

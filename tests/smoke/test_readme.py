@@ -77,7 +77,7 @@ def test_every_shell_block_has_a_test() -> None:
 def test_stock_grpcio_stubs_send_a_message(shell: CloneShell, client: Client) -> None:
     assert not re.search(r"(import|from) (moot|cluster)", GRPCIO)
     before = total(client)
-    assert f'payload: "{before + 5}"' in shell.paste(GRPCIO)
+    assert f"result: {before + 5}" in shell.paste(GRPCIO)
     assert total(client) == before + 5
 
 
@@ -85,7 +85,7 @@ def test_stock_grpcio_stubs_send_a_message(shell: CloneShell, client: Client) ->
 def test_grpcurl_sends_a_message(shell: CloneShell, client: Client) -> None:
     require_grpcurl()
     before = total(client)
-    assert f'payload: "{before + 5}"' in shell.paste(GRPCURL)
+    assert f'"result": "{before + 5}"' in shell.paste(GRPCURL)
     assert total(client) == before + 5
 
 
@@ -139,4 +139,4 @@ def test_the_blocks_can_be_pasted_again(shell: CloneShell, client: Client) -> No
     shell.paste(GRPCIO)
     before = total(client)
     launch(shell)
-    assert f'payload: "{before + 5}"' in shell.paste(GRPCIO)
+    assert f"result: {before + 5}" in shell.paste(GRPCIO)

@@ -15,6 +15,7 @@ from cluster.foundation.http2.server.call import Call, Method
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 from cluster.router.calls import caller_of, conversation, decoded, end, partner_of, single, while_proven
 from cluster.router.grpc.events import watch_response
+from cluster.router.grpc.idempotency import allow_for_retry, find_key
 from cluster.router.grpc.session import GrpcSession
 from cluster.router.grpc.shared_stream import SharedStream, SharedUser
 from cluster.router.grpc.worker_leases import Worker
@@ -49,7 +50,7 @@ class DocumentService:
     def methods(self) -> dict[str, Method]:
         """The service's handlers, by method name."""
         unary = {
-            name: single(name, partial(self._call, method), partial(self._start, name, method))
+            name: single(name, partial(self._call, name, method), partial(self._start, name, method))
             for name, method in UNARY.items()
         }
         return {
@@ -69,25 +70,29 @@ class DocumentService:
         for worker in self.workers:
             worker.leave()
 
-    async def _call(self, method: UnaryMethod, data: bytes, call: Call) -> None:
-        """Run one operation. Raises ClusterError."""
-        caller = caller_of(self._identity, call)
-        request = decoded(method.request, data)
-        operation = method.operation(request, caller.principal, self._limits)
-        caller.check(operation.space)
-        reply = await self._run(operation, call.remaining_ms)
-        call.answer(method.response(request, reply).SerializeToString())
+    async def _call(self, name: str, method: UnaryMethod, data: bytes, call: Call) -> None:
+        """Run one operation."""
+        operation = None
+        try:
+            caller = caller_of(self._identity, call)
+            request = decoded(method.request, data)
+            operation = method.operation(request, caller.principal, self._limits, call)
+            caller.check(operation.space)
+            reply = await self._run(operation, call.remaining_ms)
+            call.answer(method.response(request, reply).SerializeToString())
+        except Exception as error:
+            method.fail(call, error, name, operation)
 
     def _start(self, name: str, method: UnaryMethod, data: bytes, call: Call) -> bool:
         """The fast path of `_call`, which needs no task if the first attempt succeeds. See `FastPath`."""
         try:
             caller = caller_of(self._identity, call)
         except ClusterError as error:
-            end(call, error, name)
+            method.fail(call, error, name, None)
             return True
         try:
             request: Any = method.request.FromString(data)
-            operation = method.operation(request, caller.principal, self._limits)
+            operation = method.operation(request, caller.principal, self._limits, call)
             caller.check(operation.space)
         except (DecodeError, ClusterError):
             return False  # the regular handler reports the error
@@ -102,14 +107,14 @@ class DocumentService:
             try:
                 call.answer(method.response(request, reply).SerializeToString())
             except Exception as error:  # this runs within a turn of the node core, where an exception is fatal
-                end(call, error, name)
+                method.fail(call, error, name, operation)
 
         async def go_on(first: Reply) -> None:
             try:
                 reply = await self._run(operation, call.remaining_ms, first, began, parent)
                 call.answer(method.response(request, reply).SerializeToString())
             except Exception as error:
-                end(call, error, name)
+                method.fail(call, error, name, operation)
 
         return self._unary.start(operation, call.remaining_ms, answered, parent)
 
@@ -172,59 +177,65 @@ class UnaryMethod(NamedTuple):
     """
 
     request: type[Message]
-    operation: Callable[[Any, str, Limits], Operation]
+    operation: Callable[[Any, str, Limits, Call], Operation]
     response: Callable[[Any, Reply], Message]
 
-
-def _write(kind: Kind, request: Any, channel: str, payload: bytes, principal: str, limits: Limits) -> Operation:
-    return codec.write_operation(kind, request.document, channel, payload, request.idempotency_key, principal, limits)
-
-
-def _create(request: wire.CreateRequest, principal: str, limits: Limits) -> Operation:
-    return _write(Kind.CREATE, request, "", request.payload, principal, limits)
+    def fail(self, call: Call, error: Exception, name: str, operation: Operation | None) -> None:
+        """End a call of this method with an error."""
+        is_write = "idempotency_key" in self.request.DESCRIPTOR.fields_by_name
+        end(call, error, name, partial(allow_for_retry, call, operation) if is_write else None)
 
 
-def _send(request: wire.SendRequest, principal: str, limits: Limits) -> Operation:
-    return _write(Kind.SEND, request, request.channel, request.payload, principal, limits)
+def _write(kind: Kind, request: Any, channel: str, payload: bytes, principal: str, limits: Limits, call: Call) -> Operation:
+    key = find_key(request.idempotency_key, call)
+    return codec.write_operation(kind, request.document, channel, payload, key, principal, limits)
 
 
-def _delete(request: wire.DeleteRequest, principal: str, limits: Limits) -> Operation:
-    return _write(Kind.DELETE, request, "", b"", principal, limits)
+def _create(request: wire.CreateRequest, principal: str, limits: Limits, call: Call) -> Operation:
+    return _write(Kind.CREATE, request, "", request.payload, principal, limits, call)
 
 
-def _answer(request: wire.AnswerRequest, principal: str, limits: Limits) -> Operation:
-    return _write(Kind.ANSWER, request, "", codec.answer_payload(request.ask, request.value), principal, limits)
+def _send(request: wire.SendRequest, principal: str, limits: Limits, call: Call) -> Operation:
+    return _write(Kind.SEND, request, request.channel, request.payload, principal, limits, call)
 
 
-def _refuse(request: wire.RefuseRequest, principal: str, limits: Limits) -> Operation:
-    return _write(Kind.ANSWER, request, "", codec.refusal_payload(request.ask, request.reason), principal, limits)
+def _delete(request: wire.DeleteRequest, principal: str, limits: Limits, call: Call) -> Operation:
+    return _write(Kind.DELETE, request, "", b"", principal, limits, call)
 
 
-def _read(request: wire.ReadRequest, principal: str, _limits: Limits) -> Operation:
+def _answer(request: wire.AnswerRequest, principal: str, limits: Limits, call: Call) -> Operation:
+    return _write(Kind.ANSWER, request, "", codec.answer_payload(request.ask, request.value), principal, limits, call)
+
+
+def _refuse(request: wire.RefuseRequest, principal: str, limits: Limits, call: Call) -> Operation:
+    return _write(Kind.ANSWER, request, "", codec.refusal_payload(request.ask, request.reason), principal, limits, call)
+
+
+def _read(request: wire.ReadRequest, principal: str, _limits: Limits, _call: Call) -> Operation:
     at_least = request.at_least if request.HasField("at_least") else None
     return codec.read_operation(request.document, request.consistency, at_least, principal, request.arguments)
 
 
-def _read_blob(request: wire.ReadBlobRequest, principal: str, _limits: Limits) -> Operation:
+def _read_blob(request: wire.ReadBlobRequest, principal: str, _limits: Limits, _call: Call) -> Operation:
     if not request.hash:
         raise InvalidRequest("the blob hash is required")
     at_least = request.at_least if request.HasField("at_least") else None
     return codec.read_operation(request.document, request.consistency, at_least, principal, request.arguments, request.hash)
 
 
-def _list(request: wire.ListRequest, principal: str, _limits: Limits) -> Operation:
+def _list(request: wire.ListRequest, principal: str, _limits: Limits, _call: Call) -> Operation:
     return codec.list_operation(request, principal)
 
 
-def _aggregate(request: wire.AggregateRequest, principal: str, _limits: Limits) -> Operation:
+def _aggregate(request: wire.AggregateRequest, principal: str, _limits: Limits, _call: Call) -> Operation:
     return codec.aggregate_operation(request, principal)
 
 
-def _find(request: wire.FindRequest, principal: str, _limits: Limits) -> Operation:
+def _find(request: wire.FindRequest, principal: str, _limits: Limits, _call: Call) -> Operation:
     return codec.find_operation(request.space, request.index, request.page, principal)
 
 
-def _feed(request: wire.FeedRequest, principal: str, _limits: Limits) -> Operation:
+def _feed(request: wire.FeedRequest, principal: str, _limits: Limits, _call: Call) -> Operation:
     return codec.feed_operation(request, principal)
 
 

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from hashlib import sha256
 
+from msgspec.structs import replace
+
 from cluster.foundation.http2.server.call import Call
+from cluster.foundation.session.client_writes import is_outcome
+from cluster.foundation.session.identity import made_by_gateway
+from cluster.foundation.session.operations import Failure, Operation
+from cluster.router.grpc_errors import PREVIOUS_ATTEMPTS
 from cluster.router.limits import IDEMPOTENCY_KEY_BYTES_MAX
 
 
@@ -23,4 +29,12 @@ def find_key(field: bytes, call: Call) -> bytes:
 
 def is_marked_retry(call: Call) -> bool:
     """Whether the client's gRPC library has sent this call before. Proxies and applications do not mark their retries."""
-    return dict(call.metadata).get("grpc-previous-rpc-attempts", "0") != "0"
+    return dict(call.metadata).get(PREVIOUS_ATTEMPTS, "0") != "0"
+
+
+def allow_for_retry(call: Call, write: Operation | None, failure: Failure) -> Failure:
+    """Return the failure to report for a write. Only an outcome stored under the caller's key covers earlier attempts."""
+    is_stored = write is not None and not made_by_gateway(write.session) and is_outcome(failure)
+    if failure.applied == "no" and is_marked_retry(call) and not is_stored:
+        return replace(failure, applied="unknown")
+    return failure

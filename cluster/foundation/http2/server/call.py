@@ -355,7 +355,7 @@ class Call:
         self._protocol.wants_to_write()
 
     def _fail(self, failed: CallFailed) -> None:
-        self.finish(failed.code, failed.details, self._protocol.server.explain(failed))
+        self.finish(failed.code, failed.details, self._protocol.server.explain(failed, self._stream.head.headers))
         self.cancel()
 
     def _out_of_time(self) -> None:
@@ -364,4 +364,5 @@ class Call:
 
 def refuse(protocol: Http2Protocol, stream: Stream[RequestHead], failed: CallFailed) -> None:
     """Reject a request with a trailers-only response, without creating a call."""
-    protocol.connection.finish(stream, RESPONSE_HEAD + trailers(failed.code, failed.details, protocol.server.explain(failed)))
+    metadata = protocol.server.explain(failed, stream.head.headers)
+    protocol.connection.finish(stream, RESPONSE_HEAD + trailers(failed.code, failed.details, metadata))

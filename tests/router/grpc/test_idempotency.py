@@ -1,0 +1,104 @@
+"""Tests for the idempotency keys and marked retries of DocumentService."""
+
+import pytest
+from grpc import aio
+
+from cluster.errors import HandlerRefused, UnknownDocument
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Reply
+from cluster.router import Limits
+from cluster.router.grpc.documents import UNARY
+from cluster.router.sessions.unary import UnaryCalls
+from cluster.v1 import documents_pb2 as wire
+from tests.manual.pages import ROOT, sample
+from tests.router.echo_backend import EchoBackend
+from tests.router.serving import ALICE, info_of, serving
+
+DOCUMENT = {"space": "text", "key": "a"}
+WRITES = {
+    "Create": {},
+    "Send": {"channel": "echo"},
+    "Delete": {},
+    "Answer": {"ask": "1.1", "value": b"1"},
+    "Refuse": {"ask": "1.1", "reason": "no"},
+}
+RETRY = ("grpc-previous-rpc-attempts", "1")
+
+
+class FailingBackend(EchoBackend):
+    """Records each operation, and fails it with `failure`."""
+
+    def __init__(self):
+        super().__init__()
+        self.failure = failure_of(HandlerRefused("no"))
+        self.received = []
+
+    def open(self, deliver):
+        def submit(operations):
+            self.received += operations
+            deliver([Reply(each.id, failure=self.failure) for each in operations])
+
+        stream = super().open(deliver)
+        stream.submit = submit
+        return stream
+
+
+@pytest.fixture(params=["fast path", "task"])
+async def caller(request, monkeypatch):
+    """A caller whose library does not retry, and thus lets a test set the mark."""
+    if request.param == "task":
+        monkeypatch.setattr(UnaryCalls, "start", lambda *_: False)
+    async with (
+        serving(FailingBackend()) as made,
+        aio.insecure_channel(f"127.0.0.1:{made.port}", [("grpc.enable_retries", 0)]) as made.channel,
+    ):
+        yield made
+
+
+async def write(caller, method, *metadata, **fields):
+    """Send a write, and return the `applied` of its error."""
+    request = UNARY[method].request(document=DOCUMENT, **WRITES[method] | fields)
+    return info_of(await caller.refusal(method, request, metadata=metadata)).metadata["applied"]
+
+
+async def test_the_key_is_the_field_or_else_the_header(caller):
+    async def logged_key(method, field, header):
+        await write(caller, method, *ALICE, ("idempotency-key", header), idempotency_key=field)
+        return caller.backend.received.pop().session
+
+    long = "x" * 64
+    for method in WRITES:
+        same = [(long.encode(), ""), (b"", long), (long.encode(), "other")]
+        assert len({await logged_key(method, *each) for each in same}) == 1
+        keys = [await logged_key(method, b"", header) for header in ("", "", long, long + "a", long + "b")]
+        assert len(set(keys)) == len(keys)
+        assert await logged_key(method, b"", long + "b") == keys[-1]
+
+
+async def test_a_retry_without_a_key_runs_but_never_claims_that_nothing_was_applied(caller):
+    for method in WRITES:
+        assert await write(caller, method, *ALICE) == "no"
+        assert await write(caller, method, *ALICE, RETRY) == "unknown"
+    assert len(caller.backend.received) == 2 * len(WRITES)
+
+
+async def test_a_retry_with_a_key_trusts_only_a_stored_outcome(caller):
+    assert await write(caller, "Send", *ALICE, RETRY, idempotency_key=b"k") == "no"
+    caller.backend.failure = failure_of(UnknownDocument("deleted since the first attempt"))
+    assert await write(caller, "Send", *ALICE, RETRY, idempotency_key=b"k") == "unknown"
+
+
+async def test_a_rejection_by_the_gateway_proves_nothing_about_earlier_attempts(caller):
+    for metadata, fields in [((), {}), (ALICE, {"channel": ""}), (ALICE, {"payload": bytes(2 * Limits().frame_bytes_max)})]:
+        assert await write(caller, "Send", *metadata, **fields) == "no"
+        assert await write(caller, "Send", *metadata, RETRY, **fields) == "unknown"
+    assert not caller.backend.received
+
+
+async def test_a_retried_read_applies_nothing(caller):
+    error = await caller.refusal("Read", wire.ReadRequest(document=DOCUMENT), metadata=(*ALICE, RETRY))
+    assert info_of(error).metadata["applied"] == "no"
+
+
+def test_the_manual_shows_the_published_service_config():
+    assert sample("retryPolicy") == (ROOT / "deploy" / "grpc-service-config.json").read_text()
