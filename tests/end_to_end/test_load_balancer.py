@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
+import grpc
 import pytest
 
 from chaos.live.processes import WITHIN_S, LiveCluster, until
@@ -73,6 +74,12 @@ def post_until(over: threading.Event, port: int, key: str, authority: str, token
     return sent
 
 
+async def call(port: int, path: str, request: bytes, authority: str, token: str) -> grpc.StatusCode:
+    trusting = grpc.ssl_channel_credentials(authority.encode())
+    async with grpc.aio.secure_channel(f"127.0.0.1:{port}", trusting, [("grpc.enable_http_proxy", 0)]) as channel:
+        return await channel.unary_unary(path)(request, metadata=[("authorization", f"Bearer {token}")]).code()
+
+
 async def until_ready(node: LocalNode) -> None:
     async def is_ready() -> bool:
         return not await asyncio.to_thread(health.check, node.address)
@@ -106,6 +113,8 @@ async def test_a_rolling_restart_fails_no_request(folder: Path, tmp_path: Path) 
         for node in everyone:
             await until_ready(node)
         async with haproxy(configuration, ports[0]):
+            key = b"\n\x05typed"  # field 1
+            assert await call(ports[0], "/hits.v1.HitsService/Add", key, user.authority, user.token) is grpc.StatusCode.OK
             pages = await asyncio.create_subprocess_exec(
                 *(str(shutil.which("node")), "--experimental-websocket", "--no-warnings"),
                 *(Path(__file__).with_name("balanced_pages.mjs"), CLIENT.as_uri()),

@@ -137,5 +137,5 @@ async def test_the_recipes_forward_typed_calls_and_websockets(tmp_path: Path) ->
             # Without TLS, a port of nginx speaks only one version of HTTP.
             async with nginx(tmp_path, node, protocol="") as third:
                 for proxy in (second, third):
-                    async with open_websocket(f"ws://{proxy}/-/session?as={ANN}", proxy=None) as socket:
+                    async with open_websocket(f"ws://{proxy}/-/session", subprotocols=["moot.v1"], proxy=None) as socket:
                         await (await socket.ping())
