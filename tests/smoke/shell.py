@@ -23,7 +23,7 @@ from tests.manual.pages import ROOT, blocks
 from tests.prerequisites import skip_outside_ci
 
 DEFAULT_ADDRESS = f"127.0.0.1:{PORT_BASE}"
-LINKED = ("Makefile", "pyproject.toml", "requirements.lock", "proto", "tests")
+LINKED = ("Makefile", "pyproject.toml", "requirements.lock", "deploy", "proto", "tests")
 TIMEOUT_S = 240
 TEST_TIMEOUT_S = 600
 """Longer than TIMEOUT_S, so that a block that hangs is reported with its output."""
