@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 
-from cluster.documents.execution.program import Program
+from cluster.documents.runtime import Program
 from cluster.router.grpc.typed.api import Api, method_of
 from cluster.router.grpc.typed.shapes import Composite, Shape
 

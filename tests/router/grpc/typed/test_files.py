@@ -78,8 +78,9 @@ def test_no_space_shares_a_package_with_a_built_in_service(service, schema):
 
 
 def test_the_schema_of_release_0_6_gives_the_same_file(schema):
-    added = ("older", "order", "-errors")
+    added = ("patternProperties", "errors")
     old = json.loads(json.dumps(schema), object_pairs_hook=lambda pairs: {k: v for k, v in pairs if k not in added})
+    assert old != schema
     assert proto_text(Api(old, "app")) == proto_text(Api(schema, "app"))
 
 
