@@ -78,8 +78,7 @@ class DocumentService:
             request = decoded(method.request, data)
             operation = method.operation(request, caller.principal, self._limits, call)
             caller.check(operation.space)
-            reply = await self._run(operation, call.remaining_ms)
-            call.answer(method.response(request, reply).SerializeToString())
+            call.answer(method.response(request, await self._run(operation, call.remaining_ms)).SerializeToString())
         except Exception as error:
             method.fail(call, error, name, operation)
 

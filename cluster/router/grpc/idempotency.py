@@ -19,11 +19,10 @@ def find_key(field: bytes, call: Call) -> bytes:
 
     Releases up to 0.6.0 accept any header, so one that differs from the field is ignored, and a long one is hashed.
     """
-    if not field:
-        for name, value in call.metadata:
-            if name == "idempotency-key":
-                key = str(value).encode("latin-1")
-                return key if len(key) <= IDEMPOTENCY_KEY_BYTES_MAX else sha256(key).digest()
+    for name, value in call.metadata:
+        if name == "idempotency-key" and not field:
+            key = str(value).encode("latin-1")
+            return key if len(key) <= IDEMPOTENCY_KEY_BYTES_MAX else sha256(key).digest()
     return field
 
 
