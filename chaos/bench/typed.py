@@ -191,7 +191,7 @@ def _typed(address: str, service: str, method: str, **fields: int) -> Request:
 
 async def _call(channel: aio.Channel, method: str, request: bytes) -> None:
     try:
-        await channel.unary_unary(method)(request, metadata=METADATA, timeout=TIMEOUT_S)
+        await channel.unary_unary(method, None, None)(request, metadata=METADATA, timeout=TIMEOUT_S)
     except aio.AioRpcError as error:
         raise RunFailed(f"{method} failed: {error.details()}") from None
 
@@ -207,7 +207,8 @@ async def _watch(job: Watchers) -> Watched:
         raise RunFailed("a watch ended early")
 
     async with aio.insecure_channel(job.address) as channel, asyncio.TaskGroup() as group:
-        streams = [channel.unary_stream(job.method)(bytes.fromhex(job.request), metadata=METADATA) for _ in range(job.count)]
+        watch = channel.unary_stream(job.method, None, None)
+        streams = [watch(bytes.fromhex(job.request), metadata=METADATA) for _ in range(job.count)]
         await asyncio.gather(*(stream.read() for stream in streams))
         followers = [group.create_task(follow(stream)) for stream in streams]
 
