@@ -24,6 +24,7 @@ from cluster.documents.state.patches.trace import Trace
 from cluster.documents.views.evaluator import Evaluator
 from cluster.documents.views.interval import Interval
 from cluster.node.core.clients import aggregates as queries
+from cluster.router.grpc.typed.translator import Translator
 from cluster.shard.apply.events import EventBuffer
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.reads import fanout
@@ -280,3 +281,19 @@ def feed_ignores_listing(patch: Patch) -> None:
 )
 def public_feed_names_every_document(patch: Patch) -> None:
     patch.set(PublicFeed, "_reports_absence", Feed._reports_absence)
+
+
+@mutant("typed watches at the same position share a response", case="field/field policy/plain/read/hidden write/live")
+def typed_watches_share_a_response(patch: Patch) -> None:
+    def change(self: Translator, before: bytes, deltas: Any) -> Any:
+        return vars(self).setdefault(f"watch at {deltas[-1].index}", original(self, before, deltas))
+
+    original = patch.set(Translator, "change", change)
+
+
+@mutant("typed reads at the same position share a response", case="field/field policy/plain/read/hidden write/live")
+def typed_reads_share_a_response(patch: Patch) -> None:
+    def response(self: Translator, rpc: Any, reply: Any) -> Any:
+        return vars(self).setdefault(f"read at {reply.index}", original(self, rpc, reply))
+
+    original = patch.set(Translator, "response", response)

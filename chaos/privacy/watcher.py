@@ -25,6 +25,7 @@ class Watcher:
     view: the view built from all deltas, or None until a full view has arrived.
     position: the view's epoch and index.
     deltas: the deltas received since the watch was last opened.
+    history: all deltas, including those of earlier streams.
     """
 
     def __init__(self, subject: Simulation, who: str, endings: tuple[str, ...] = ("PERMISSION_DENIED",)) -> None:
@@ -33,6 +34,7 @@ class Watcher:
         self.view: Any = None
         self.position: tuple[int, int] = NOWHERE
         self.deltas: list[Delta] = []
+        self.history: list[Delta] = []
         self.arguments = b""
         self.is_open = False
         self._subject = subject
@@ -92,3 +94,4 @@ class Watcher:
                     self.view = body if event.reset else apply_patch(self.view, body)
                 self.position = (event.epoch, event.index)
                 self.deltas.append(event)
+                self.history.append(event)

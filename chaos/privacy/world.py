@@ -14,6 +14,7 @@ import msgspec
 from chaos.checkers.violation import Violation
 from chaos.privacy.classes import EXITS, OWNER, PLACES, VIEWER, Shape
 from chaos.privacy.model import Script, Step
+from chaos.privacy.typed import record_typed_calls
 from chaos.privacy.watcher import Watcher
 from cluster.documents.api.document import Document
 from cluster.documents.refusal import Refusal
@@ -151,6 +152,7 @@ class World:
             if watcher.is_open and msgspec.json.encode(watcher.view) != msgspec.json.encode(fresh.view):
                 report = f"the patched view of {watcher.who} is not a fresh one\n  {watcher.view}\n  {fresh.view}"
                 raise Violation("patched views", report)
+        record_typed_calls(self.subject, self.owner, self.viewer)
 
 
 @contextlib.contextmanager

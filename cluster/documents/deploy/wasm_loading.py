@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
 from types import FunctionType, ModuleType
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import msgspec
 
@@ -24,6 +24,7 @@ from cluster.documents.declaration.class_reader import read_class
 from cluster.documents.declaration.class_source import ClassSource
 from cluster.documents.declaration.declaration import Declaration, InvalidDeclaration
 from cluster.documents.declaration.link_uses import access_exports
+from cluster.documents.declaration.schema import document_schema
 from cluster.documents.deploy.analysis import filename_of, namespace_of
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.checks.findings import Finding, invalid
@@ -185,6 +186,30 @@ def load_manifest(given: CompiledManifest, origins: Mapping[str, str]) -> tuple[
     except BaseException:
         module.discard()
         raise
+
+
+class _Uncompiled:
+    """A placeholder for the module of a class that is only described."""
+
+    engine = ""
+
+    def call(self, *arguments: object, **named: object) -> NoReturn:
+        raise AssertionError("describing a class runs none of its code")
+
+
+class _UncompiledProgram(_Uncompiled, Program):
+    """The placeholder for a class with links, which only a JavaScript program may declare."""
+
+
+def read_schema(bundle: Bundle) -> dict[str, Any]:
+    """Return the schema that a deployed manifest declares, without compiling its module."""
+    guest = _UncompiledProgram() if json_of(dict(bundle.files)[bundle.manifest]).get("links") else _Uncompiled()
+    # The bundle's own hash would unregister its real classes, if this process has loaded them.
+    module, declaration = load_manifest(CompiledManifest(bundle, b"schema", guest), {})
+    try:
+        return document_schema(declaration)
+    finally:
+        module.discard()
 
 
 def _manifest(module: ManifestModule, members: object) -> Manifest:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
-from typing import Protocol
+from typing import Any, Protocol
 
 from cluster.documents.deploy.bundle import decode
+from cluster.documents.deploy.wasm_loading import read_schema
 from cluster.documents.http.static_files import is_static
 from cluster.documents.runaways import unguarded
 from cluster.documents.runtime import Fingerprints, Loader, Program
@@ -95,6 +96,13 @@ class ProgramCache:
         self._fingerprints.put(code_hash, program.fingerprints, 1)
         self.missing.discard(code_hash)
         return program
+
+    def schema(self, code_hash: bytes) -> dict[str, Any]:
+        """Return the schema of a bundle's class without compiling a WebAssembly module. Raises the errors of `get`."""
+        data = None if code_hash in self._programs else self._bundle(code_hash)
+        if data is not None and (bundle := decode(data)).manifest:
+            return read_schema(bundle)
+        return self.get(code_hash).schema()
 
     def fingerprints(self, code_hash: bytes) -> Fingerprints | None:
         """Return the fingerprints of a bundle if this node has compiled it."""
