@@ -16,12 +16,16 @@ from cluster.simulate.recording import ACTIVE
 def record_typed_calls(subject: Simulation, *watchers: Watcher) -> None:
     """Translate each watcher's deltas and a read with one translator, as a gateway does. Raises Violation if they disagree."""
     core, recording = subject.node.core, ACTIVE.get()
-    translator = Translator(core.programs.schema(core.metadata.code_for(*subject.document)), subject.space)
+    schema = core.programs.schema(core.metadata.code_for(*subject.document))
+    translator = Translator(schema, subject.space)
 
     def record(who: str, method: str, response: bytes) -> Any:
         if recording is not None:
             recording.note(Principal.parse(who), f"typed {method}", subject.document, 0, repr(response))
-        return translator.classes[translator.api.methods[method].response.name].FromString(response).view
+        view = translator.classes[translator.api.methods[method].response.name].FromString(response).view
+        for name in schema["presence"]:  # only a watch receives presence
+            view.ClearField(name)
+        return view
 
     for watcher in watchers:
         view, watched = b"", None

@@ -151,6 +151,7 @@ async def test_a_marked_retry_needs_a_key(shop, gateway):
     await shop("Buy", key, price=1, idempotency_key="once")
     assert (await shop("Buy", key, price=1, metadata=(*shop.metadata, marked, ("idempotency-key", "once")))).result == 1
     assert await error_of(shop("Buy", key, price=1, metadata=(*shop.metadata, marked))) == ("OUTCOME_UNKNOWN", "unknown")
+    assert await error_of(shop("Buy", key, price=1, metadata=(marked,))) == ("UNAUTHENTICATED", "unknown")
     assert (await shop("Read", key)).view.total == 1
 
 
@@ -158,6 +159,7 @@ async def test_callers_without_access_get_neither_documents_nor_descriptors(secu
     key = f"guarded-{gateway}"
     await shop("Create", key)
     assert shop.file == descriptor(Api(BundleLoader().load(bundle_of(SHOP)).schema(), "shop"))
+    assert "Sells things." in str(shop.file.source_code_info)
     assert "ShopService" in str(await reflect(shop.channel, shop.metadata, list_services="*"))
 
     for reason, metadata in {
