@@ -5,6 +5,7 @@ failures.py         conversion between errors and their wire form
 identity.py         timestamped session IDs, and idempotency keys that gateways generate
 table.py            the server side: the session table that each document keeps for deduplication
 forgotten_keys.py   idempotency keys whose responses were evicted from that table
+claims.py           the message that carries a user's verified email and groups
 trace_context.py    trace propagation between processes
 
 client.py           the client side: `ClientSession`, which numbers, sends and retries operations
