@@ -43,7 +43,9 @@ class Translator:
 
     def response(self, rpc: Rpc, reply: Reply) -> bytes:
         """Encode the response to a unary call."""
-        response = self.classes[rpc.response.name](position={"epoch": reply.epoch, "index": reply.index})
+        response = self.classes[rpc.response.name]()
+        position = response.position
+        position.epoch, position.index = reply.epoch, reply.index
         value = msgspec.json.decode(reply.payload or b"null")
         if rpc.kind is Kind.READ:
             self.api.view.put(response, "view", value)
