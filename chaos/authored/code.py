@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import cache
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from chaos.checkers.violation import Violation
 from cluster.chaos.declaration import Declaration
 from cluster.documents.api.document import Document
 from cluster.documents.deploy.checks.used_names import names_used, reached
@@ -13,6 +15,7 @@ from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.requests import Request
 from cluster.errors import UnknownRoute
+from cluster.ids import DocumentId
 from cluster.simulate.document import files_of, refusals_of, space_of
 from cluster.simulate.importing import local_loader
 
@@ -52,6 +55,31 @@ def spaces_of(document: type[Document], beside: tuple[type[Document], ...]) -> d
     others |= {space_of(cls): cls for cls in beside}
     space = space_of(document) if others else SPACE
     return {space: bundle} | {name: _compiled(cls).bundle for name, cls in others.items() if name != space}
+
+
+class Creation(NamedTuple):
+    """A document that the first actor creates before a run.
+
+    check: the name under which a failure is reported.
+    """
+
+    cls: type[Document]
+    document: DocumentId
+    arguments: Mapping[str, Any]
+    check: str
+
+    def violation(self, error: Exception) -> Violation:
+        """Return the violation for a failure to create the document."""
+        return Violation(self.check, f"{type(error).__name__}: {error}")
+
+
+def creations_of(declaration: Declaration, subject: DocumentId) -> list[Creation]:
+    """Return the documents to create, in order: those in `given`, and then the one under test."""
+    creations = []
+    for cls, key, arguments in declaration.given:
+        document = DocumentId(subject.space if cls is declaration.document else space_of(cls), key)
+        creations.append(Creation(cls, document, arguments, f"create {cls.__name__} {key}"))
+    return [*creations, Creation(declaration.document, subject, declaration.create, "create")]
 
 
 def route_of(declaration: Declaration, method: str, path: str) -> str:

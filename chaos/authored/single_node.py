@@ -15,7 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from chaos.authored.checks import check, fail_handler, made
-from chaos.authored.code import route_of, spaces_of, versions_of
+from chaos.authored.code import Creation, creations_of, route_of, spaces_of, versions_of
 from chaos.authored.coverage import ChaosCoverage
 from chaos.authored.effects import effect_in, settle
 from chaos.authored.handlers import handler_of
@@ -96,10 +96,8 @@ class _Run:
         _, *others = spaces_of(declaration.document, declaration.beside).items()
         for space, bundle in others:  # deploy first, because the constructor may use them
             self.simulation.node.deploy(space, bundle)
-        try:
-            Visitor.create(self.simulation.visitor(creator), **declaration.create)
-        except (ClusterError, Refused) as error:
-            raise Violation("create", f"{type(error).__name__}: {error}") from error
+        for creation in creations_of(declaration, self.simulation.document):
+            self._create(creation, creator)
         timetable = TimerQueue(lambda: self.simulation.node.now_ms)
         place = self.simulation.document
         self._workers = Workers(self._test, declaration, place, timetable, self._submit, self._note_of, seed)
@@ -112,6 +110,16 @@ class _Run:
         self.calls: list[Call] = []
         self.route_of = partial(route_of, declaration)
         self._seats = [_ActorDriver(self, self.simulation.visitor(who)) for who in declaration.actors]
+
+    def _create(self, creation: Creation, who: str) -> None:
+        target = self.simulation
+        if creation.document != target.document:
+            target = target.beside(creation.cls, by=None, key=creation.document.key)
+            LIVING.discard(target)
+        try:
+            Visitor.create(target.visitor(who), **creation.arguments)
+        except (ClusterError, Refused) as error:
+            raise creation.violation(error) from error
 
     def go(self) -> None:
         """Execute the steps until one fails, then run the `eventually` checks."""

@@ -15,12 +15,13 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
+from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from chaos.authored.checks import check, made
-from chaos.authored.code import SPACE, Version, route_of, spaces_of, versions_of
+from chaos.authored.code import SPACE, Creation, Version, creations_of, route_of, spaces_of, versions_of
 from chaos.authored.coverage import ChaosCoverage
 from chaos.authored.effects import effect_of, settle
 from chaos.authored.handlers import handler_of
@@ -173,23 +174,25 @@ class AuthoredTestDriver(Observer):
             self.presence_field = "" if presence is None else presence.name
 
     def create(self) -> None:
-        """Make the test object and create the document, at the end of the warm-up. Raises Violation if either fails."""
+        """Make the test object and create the documents, at the end of the warm-up. Raises Violation if either fails."""
         if self._plan is None:
             return
         self.test = made(self._plan.declaration)
         self.test._moot_reached = self._reached
         self._workers = self._all_workers(self._plan.declaration)
+        source = self.world.streams.named("authored/create")
+        for creation in creations_of(self._plan.declaration, DocumentId(*self.name)):
+            self._create(creation, self._plan.declaration.actors[0], source)
+
+    def _create(self, creation: Creation, who: str, source: Random) -> None:
         replies: list[Reply] = []
-        world, source = self.world, self.world.streams.named("authored/create")
-        payload = encoded(self._plan.declaration.create)
-        who = self._plan.declaration.actors[0]
-        operation = Operation(0, Kind.CREATE, *self.name, who, payload=payload, session=source.randbytes(16))
+        world, payload = self.world, encoded(creation.arguments)
+        operation = Operation(0, Kind.CREATE, *creation.document, who, payload=payload, session=source.randbytes(16))
         UnaryCall(world, source, operation, replies.append).start()
         world.run_until(world.now_ms + CREATED_MS, lambda: bool(replies), 1.0)
         assert replies, "nothing fails yet"
         if replies[0].failure is not None:
-            error = raised_by(replies[0].failure, self.refusals)
-            raise Violation("create", f"{type(error).__name__}: {error}")
+            raise creation.violation(raised_by(replies[0].failure, self.refusals))
 
     def begin(self) -> None:
         assert self._plan is not None

@@ -22,6 +22,7 @@ RuleT = TypeVar("RuleT", bound=Callable[[Any, Actor], Awaitable[None]])
 CheckT = TypeVar("CheckT", bound=Callable[..., None])
 AnswerT = TypeVar("AnswerT", bound=Callable[..., Any])
 MarkedT = TypeVar("MarkedT")
+Given = tuple[type[Document], str, Mapping[str, Any]]
 
 _MARK: Final = "_moot_chaos"
 _MISSPELT: Final = 0.8
@@ -44,6 +45,8 @@ class Chaos(Generic[DocumentT]):
     workers: the `@worker` functions that answer the document's asks.
     beside: document classes from other projects or languages. Each is deployed to its own space, and replaces any class that
     the tested code declares for that space.
+    given: other documents that the first actor creates beforehand, in this order. Each is a tuple of a class, a key and the
+    constructor's arguments. Their classes are deployed like those in `beside`.
     """
 
     actors: Sequence[str] = ("ann@test", "bob@test", "cleo@test")
@@ -52,6 +55,7 @@ class Chaos(Generic[DocumentT]):
     lasts: timedelta = timedelta(0)
     later: Sequence[type[Document]] = ()
     beside: Sequence[type[Document]] = ()
+    given: Sequence[Given] = ()
     workers: Sequence[Function[..., Any]] = ()
 
     _moot_reached: Callable[[str], None] | None = None
@@ -124,6 +128,7 @@ class Declaration:
     lasts_ms: float
     later: tuple[type[Document], ...]
     beside: tuple[type[Document], ...]
+    given: tuple[Given, ...]
     rules: tuple[Rule, ...]
     functions: tuple[Function[..., Any], ...]
     workers: tuple[Worker, ...]
@@ -237,6 +242,7 @@ def read_declaration(cls: type[Chaos[Any]]) -> Declaration:
         known = ", ".join(name for name in Chaos.__annotations__ if not name.startswith("_"))
         raise TypeError(f"{cls.__name__}.{unused} is not a setting, and no rule or check reads it; the settings are {known}")
     workers = tuple(_workers(marked))
+    given = tuple(_given(cls))
     return Declaration(
         cls=cls,
         document=document,
@@ -245,7 +251,8 @@ def read_declaration(cls: type[Chaos[Any]]) -> Declaration:
         create=dict(cls.create),
         lasts_ms=cls.lasts / timedelta(milliseconds=1),
         later=tuple(cls.later),
-        beside=_beside(cls, document),
+        beside=_beside(cls, document, given),
+        given=given,
         rules=rules,
         functions=_functions(cls, workers),
         workers=workers,
@@ -255,13 +262,26 @@ def read_declaration(cls: type[Chaos[Any]]) -> Declaration:
     )
 
 
-def _beside(cls: type[Chaos[Any]], document: type[Document]) -> tuple[type[Document], ...]:
+def _given(cls: type[Chaos[Any]]) -> Iterator[Given]:
+    """Validate the documents that a test creates beforehand. Raises TypeError, or InvalidName for an invalid key."""
+    entries: Sequence[object] = cls.given if isinstance(cls.given, tuple | list) else [cls.given]
+    for entry in entries:
+        match entry:
+            case (type() as document, str(key), {**arguments}) if issubclass(document, Document):
+                check_key(key)
+                yield document, key, arguments
+            case _:
+                raise TypeError(f'{cls.__name__}.given must list (class, key, arguments), such as [(Team, "red", {{}})]')
+
+
+def _beside(cls: type[Chaos[Any]], document: type[Document], given: Sequence[Given]) -> tuple[type[Document], ...]:
     """Validate a test's additional document classes. Raises TypeError unless each is a Document with its own space."""
     others = cls.beside
     if not isinstance(others, tuple | list) or not all(isinstance(one, type) and issubclass(one, Document) for one in others):
         raise TypeError(f'{cls.__name__}.beside must be a list of document classes, such as (load("people"),)')
+    others = [*others, *dict.fromkeys(one for one, _, _ in given if one not in (document, *others))]
     if len({one._moot_space for one in (document, *others)}) <= len(others):
-        raise TypeError(f"{cls.__name__}.beside: two of its documents are in the same space")
+        raise TypeError(f"{cls.__name__}.beside{' and given' if given else ''}: two of its documents are in the same space")
     return tuple(others)
 
 

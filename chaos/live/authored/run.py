@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import cluster
 from chaos.authored.checks import made
-from chaos.authored.code import Version, spaces_of, versions_of
+from chaos.authored.code import Version, creations_of, spaces_of, versions_of
 from chaos.authored.coverage import labels_of
 from chaos.authored.effects import settle
 from chaos.authored.payloads import decoded, encoded
@@ -148,13 +148,16 @@ class LiveRun:
         return Random(f"{self._seed}/{purpose}")
 
     async def _create(self) -> bool:
-        """Create the document. Returns whether that succeeded."""
+        """Create the documents, but only in the spaces that this run has deployed. Returns whether that succeeded."""
         async with patient_client(*self._tested.entrance(self._declaration.actors[0])) as client:
-            try:
-                await client.create(self._document.space, self._document.key, encoded(self._declaration.create))
-            except (HandlerRefused, InvalidPayload, HandlerFailed) as error:
-                self.findings.add(Violation("create", f"{type(error).__name__}: {error.message}"))
-                return False
+            for creation in creations_of(self._declaration, self._document):
+                if creation.document.space not in (self._document.space, *self._others):
+                    continue
+                try:
+                    await client.create(*creation.document, encoded(creation.arguments))
+                except (HandlerRefused, InvalidPayload, HandlerFailed) as error:
+                    self.findings.add(creation.violation(error))
+                    return False
         return True
 
     async def _end(self) -> None:
@@ -321,5 +324,6 @@ async def run_there(
     await tested.admit({*declaration.actors, *declaration.answering}, schedule.seconds)
     code = versions_of(declaration)[0].program.code_hash.hex()
     space, new = f"chaos-{code[:12]}", secrets.token_hex(4)
-    document = DocumentId(f"{space}-{new}", declaration.key) if declaration.key else DocumentId(space, new)
+    fixed_keys = declaration.key or declaration.given
+    document = DocumentId(f"{space}-{new}", declaration.key or KEY) if fixed_keys else DocumentId(space, new)
     return await LiveRun(tested, mine, declaration, schedule, seed, on_second, document).go(test, context)
