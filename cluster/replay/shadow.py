@@ -25,6 +25,7 @@ from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, FLOWS_FI
 from cluster.documents.handlers.connections import CONNECTIONS_FIELD
 from cluster.documents.handlers.flows.held_answers import ANSWERS_FIELD
 from cluster.documents.handlers.flows.runtime import WAITS_FIELD
+from cluster.documents.handlers.identities import IDENTITIES_FIELD
 from cluster.documents.handlers.links import LINK_HANDLERS_FIELD, LINKS_FIELD
 from cluster.documents.handlers.outbox import OUTBOX_FIELD, decode_delivery
 from cluster.documents.http.webhooks import DELIVERIES_FIELD
@@ -421,6 +422,7 @@ _KEPT = {
     DELIVERIES_FIELD: "IDs of webhook deliveries",
     FLOWS_FIELD: "suspended flows",
     GATED_FIELD: "asks whose recipients must pass the gate",
+    IDENTITIES_FIELD: "digests of accepted claims",
     WAITS_FIELD: "wait conditions of flows",
     LINKS_FIELD: "links",
     OUTBOX_FIELD: "pending outgoing messages",

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import nullcontext
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 import msgspec
@@ -170,6 +170,9 @@ class TestKit:
                 return len(self._screens) - 1
             case "adopt":
                 return Visitor.adopt_guest(visitor, simulation.visitor(request.name))
+            case "identify":
+                times = {name: datetime.fromisoformat(at) for name, at in request.args.items() if name in ("issued", "expires")}
+                return Visitor.identify(visitor, **request.args | times)
             case "asks":
                 return [{"id": ask.id, "request": ask.request} for ask in visitor.asks()]
             case "answer":

@@ -40,6 +40,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
         "Maybe",
         "Before",
         "Request",
+        "Identity",
         "Principal",
         "InvalidName",
     ),

@@ -48,7 +48,7 @@ class Mark:
     """The metadata that an `on` or `read` decorator attaches to a function.
 
     kind: construct, message, alarm, answer, link, connect, disconnect, delete, upgrade, gate, listing, policy, view, export,
-    adopt, read-http or write-http.
+    adopt, identify, read-http or write-http.
     allow: the policy of a message or an export.
     since: the source version of an upgrade hook.
     record: the record class that an upgrade hook returns.
@@ -201,6 +201,15 @@ class _On:
         either of them (without a pin of edition 0.5 or later, the sender), and may run again for the same guest.
         """
         return marked(handler, Mark("adopt"))
+
+    def identify(self, handler: F) -> F:
+        """Receives the verified email and groups of `ctx.sender`: `(self, ctx, user: Identity)`. Requires edition 0.7.
+
+        The handler replaces the gate, so it must refuse the users that it does not know. They see a refusal or a failure as a
+        denial by the gate. While the gate admits a user, the handler does not run again for a token that it has accepted, or
+        for an older one. Identifying never creates the document.
+        """
+        return marked(handler, Mark("identify"))
 
     def connect(self, handler: F) -> F:
         """Runs when a watch opens: `(self, ctx)`.

@@ -9,13 +9,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, Final
 
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, anyone
 from cluster.documents.api.newer_values import Defaults, without_unknown
 from cluster.documents.api.safe_integers import safe_integers_of, unsafe_integer
-from cluster.documents.handlers.context import NOTHING, Command, Maybe
+from cluster.documents.handlers.context import EPOCH, NOTHING, Command, Maybe
+from cluster.documents.handlers.identities import Identity
 from cluster.documents.handlers.outbox import MADE_ID
 from cluster.documents.meter import METER, charge, charge_since
 from cluster.documents.runtime import CONSTRUCT_CHANNEL
@@ -26,6 +28,7 @@ from cluster.documents.state.record_redaction import public_form, redactor_of
 from cluster.documents.state.types import NoneType
 from cluster.documents.state.values.blob import naming_uploads, uploads_in
 from cluster.errors import InvalidArguments, InvalidName, InvalidPayload
+from cluster.foundation.session.claims import decode_claims, encode_claims
 
 ADDING_STEPS: Final = 4
 _NONE: Final = NoneType("None")
@@ -226,6 +229,23 @@ class AnswerChannel(Channel):
                 raise
             value = parameter.type.from_json(without_unknown(parameter.type, given["value"]))  # a result of newer code
         return {parameter.name: Maybe(value, True)}
+
+
+class IdentifyChannel(Channel):
+    """An @on.identify handler. A gateway writes its payload, so it has no parameters that a client could supply."""
+
+    __slots__ = ()
+
+    def canonical(self, given: dict[str, object], payload: bytes) -> bytes:
+        """See Channel."""
+        claims = decode_claims(payload)
+        return encode_claims(claims.email, claims.groups, claims.issued_ms, claims.expires_ms)
+
+    def arguments(self, payload: bytes) -> dict[str, Any]:
+        """See Channel."""
+        claims = decode_claims(payload)
+        issued, expires = (EPOCH + timedelta(milliseconds=each) for each in (claims.issued_ms, claims.expires_ms))
+        return {"user": Identity(claims.email, tuple(claims.groups), issued, expires)}
 
 
 @dataclass(slots=True, frozen=True)

@@ -33,6 +33,7 @@ from cluster.documents.runtime import (
     LinkUses,
 )
 from cluster.errors import InvalidName, InvalidPayload
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 
 
 def link_uses(declaration: Declaration) -> LinkUses:
@@ -97,6 +98,7 @@ def handler_only_links(declaration: Declaration, uses: LinkUses) -> list[Linked]
 def _policies(declaration: Declaration, reader: _LinkReaders) -> Iterator[object]:
     """Yield the functions whose result is a permission."""
     yield from (declaration.gate, declaration.command_gate, declaration.delete and declaration.delete.function)
+    yield declaration.identify and declaration.identify.function
     yield from _field_policies(declaration)
     yield from (channel.allow for channel in (*declaration.channels.values(), *declaration.routes.all))
     yield from (export.to for export in declaration.exports)
@@ -164,6 +166,7 @@ class _HandlerLinks:
         named = {
             **declaration.channels,
             ADOPT_CHANNEL: declaration.adopt,
+            IDENTIFY_CHANNEL: declaration.identify,
             CONNECT_CHANNEL: declaration.connect,
             DELETE_CHANNEL: declaration.delete,
         }

@@ -45,6 +45,7 @@ def document_schema(declaration: Declaration) -> dict[str, Any]:
             if name not in declaration.after_sends
         },
         "deletable": declaration.delete is not None,
+        **({"identifies": True} if declaration.identify else {}),
         **({"aggregates": aggregates} if aggregates else {}),
         **({"indexes": {order.name: list(order.fields) for order in orders}} if orders else {}),
         "refusals": {refusal.__name__: refusal_schema(refusal, definitions) for refusal in own if issubclass(refusal, Refused)},

@@ -48,6 +48,7 @@ from cluster.documents.runtime import (
 from cluster.documents.source import parsed
 from cluster.documents.state.values.blob import naming_uploads
 from cluster.errors import InvalidPayload, TooLarge, UnknownChannel
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.ids import DocumentId, Principal
 
 
@@ -216,6 +217,8 @@ class DocumentProgram:
 
     def check_delivered(self, delivery: Delivery, steps_max: int = 0) -> bytes:
         """Return the canonical payload of a message from another document. Raises the same errors as `check`."""
+        if delivery.channel == IDENTIFY_CHANNEL:  # an imported outbox can name any channel
+            raise UnknownChannel("only a gateway can send a user's claims")
         payload = bytes(delivery.payload)
         try:
             return self._check(delivery.channel, payload, steps_max)
@@ -232,6 +235,7 @@ class DocumentProgram:
             CONSTRUCT_CHANNEL: declaration.construct or NO_CONSTRUCT,
             MISSING_CHANNEL: declaration.missing,
             ADOPT_CHANNEL: declaration.adopt,
+            IDENTIFY_CHANNEL: declaration.identify,
             DELETE_CHANNEL: declaration.delete,
         }.get(name)
         if found is None:

@@ -8,6 +8,7 @@ flows/             the runtime of flows (durable workflows)
 obligations.py     a document's outstanding obligations: held answers, undo asks and messages
 open_asks.py       an index of the open asks by principal, and their total size
 connections.py     the document's open connections (`@on.connect`, `@on.disconnect`)
+identities.py      the verified claims of users (`@on.identify`)
 links.py           the latest values received from the exports of other documents (`link`)
 messages.py        builds the messages that a document sends to other documents
 outbox.py          messages to other documents that await delivery (`ctx.send`)

@@ -8,9 +8,9 @@ const MEMBERS = {
   message: "messages", alarm: "alarms", answer: "answers", view: "views", personal: "views", event: "events", export: "exports",
   get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", record_upgrade: "record_upgrades", presence: "presence",
   link: "links", aggregate: "aggregates", construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
-  adopt: "adopt",
+  adopt: "adopt", identify: "identify",
 };
-const ONCE = new Set(["construct", "adopt", "connect", "disconnect", "delete"]);
+const ONCE = new Set(["construct", "adopt", "identify", "connect", "disconnect", "delete"]);
 
 /** A field, an argument or a member of a record. */
 function typed({ spelt, given, before }) {

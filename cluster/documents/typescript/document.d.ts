@@ -334,6 +334,18 @@ export interface Ctx {
   readonly start: NotYet<"flows and async handlers are not supported: use alarms and answer handlers">;
 }
 
+/** The verified claims of a user's token. */
+export interface Identity {
+  /** The user's address, or empty unless the identity provider has verified it. */
+  readonly email: string;
+  /** All of the user's groups that the operator has selected, sorted. */
+  readonly groups: readonly string[];
+  /** When the token was issued. */
+  readonly issued: Date;
+  /** When the token expires, which is after `ctx.now`. */
+  readonly expires: Date;
+}
+
 /** An HTTP request. B is the type of its body. */
 export interface Request<B = string> {
   readonly method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
@@ -526,6 +538,11 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   construct<A extends Fields = Empty>(of: { args?: A; run(doc: Values<S>, ctx: Ctx, args: Values<A>): Nothing }): Construct<A>;
   /** Declares the handler of `adoptGuest()`. The gateway has verified that `ctx.sender` holds the credential of `guest`. */
   adopt(of: { run(doc: Values<S>, ctx: Ctx, guest: Principal): Nothing }): Part<"adopt">;
+  /**
+   * Declares the handler of `identify()`, which receives the verified claims of `ctx.sender`. It replaces the gate, so it must refuse
+   * the users that it does not know. They see a refusal or a failure as a denial. Requires edition 0.7.
+   */
+  identify(of: { run(doc: Values<S>, ctx: Ctx, user: Identity): Nothing }): Part<"identify">;
   /** Declares a message handler. `allow` restricts which of the principals that pass the gate may send the message. */
   message<A extends Fields = Empty, R = never, W = R>(of: {
     args?: A;

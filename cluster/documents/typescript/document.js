@@ -5,7 +5,7 @@
 
 import { checked } from "./options.js";
 import { linkTo } from "./others.js";
-import { bool, declared, dict, maybe, principal, str } from "./values.js";
+import { bool, datetime, declared, dict, list, maybe, principal, str } from "./values.js";
 
 export { space } from "./others.js";
 export { isTimeZone, timeZone } from "./zones.js";
@@ -32,6 +32,7 @@ export function document(of) {
   const kinds = ["construct", "message", "alarm", "view", "personal", "export", "presence", "connect", "disconnect"];
   for (const kind of kinds) made[kind] = maker(kind);
   made.adopt = maker("adopt", { args: { guest: principal } });
+  made.identify = maker("identify", { args: { email: str, groups: list(str), issued: datetime, expires: datetime } });
   made.event = maker("event", { fields: {} });
   made.answer = (part) => maker("answer", { args: { value: maybe(part.value) } })(part);
   const route = (name, method) => (path, part) =>

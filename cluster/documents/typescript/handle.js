@@ -21,6 +21,7 @@ const WRITE = {
   alarm: withArguments,
   answer: (part, doc, ctx, args) => part.run(doc, ctx, args.value),
   adopt: (part, doc, ctx, args) => part.run(doc, ctx, args.guest),
+  identify: withArguments,
   link: without,
   connect: without,
   disconnect: without,
@@ -57,7 +58,7 @@ function asked(part, name) {
   if (part.kind === "get") return `route ${name}`;
   if (part.kind === "upgrade") return `upgrade ${part.since}`;
   if (part.kind === "record_upgrade") return `record_upgrade ${part.since} ${part.record.spelt}`;
-  return ["construct", "adopt", "connect", "disconnect", "delete"].includes(part.kind) ? `${part.kind} ` : `${part.kind} ${name}`;
+  return ["construct", "adopt", "identify", "connect", "disconnect", "delete"].includes(part.kind) ? `${part.kind} ` : `${part.kind} ${name}`;
 }
 
 /** Make the function that nodes call, from the exports of the author's file. others: those of the files of other documents, by space. */

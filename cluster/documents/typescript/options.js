@@ -12,6 +12,7 @@ export const OPTIONS = {
   record: [],
   construct: ["args", "run"],
   adopt: ["run"],
+  identify: ["run"],
   message: ["args", "returns", "allow", "run"],
   alarm: ["args", "run"],
   answer: ["value", "run"],

@@ -1,7 +1,7 @@
 // Type declarations for test.js, the API for testing documents with Vitest or another test runner.
 
 import type { Page, Refused } from "../moot.js";
-import type { Request } from "./document.js";
+import type { Identity, Request } from "./document.js";
 import type { AggregatesOf, CreationOf, EventsOf, Listed, Measured, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
 
 type WithComplete<R> = "complete" extends keyof R ? R : R & { readonly complete?: boolean };
@@ -80,6 +80,8 @@ export interface Answer {
 export interface Visitor<M> {
   /** The principal. */
   readonly who: string;
+  /** Runs the `identify` handler with these verified claims. By default, they are issued now and expire in an hour. */
+  identify(claims?: Partial<Identity>): Promise<void>;
   /** Runs the `adopt` handler, as a page does after this guest has logged in. */
   adoptGuest(guest: { readonly who: string }): Promise<void>;
   /** Sends a message, as a page would. A refusal rejects the promise with an error whose `name` is the refusal's export name. */

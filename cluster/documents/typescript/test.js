@@ -101,6 +101,7 @@ async function created(how, args = {}, { by, seed, key, path } = {}) {
     visitor: (who) => ({
       who,
       adoptGuest: (guest) => on({ do: "adopt", who, name: guest.who }),
+      identify: (args = {}) => on({ do: "identify", who, args }),
       send: (name, args = {}) => on({ do: "send", who, name, args }),
       http: (method, path, sent = {}) => on({ do: "http", who, name: method, args: { path, ...sent } }),
       view: (args = {}) => on({ do: "view", who, args }),

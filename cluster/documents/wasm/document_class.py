@@ -25,6 +25,7 @@ from cluster.documents.declaration.links import Link, is_stale_ok
 from cluster.documents.declaration.presence import Presence
 from cluster.documents.declaration.sent_tables import table_warning
 from cluster.documents.handlers.context import Command, Maybe
+from cluster.documents.handlers.identities import Identity
 from cluster.documents.http.requests import Request, Response
 from cluster.documents.state import Event, FieldOptions, Record, Refused, StateType, latest, state_type
 from cluster.documents.state.fields import ABSENT
@@ -49,7 +50,10 @@ ManifestPath = tuple[str, ...]
 """A location in the manifest, as a path of member names."""
 GATE: Final = "gate"
 LISTING: Final = "listing"
-_UNNAMED: Final = ("routes", "links", "upgrades", "record_upgrades", "construct", "adopt", "connect", "disconnect", "delete")
+_SINGLE: Final = ("construct", "adopt", "identify", "connect", "disconnect", "delete")
+_UNNAMED: Final = ("routes", "links", "upgrades", "record_upgrades", *_SINGLE)
+_CLAIMS: Final = {"email": "str", "groups": "list[str]", "issued": "datetime", "expires": "datetime"}
+"""The arguments through which a module receives an `Identity`."""
 _DECORATORS: Final[Mapping[ManifestPath, Callable[[Any], Any]]] = {(GATE,): read.gate, (LISTING,): read.listing}
 """The decorators for conditions that are not ordinary policies."""
 _RESERVED: Final = {"view": ("who",), "route": ("who", "request")}
@@ -317,6 +321,8 @@ class DocumentClasses:
                 self._add_write(kind, "", handler, mark, {}, "bool" if kind == "delete" else "None")
         if manifest.adopt is not None:
             self._add_write("adopt", "", manifest.adopt, on.adopt, {"guest": "Principal"})
+        if manifest.identify is not None:
+            self._add_write("identify", "", manifest.identify, self._on_identify, _CLAIMS)
         for name, message in manifest.messages.items():
             with self._at("messages", name):
                 allowed = on.message if message.allow is None else on.message(allow=self._policy(message.allow))
@@ -475,6 +481,16 @@ class DocumentClasses:
             if do != "route":  # a route reports them itself, as a BadRequest
                 write._moot_safe_integers = handler.safe_integers  # type: ignore[attr-defined]
             self._add(place, name, mark, write, taken, answers)
+
+    def _on_identify(self, write: Callable[..., None]) -> Callable[..., None]:
+        """Like `on.identify`, for a handler that takes each claim as an argument."""
+
+        def identify(document: Document, ctx: Command, user: Identity) -> None:
+            write(document, ctx, email=user.email, groups=list(user.groups), issued=user.issued, expires=user.expires)
+
+        taken = [_SELF, Taken("ctx", _PLAIN, annotation=Command), Taken("user", _PLAIN, annotation=Identity)]
+        self._declare(identify, write.__qualname__, taken, None)
+        return on.identify(identify)
 
     def _add_read(
         self,

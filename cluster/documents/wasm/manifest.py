@@ -285,6 +285,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     sends: dict[str, dict[str, dict[str, str | Argument]]] = {}
     """The arguments of the messages that are sent to other document classes, by space and name."""
     adopt: Handler | None = None
+    identify: Handler | None = None
     connect: Handler | None = None
     disconnect: Handler | None = None
     delete: Handler | None = None

@@ -102,7 +102,7 @@ class ProgramFunction(GuestFunction):
         if not isinstance(link, Linked):
             raise Unreadable(f"there is no field {name!r}")
         is_access_export = self.do == "export" and self.name in self.declared.access_exports
-        if link.stale_ok and (is_access_export or self.do in ("gate", "delete")):
+        if link.stale_ok and (is_access_export or self.do in ("gate", "delete", "identify")):
             raise Unreadable(f"this function decides on access, so it cannot read {name}, a link with `staleOk`")
         arrived = link.arrived(document, key)
         return canonical_json.encode(link.type.to_json(arrived.value)) if arrived.present else b""

@@ -27,6 +27,7 @@ from cluster.documents.runtime import (
 )
 from cluster.documents.state.json_coercion import readable, respelled
 from cluster.errors import InvalidPayload, UnknownDocument
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Operation
 from cluster.ids import DocumentId, check_channel, check_key, check_space
 from cluster.shard.apply import erasures, forks, imports, repairs, thaws
@@ -84,7 +85,7 @@ class Leader(Protocol):
 
 def check_handler(channel: str) -> None:
     """Raise InvalidName unless `channel` is a valid handler name."""
-    if channel not in (ADOPT_CHANNEL, HTTP_CHANNEL, ADDED_CHANNEL):
+    if channel not in (ADOPT_CHANNEL, IDENTIFY_CHANNEL, HTTP_CHANNEL, ADDED_CHANNEL):
         check_channel(channel)
 
 

@@ -564,6 +564,9 @@ class SystemInstance(Instance):
     def admits(self, who: Principal, channel: str = "") -> bool:
         return who.authority == OPERATOR.authority
 
+    def knows_claims(self, who: Principal, payload: bytes, now_ms: int) -> bool:
+        return False
+
     def adopted_guest(self, payload: bytes) -> None:
         return None
 

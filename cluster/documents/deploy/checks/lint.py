@@ -25,6 +25,7 @@ from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.checks.newer_syntax import newer_syntax
 from cluster.documents.deploy.checks.registries import run_when_loading
 from cluster.documents.deploy.checks.undefined_names import imported_modules, unbound
+from cluster.documents.handlers.identities import IDENTIFY_SINCE
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.sandbox.author_builtins import BUILTIN_NAMES
 from cluster.documents.sandbox.date_formats import unread
@@ -138,6 +139,8 @@ class Linter(Visitor):
 
     def _import_of(self, name: str) -> str:
         """Return a suggestion for importing a name, or an empty string."""
+        if name == "Identity" and self._semantics < IDENTIFY_SINCE:
+            return "for @on.identify, pin edition 0.7 or later and import it from moot"
         if allowed_modules.names(name, self._semantics) is not None:
             return f"write `import {name}`"
         module = allowed_modules.module_with(name, self._semantics)

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 _HANDLERS: Final = {
-    "on": frozenset({"adopt", "alarm", "answer", "construct", "delete", "http", "message", "webhook"}),
+    "on": frozenset({"adopt", "alarm", "answer", "construct", "delete", "http", "identify", "message", "webhook"}),
     "read": frozenset({"http", "view"}),
 }
 """The decorators of the functions that the runtime calls neither for an export nor because of an upgrade."""
