@@ -192,6 +192,16 @@ class Client(BlockingClient[asynchronous.Client]):
         """Send a message without waiting for its result. Messages to the same document execute in the order of the calls."""
         return PendingAnswer(self._call(self._inner.send_nowait, space, key, channel, payload), self._opened)
 
+    def identify(self, space: str, key: str, *, email: str = "", groups: Sequence[str] = ()) -> Answer:
+        """Run a document's `@on.identify` handler with the verified email address and groups in this client's token.
+
+        email, groups: the claims to use in a plain cluster, which has no tokens. A secure cluster rejects them.
+
+        The client repeats the call with each new token, for the last 100 documents, until a document rejects it.
+        Raises ClusterError, for example PermissionDenied if the handler refuses, or TooLarge if the user has too many groups.
+        """
+        return self._wait(self._inner.identify(space, key, email=email, groups=groups))
+
     def read(
         self,
         space: str,
@@ -402,6 +412,10 @@ class Document(Blocking[asynchronous.Document]):
     def send_nowait(self, channel: str, payload: Payload = None) -> PendingAnswer:
         """See Client.send_nowait."""
         return PendingAnswer(self._call(self._inner.send_nowait, channel, payload), self._opened)
+
+    def identify(self, *, email: str = "", groups: Sequence[str] = ()) -> Answer:
+        """See Client.identify."""
+        return self._wait(self._inner.identify(email=email, groups=groups))
 
     def add(self, tally: str, amount: int = 1) -> PendingAnswer:
         """Increment a Tally that was declared with `add=`. The client adds up the increments and has only one request in flight

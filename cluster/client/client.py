@@ -233,6 +233,18 @@ class Client:
         """Send a message without waiting for its result. Messages to the same document execute in the order of the calls."""
         return PendingAnswer(self._issue(_SEND, space, key, channel, payload), self._check)
 
+    async def identify(self, space: str, key: str, *, email: str = "", groups: Sequence[str] = ()) -> Answer:
+        """Run a document's `@on.identify` handler with the verified email address and groups in this client's token.
+
+        email, groups: the claims to use in a plain cluster, which has no tokens. A secure cluster rejects them.
+
+        The client repeats the call with each new token, for the last 100 documents, until a document rejects it.
+        Raises ClusterError, for example PermissionDenied if the handler refuses, or TooLarge if the user has too many groups.
+        """
+        connection, named = self._connection, _body({"email": email, "groups": groups})
+        reply = connection.identified.identify(connection.submit, self.document(space, key).id, named)
+        return await PendingAnswer(reply, self._check)
+
     async def read(
         self,
         space: str,
@@ -658,6 +670,10 @@ class Document:
     def send_nowait(self, channel: str, payload: Payload = None) -> PendingAnswer:
         """See Client.send_nowait."""
         return self._client.issue_checked(self.id, channel, payload)
+
+    async def identify(self, *, email: str = "", groups: Sequence[str] = ()) -> Answer:
+        """See Client.identify."""
+        return await self._client.identify(*self.id, email=email, groups=groups)
 
     def add(self, tally: str, amount: int = 1) -> PendingAnswer:
         """Increment a Tally that was declared with `add=`. The client adds up the increments and has only one request in flight

@@ -9,6 +9,7 @@ Invariant: an authority's name is never reassigned to another issuer, and `moot`
 from __future__ import annotations
 
 import enum
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec import Struct
@@ -102,6 +103,24 @@ class Login(Struct, frozen=True, array_like=True):
     authority: str
     client_id: str = ""
     reach: tuple[str, ...] = ()
+
+
+class ClaimSelection(Struct, frozen=True, array_like=True):
+    """The claims of an authority's tokens that documents may learn. A name that starts with a slash is a JSON Pointer.
+
+    email_if: the claims that must all confirm the email address; empty if no address passes.
+    groups_claim, groups: the claim that lists a user's groups, and shell-style patterns for those that pass.
+    """
+
+    authority: str
+    email_if: tuple[str, ...] = ()
+    groups_claim: str = ""
+    groups: tuple[str, ...] = ()
+
+
+def selection_of(selections: Iterable[ClaimSelection], authority: str) -> ClaimSelection:
+    """Return an authority's selection, which is empty by default."""
+    return next((each for each in selections if each.authority == authority), ClaimSelection(authority))
 
 
 class Authority(Struct, frozen=True, array_like=True):

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.errors import ConfigurationInvalid
-from cluster.foundation.access import Access, CurrentSecrets
+from cluster.foundation.access import Access, ClaimSelection, CurrentSecrets
 from cluster.foundation.config import NodeConfig, is_wildcard
 from cluster.foundation.logs import log_event
 from cluster.foundation.security.certificates import (
@@ -75,6 +75,7 @@ class NodeSecurity:
         certificate: ClientCertificate | None = None,
         *,
         removed: Callable[[], Iterable[str]],
+        selections: Callable[[], Iterable[ClaimSelection]],
         make_durable: Callable[[], None],
     ) -> None:
         secrets, cluster = credentials.secrets, cluster_id.hex()
@@ -106,7 +107,7 @@ class NodeSecurity:
         self.issuer_keys = IssuerKeys(decide)
         self._signer = TokenSigner(secrets.token_key, cluster)
         self._verifier = TokenVerifier([], cluster, IssuerTokenVerifier(self.issuer_keys))
-        self.identity = TokenIdentity(self._verifier, access, signer=self._signer, removed=removed)
+        self.identity = TokenIdentity(self._verifier, access, signer=self._signer, removed=removed, selections=selections)
         self.host = config.secure_client_host
         self.names = gateway_names(config)
         self._hosts = (*self.names, config.advertised_host)

@@ -8041,6 +8041,9 @@ class AddAuthorityRequest(_message.Message):
     ANONYMOUS_FIELD_NUMBER: _builtins.int
     CLIENT_ID_FIELD_NUMBER: _builtins.int
     REACH_FIELD_NUMBER: _builtins.int
+    EMAIL_IF_FIELD_NUMBER: _builtins.int
+    GROUPS_CLAIM_FIELD_NUMBER: _builtins.int
+    GROUPS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The name of the authority: lowercase letters, digits, dots and hyphens."""
     reason: _builtins.str
@@ -8064,6 +8067,8 @@ class AddAuthorityRequest(_message.Message):
     """The OAuth client ID that web pages served from `spaces` use to log users in at the issuer. Empty if the pages obtain tokens
     with their own code.
     """
+    groups_claim: _builtins.str
+    """The claim that lists a user's groups, as a name or a JSON Pointer. Requires `groups`."""
     @_builtins.property
     def spaces(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """If not empty, the authority's users can use only the documents of these spaces, and roles have no effect for them."""
@@ -8073,6 +8078,16 @@ class AddAuthorityRequest(_message.Message):
         """The origins, other than the issuer, to which web pages served from `spaces` may connect, such as
         `https://api.login.example`.
         """
+
+    @_builtins.property
+    def email_if(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The claims that must all be true, or nonempty strings, for documents to learn a token's `email`. If empty, they never do. A
+        name that starts with a slash is a JSON Pointer.
+        """
+
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Shell-style patterns for the groups that documents learn. Requires `groups_claim`."""
 
     def __init__(
         self,
@@ -8087,10 +8102,13 @@ class AddAuthorityRequest(_message.Message):
         anonymous: _builtins.bool = ...,
         client_id: _builtins.str = ...,
         reach: _abc.Iterable[_builtins.str] | None = ...,
+        email_if: _abc.Iterable[_builtins.str] | None = ...,
+        groups_claim: _builtins.str = ...,
+        groups: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["anonymous", b"anonymous", "audience", b"audience", "ca", b"ca", "client_id", b"client_id", "issuer", b"issuer", "keys", b"keys", "name", b"name", "reach", b"reach", "reason", b"reason", "spaces", b"spaces"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["anonymous", b"anonymous", "audience", b"audience", "ca", b"ca", "client_id", b"client_id", "email_if", b"email_if", "groups", b"groups", "groups_claim", b"groups_claim", "issuer", b"issuer", "keys", b"keys", "name", b"name", "reach", b"reach", "reason", b"reason", "spaces", b"spaces"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -8482,6 +8500,9 @@ class RegisteredAuthority(_message.Message):
     ANONYMOUS_FIELD_NUMBER: _builtins.int
     CLIENT_ID_FIELD_NUMBER: _builtins.int
     REACH_FIELD_NUMBER: _builtins.int
+    EMAIL_IF_FIELD_NUMBER: _builtins.int
+    GROUPS_CLAIM_FIELD_NUMBER: _builtins.int
+    GROUPS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The name of the authority."""
     by: _builtins.str
@@ -8496,6 +8517,8 @@ class RegisteredAuthority(_message.Message):
     """Whether the authority is anonymous: clients without a token act as its only user, `anyone`."""
     client_id: _builtins.str
     """The client ID with which pages log users in at the issuer."""
+    groups_claim: _builtins.str
+    """The claim that lists a user's groups."""
     @_builtins.property
     def spaces(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The spaces to which the users are restricted. An empty list allows all spaces, or none if `anonymous` is true."""
@@ -8503,6 +8526,14 @@ class RegisteredAuthority(_message.Message):
     @_builtins.property
     def reach(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The origins, other than the issuer, to which pages may connect during login."""
+
+    @_builtins.property
+    def email_if(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The claims that must confirm an email address before documents learn it."""
+
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The patterns for the groups that documents learn."""
 
     def __init__(
         self,
@@ -8516,10 +8547,13 @@ class RegisteredAuthority(_message.Message):
         anonymous: _builtins.bool = ...,
         client_id: _builtins.str = ...,
         reach: _abc.Iterable[_builtins.str] | None = ...,
+        email_if: _abc.Iterable[_builtins.str] | None = ...,
+        groups_claim: _builtins.str = ...,
+        groups: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["anonymous", b"anonymous", "audience", b"audience", "by", b"by", "client_id", b"client_id", "issuer", b"issuer", "name", b"name", "reach", b"reach", "since_ms", b"since_ms", "spaces", b"spaces"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["anonymous", b"anonymous", "audience", b"audience", "by", b"by", "client_id", b"client_id", "email_if", b"email_if", "groups", b"groups", "groups_claim", b"groups_claim", "issuer", b"issuer", "name", b"name", "reach", b"reach", "since_ms", b"since_ms", "spaces", b"spaces"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

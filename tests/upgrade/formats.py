@@ -158,6 +158,10 @@ _SINCE_6: Mapping[str, str] = {
     "Work.interrupted": "0.6.0: likewise",
 }
 _SINCE_7: Mapping[str, str] = {
+    **dict.fromkeys(
+        ("ClusterMetadata.claims", "AddIssuer.email_if", "AddIssuer.groups_claim", "AddIssuer.groups"),
+        "0.7.0: left out until an operator selects claims; after that, older releases are refused",
+    ),
     "ShardMetadata.replay_point": "0.7.0: older releases replay the whole log, and drop it when they truncate the log",
     "ShardMetadata.log_outline": "0.7.0: likewise",
     "FilesQuery.building": "0.7.0: older releases ignore it, and respond as replicas that have no index to build",
@@ -284,6 +288,7 @@ INTERNAL: Mapping[str, str] = {
     "cluster.router.sessions.codec:FilePart": "documents.proto describes it, at `Read.upload`",
     "cluster.router.sessions.codec:LargeBlobReply": "the gateway's view of a file that is read in parts",
     "cluster.router.sessions.codec:IndexPage": "the gateway's view of a page",
+    "cluster.router.auth.claims": "the arguments of `identify`, which docs/security.md describes",
     "cluster.router.sessions.frames": "the JSON form of documents.proto",
     "cluster.tools.supervisor.directory": "a JSON file with its own version; tests/tools/supervisor pins its bytes",
     "cluster.router.grpc.worker_leases": "the gateway's view of a format that has samples",

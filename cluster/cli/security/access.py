@@ -117,6 +117,12 @@ def list_(cluster: Cluster) -> None:
             spaces = ", ".join(each.spaces) or ("none" if each.anonymous else "all")
             shown.add(each.name, moment(each.since_ms), each.by, signed, each.audience, spaces)
         out.print(shown)
+    if selecting := [each for each in answer.authorities if each.email_if or each.groups]:
+        shown = table("authority", "email if", "groups claim", "groups")
+        for each in selecting:
+            shown.add(each.name, ", ".join(each.email_if), each.groups_claim, ", ".join(each.groups))
+        out.print()
+        out.print(shown)
     if answer.grants:
         shown = table("user", "role")
         for each in sorted(answer.grants, key=lambda each: each.principal):
@@ -136,6 +142,8 @@ def _authority_row(authority: Any) -> dict[str, Any]:
     more = {"issuer": authority.issuer, "audience": authority.audience, "spaces": list(authority.spaces)}
     if authority.client_id or authority.reach:
         more |= {"client_id": authority.client_id, "pages_reach": list(authority.reach)}
+    if authority.email_if or authority.groups:
+        more |= {"email_if": list(authority.email_if), "groups_claim": authority.groups_claim, "groups": list(authority.groups)}
     if authority.anonymous:
         return row | {"anonymous": True, "spaces": list(authority.spaces)}
     return row | more if authority.issuer else row

@@ -86,6 +86,17 @@ def add(
             metavar="ORIGINS",
         ),
     ] = None,
+    email_if: Annotated[
+        list[str] | None,
+        typer.Option("--email-if", help="Pass a user's email to documents if all these claims confirm it.", metavar="CLAIMS"),
+    ] = None,
+    groups_claim: Annotated[
+        str, typer.Option("--groups-claim", help="Claim that lists a user's groups: a name or JSON Pointer.", metavar="CLAIM")
+    ] = "",
+    groups: Annotated[
+        list[str] | None,
+        typer.Option("--groups", help="Groups to pass to documents, such as 'leads,desk-*'.", metavar="PATTERNS"),
+    ] = None,
     reason: Reason = "",
 ) -> None:
     """Add an authority (identity provider) to a secure cluster. A user is identified by name and authority, as in alice@staff.
@@ -99,6 +110,8 @@ def add(
 
     With --client-id, pages that the cluster serves can call client.login(). Register https://NODE/-/login as a redirect URI at
     the issuer.
+
+    With --email-if or --groups, documents learn those claims when a user calls identify(). By default, they learn none.
 
     With --anonymous, a caller without a token acts as anyone@NAME. Use this for public pages and unsigned webhooks.
 
@@ -123,13 +136,18 @@ def add(
             state="nothing was sent",
             next_step=f"moot authority add {name} --issuer URL --audience AUDIENCE",
         )
+    if bool(groups) != bool(groups_claim) or (not issuer and (email_if or groups)):
+        raise WrongUsage("--groups and --groups-claim require each other, and claims need --issuer", state="nothing was sent")
     named = [checked_space(space) for each in spaces or () for space in each.split(",")]
     request: dict[str, Any] = {"name": name, "reason": reason, "spaces": named, "anonymous": anonymous}
     if issuer:
         request |= {"issuer": issuer, "audience": audience}
-        request |= {"client_id": client_id, "reach": [origin.strip() for each in reach or () for origin in each.split(",")]}
+        request |= {"client_id": client_id, "reach": _split(reach)}
+        request |= {"email_if": _split(email_if), "groups_claim": groups_claim, "groups": _split(groups)}
         request |= {"keys": _key_set(keys), "ca": certificate_of(ca) if ca is not None else ""}
     answer = cluster.ask("AddAuthority", **request)
+    if email_if or groups:
+        _check_selected(cluster, name)
     if_json({"authority": name, "changed": answer.changed})
     if not answer.changed:
         say(f"the authority {name} already exists")
@@ -173,6 +191,16 @@ def remove(
     answer = cluster.ask("RemoveAuthority", name=name, reason=reason)
     if_json({"authority": name, "changed": answer.changed})
     say(f"the cluster no longer accepts users of {name}")
+
+
+def _split(options: list[str] | None) -> list[str]:
+    return [item.strip() for each in options or () for item in each.split(",")]
+
+
+def _check_selected(cluster: Cluster, name: str) -> None:
+    """Raise InvalidRequest if the node has ignored the selection of claims, as releases before 0.7 do."""
+    if not any(each.name == name and (each.email_if or each.groups) for each in cluster.ask("ListAccess").authorities):
+        raise InvalidRequest(f"{name} was added without claims, which require release 0.7: upgrade, and run this command again")
 
 
 def _key_set(path: Path | None) -> bytes:

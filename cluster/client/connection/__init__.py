@@ -15,5 +15,6 @@ gateway_liveness.py  shares gateway liveness among the clients of an event loop
 hedging.py           probes other gateways while the current one is unresponsive
 codec.py             converts between session frames and protobuf messages
 token_refresh.py     refreshes the token of open streams before it expires
+identified.py        repeats `identify` with each new token
 handshake.py         diagnoses failed TLS handshakes
 """

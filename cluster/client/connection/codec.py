@@ -7,6 +7,7 @@ from itertools import pairwise
 from typing import Final, cast
 
 from cluster.foundation.payloads import Relayed
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.client_events import UPLOAD_CHANNEL, Frame, StreamLimits
 from cluster.foundation.session.operations import Consistency, Delta, Emitted, Failure, Kind, Operation, Reply
 from cluster.v1 import documents_pb2 as wire
@@ -110,7 +111,7 @@ def _add_runs(request: wire.SessionRequest, operations: list[Operation]) -> bool
     starts: list[int] = []
     before: Operation | None = None
     for place, operation in enumerate(operations):
-        if operation.kind != _SEND or operation.pin:
+        if operation.kind != _SEND or operation.pin or operation.channel == IDENTIFY_CHANNEL:
             return False
         if before is None or not (
             operation.key == before.key

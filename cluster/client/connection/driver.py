@@ -26,6 +26,7 @@ from cluster.client.connection.gateway_liveness import GatewayLiveness, GatewayL
 from cluster.client.connection.handshake import HandshakeFailed, why_failed
 from cluster.client.connection.heartbeat import SESSION_PROBE, monitor
 from cluster.client.connection.hedging import GatewayHedge
+from cluster.client.connection.identified import IdentifiedDocuments
 from cluster.client.connection.loop_affinity import LoopAffinity
 from cluster.client.connection.pool import ConnectionPool, PooledConnection, SessionCall, pacer_for, stream_of
 from cluster.client.connection.redirects import Redirects
@@ -158,6 +159,7 @@ class Connection:
         self._newer_token = ""
         """A refreshed token that has yet to be sent on the stream."""
         self.renewal = TokenRefresher(credentials, self._send_token)
+        self.identified = IdentifiedDocuments()
         self.on_end: set[Callable[[], object]] = set()
         """Callbacks that cancel this client's other streams to the same gateway when the session leaves it."""
         self.additions: dict[tuple[str, str, str], TallyCoalescer[Any]] = {}
@@ -647,6 +649,7 @@ class Connection:
         self._step(Connected(limits, session))
         self._newer_token = ""
         self.renewal.begin(opened)
+        self.identified.repeat(self.submit, opened.token_expires_ms)
         self._on_open()
 
     def _end_stream(self, call: SessionCall) -> None:
@@ -692,6 +695,7 @@ class Connection:
                 self._pacer.received(completes=self._session.queued < queued)
             if response.HasField("opened"):
                 self.renewal.begin(response.opened)
+                self.identified.repeat(self.submit, response.opened.token_expires_ms)
             if self._near is not None and response.leader_gateway and self._is_stable:
                 self._redirects.approach(response.leader_gateway, address)
             if response.HasField("goaway"):

@@ -13,6 +13,7 @@ invitation.py         the join token for a new node
 router_credential.py  the reusable credential of routers
 tokens.py             signing and verifying user tokens
 issuers.py            verifying tokens from external identity providers
+claim_selection.py    selecting the email address and groups from their tokens
 key_sets.py           parsing the keys that those providers publish
 gossip_encryption.py  authenticated encryption and replay protection for gossip
 

@@ -31,7 +31,7 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from cluster.errors import InvalidName, TooLarge, Unauthenticated
+from cluster.errors import InvalidName, InvalidRequest, TooLarge, Unauthenticated
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.ids import Principal
 
@@ -254,6 +254,13 @@ class TokenVerifier:
             del self._known[next(iter(self._known))]
         self._known[token] = valid
         return valid
+
+    def read_claims(self, verified: str) -> dict[str, object]:
+        """Return all claims of a token that `verify` has accepted. The caches omit them, because they can be large."""
+        try:
+            return msgspec.json.decode(self._read(verified)[1], type=dict[str, object])
+        except UNDECODABLE:
+            raise InvalidRequest("the claims of this token are not valid JSON") from None
 
     def _read(self, token: str) -> tuple[dict[str, Any], bytes]:
         if self._issued and token.count(".") in OPAQUE_DOTS:

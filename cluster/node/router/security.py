@@ -72,6 +72,7 @@ class RouterSecurity:
             access,
             signer=TokenSigner(page_key, cluster),
             removed=lambda: [each.name for each in metadata.current.removed_authorities],
+            selections=lambda: metadata.current.claims,
         )
         self.host = config.secure_client_host
         self.names = (*hosts_of(keys.credential.gateway.certificate), *gateway_names(config))

@@ -3,6 +3,7 @@
 identity.py            caller identity in a plain cluster
 token_identity.py      token authentication and revocation in a secure cluster
 stream_token.py        ends a stream when its token expires without renewal or is revoked
+claims.py              writes the claims that `identify` sends to a document
 guest_admission.py     restricts guests to their spaces, and rate-limits new ones
 logins.py              the identity providers for logins from web pages
 roles.py               the roles that admin calls require

@@ -69,6 +69,10 @@ class StreamToken:
         ahead_ms = clock_ms - self._identity.now_ms()
         return self._proof.token.expires_s * 1000 + (ahead_ms if ahead_ms > AHEAD_MS else 0)
 
+    def claims(self) -> bytes:
+        """Return the payload of `identify` from the stream's latest token. Raises ClusterError."""
+        return self._identity.claims_of(self._proof, self.caller.principal)
+
     def renew(self, token: str) -> None:
         """Replace the token with a newer one for the same caller. Raises Unauthenticated, which must end the stream.
 

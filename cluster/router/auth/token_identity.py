@@ -13,8 +13,9 @@ from collections.abc import Callable, Collection, Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from cluster.errors import InvalidRequest, PermissionDenied, Unauthenticated
-from cluster.foundation.access import ANYONE, NODE_AUTHORITY, REVOKED_AHEAD_S, Access
+from cluster.foundation.access import ANYONE, NODE_AUTHORITY, REVOKED_AHEAD_S, Access, ClaimSelection, selection_of
 from cluster.foundation.guests import GUEST_AUTHORITY, GUEST_TOKEN, guest_of, is_guest
+from cluster.foundation.session.claims import encode_claims
 from cluster.ids import Principal, check_space
 from cluster.router.auth import audit
 from cluster.router.auth.guest_admission import GuestAdmission
@@ -41,10 +42,12 @@ class VerifiedCredentials(NamedTuple):
     """The verified credentials that a caller presented.
 
     user: the user for whom the caller wants to act, or empty if it acts as itself.
+    text: the token as it was presented, which must never be logged.
     """
 
     token: Token
     user: str = ""
+    text: str = ""
 
 
 class TokenIdentity:
@@ -53,6 +56,7 @@ class TokenIdentity:
     access: returns the newest access configuration that this node has.
     signer: signs the tokens that are issued to web pages.
     removed: returns the names of the authorities that an operator has removed.
+    selections: returns the claims that operators have selected for documents.
     """
 
     def __init__(
@@ -63,11 +67,13 @@ class TokenIdentity:
         *,
         signer: TokenSigner,
         removed: Callable[[], Iterable[str]] = tuple,
+        selections: Callable[[], Iterable[ClaimSelection]] = tuple,
     ) -> None:
         self._verifier = verifier
         self._signer = signer
         self.access = access
         self._removed = removed
+        self._selections = selections
         self._clock_s = clock_s
         self.guests = GuestAdmission()
         """Admits no guests until the node replaces it, once it can read the deployed code."""
@@ -116,7 +122,7 @@ class TokenIdentity:
         """
         if not metadata and self.anyone_in(space, peer):
             return self._anyones_token(PAGE_TOKEN_S, (space,))
-        caller, (proven, _) = self.examine(peer, metadata)
+        caller, (proven, _, _) = self.examine(peer, metadata)
         caller.check(space)
         if caller.guests is not None:
             raise PermissionDenied("a guest cannot get another token: use the guest token itself", by="guests")
@@ -134,7 +140,7 @@ class TokenIdentity:
         The token is valid only while the caller's own token is, and the caller may act for the user.
         Raises Unauthenticated, PermissionDenied, InvalidName or InvalidRequest.
         """
-        caller, (proven, _) = self.examine(peer, [*metadata, (PRINCIPAL_METADATA, str(Principal.parse(user)))])
+        caller, (proven, _, _) = self.examine(peer, [*metadata, (PRINCIPAL_METADATA, str(Principal.parse(user)))])
         if not spaces or not 1 <= life_s <= PAGE_TOKEN_S:
             raise InvalidRequest("a token from a delegate must be restricted to `spaces`, and last between 1 s and 1 hour")
         for space in spaces:
@@ -182,6 +188,26 @@ class TokenIdentity:
             _refuse("signature", "the key that signed this token was replaced: get a new token")
         return self.caller_of(proof)
 
+    def claims_of(self, proof: VerifiedCredentials, principal: str) -> bytes:
+        """Return the payload of `identify` for a principal, from its token and the current selection. Raises ClusterError.
+
+        A token that stands in for a login is rejected, because its lack of groups would read as a complete list.
+        """
+        from cluster.foundation.security.claim_selection import select_email, select_groups  # not needed in a plain cluster
+
+        self.learn()
+        caller, token = self.revalidate(proof), proof.token
+        if caller.principal != principal or caller.delegate or self.is_anyone(principal):
+            raise PermissionDenied("identify requires the user's own token: delegates and anonymous callers have no claims")
+        claims = self._verifier.read_claims(proof.text.strip())
+        authority = self.access().authority(token.principal.authority)
+        if authority is not None and authority.issuer is not None and claims["iss"] != authority.issuer.url:
+            raise PermissionDenied(f"identify requires a token from {authority.issuer.url}: a page token has no claims")
+
+        selection = selection_of(self._selections(), token.principal.authority)
+        email, groups = select_email(claims, selection), select_groups(claims, selection)
+        return encode_claims(email, groups, token.issued_s * 1000, token.expires_s * 1000)
+
     def seconds_left(self, token: Token) -> float:
         """The remaining lifetime of a token."""
         return token.refused_from_s - self._clock_s()
@@ -216,7 +242,7 @@ class TokenIdentity:
         verified = self._verifier.verify(token.strip(), host_of(peer), self._clock_s())
         if is_guest(user) or (verified.principal.authority == GUEST_AUTHORITY and is_guest(str(verified.principal))):
             _refuse("authority", "only a guest token can prove the identity of a guest")
-        return VerifiedCredentials(verified, user)
+        return VerifiedCredentials(verified, user, token)
 
     def _guest_claims(self, token: str, peer: str) -> Token:
         from cluster.foundation.security.tokens import Token  # plain clusters do not load the cryptography libraries
@@ -257,7 +283,7 @@ class TokenIdentity:
 
         Raises Unauthenticated or PermissionDenied if the access configuration rejects the token or the delegation.
         """
-        proven, user = proof
+        proven, user, _ = proof
         authority = proven.principal.authority
         if authority == GUEST_AUTHORITY and is_guest(guest := str(proven.principal)):
             if guest in self._revoked:

@@ -12,7 +12,10 @@ from google.protobuf.message import DecodeError, Message
 
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.foundation.http2.server.call import Call, Method
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
+from cluster.router.auth.claims import write_claims
+from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.calls import caller_of, conversation, decoded, end, partner_of, single, while_proven
 from cluster.router.grpc.events import watch_response
 from cluster.router.grpc.idempotency import allow_for_retry, find_key
@@ -70,13 +73,25 @@ class DocumentService:
         for worker in self.workers:
             worker.leave()
 
+    def _operation(self, method: UnaryMethod, request: Any, principal: str, call: Call) -> Operation:
+        """Convert a request to an operation. Raises ClusterError."""
+        if method.request is not wire.SendRequest or request.channel != IDENTIFY_CHANNEL:
+            return method.operation(request, principal, self._limits, call)
+
+        identity, verified = self._identity, None
+        if isinstance(identity, TokenIdentity):
+            verified = partial(identity.claims_of, identity.examine(call.peer(), call.metadata)[1], principal)
+        identify = partial(write_claims, principal=principal, verified=verified, now_ms=self._entrance.clock_ms())
+        key, sent = find_key(request.idempotency_key, call), request.payload
+        return codec.write_operation(Kind.SEND, request.document, request.channel, sent, key, principal, self._limits, identify)
+
     async def _call(self, name: str, method: UnaryMethod, data: bytes, call: Call) -> None:
         """Run one operation."""
         operation = None
         try:
             caller = caller_of(self._identity, call)
             request = decoded(method.request, data)
-            operation = method.operation(request, caller.principal, self._limits, call)
+            operation = self._operation(method, request, caller.principal, call)
             caller.check(operation.space)
             call.answer(method.response(request, await self._run(operation, call.remaining_ms)).SerializeToString())
         except Exception as error:
@@ -91,7 +106,7 @@ class DocumentService:
             return True
         try:
             request: Any = method.request.FromString(data)
-            operation = method.operation(request, caller.principal, self._limits, call)
+            operation = self._operation(method, request, caller.principal, call)
             caller.check(operation.space)
         except (DecodeError, ClusterError):
             return False  # the regular handler reports the error

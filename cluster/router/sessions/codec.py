@@ -9,6 +9,7 @@ that only one place decides what a document accepts. A function that raises here
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -20,6 +21,7 @@ from cluster.documents.views.arguments import ARGUMENTS_BYTES_MAX
 from cluster.errors import InvalidRequest, TooLarge, Unauthenticated
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.guests import guest_of, is_guest
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Consistency, Kind, Operation
 from cluster.ids import KEY_BYTES_MAX, check_channel, check_key, check_space
 from cluster.router.auth.identity import key_of_call
@@ -33,6 +35,9 @@ from cluster.router.limits import (
 )
 from cluster.router.sessions.frames import Send
 from cluster.v1 import documents_pb2 as wire
+
+Identify = Callable[[bytes], bytes]
+"""Replaces a client's payload on IDENTIFY_CHANNEL with its claims. Without one, the channel is rejected."""
 
 ADOPTION_BYTES_MAX: Final = 256
 ASK_CHARACTERS_MAX: Final = 128
@@ -139,7 +144,9 @@ _decode_found: Final = msgspec.json.Decoder(IndexPage).decode
 _decode_counted: Final = msgspec.json.Decoder(AggregateResult).decode
 
 
-def session_operation(request: wire.Operation, kind: str, principal: str, session: bytes, payload_bytes_max: int) -> Operation:
+def session_operation(
+    request: wire.Operation, kind: str, principal: str, session: bytes, payload_bytes_max: int, identify: Identify | None = None
+) -> Operation:
     """Convert a create, send, add, answer, read or delete from a session frame. Raises RejectedError.
 
     kind: the member of the request's oneof that is set.
@@ -156,6 +163,8 @@ def session_operation(request: wire.Operation, kind: str, principal: str, sessio
         payload = send.payload
         if channel == ADOPT_CHANNEL:
             payload = adoption_payload(payload, principal)
+        elif channel == IDENTIFY_CHANNEL and identify is not None:
+            payload = identify(payload)
         else:
             check_channel(channel)
     elif kind == "create":
@@ -296,7 +305,14 @@ def refusal_payload(ask: str, reason: str) -> bytes:
 
 
 def write_operation(
-    kind: Kind, document: wire.Document, channel: str, payload: bytes, idempotency_key: bytes, principal: str, limits: Limits
+    kind: Kind,
+    document: wire.Document,
+    channel: str,
+    payload: bytes,
+    idempotency_key: bytes,
+    principal: str,
+    limits: Limits,
+    identify: Identify | None = None,
 ) -> Operation:
     """Build a unary create, send, delete or answer, without an ID. Raises RejectedError.
 
@@ -306,6 +322,8 @@ def write_operation(
     check_key(document.key)
     if kind is Kind.SEND and channel == ADOPT_CHANNEL:
         payload = adoption_payload(payload, principal)
+    elif channel == IDENTIFY_CHANNEL and identify is not None:
+        payload = identify(payload)
     elif kind is Kind.SEND:
         check_channel(channel)
     if len(payload) > limits.payload_bytes_max:

@@ -32,6 +32,7 @@ from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.identity import check_identity
 from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import Name
+from cluster.router.auth.claims import write_claims
 from cluster.router.auth.identity import Caller, scoped_session
 from cluster.router.auth.logins import LoginProvider
 from cluster.router.backend import Backend, Stream
@@ -127,6 +128,7 @@ class Session:
         self._clock_ms = clock_ms
         self._arrived: Callable[[], None]
         self._failed: Callable[[ClusterError], None]
+        self._proof: StreamToken | None
         self._identity = b""
         self._resumes = False
         """Whether the client reopens its watches under the same IDs after a reconnect, to this gateway or another."""
@@ -167,6 +169,7 @@ class Session:
             raise InvalidRequest("the first frame of a session must carry `open`")
         self._enter(first.open)
         self._arrived, self._failed = arrived, failed
+        self._proof = proof
         if self._stream is None:
             self._stream = self._backend.open(self._deliver, self._principal)
         else:
@@ -282,7 +285,7 @@ class Session:
                 else:
                     if limited:
                         self._caller.check(operation.document.space)
-                    submitted.append(session_operation(operation, kind, principal, identity, payload_max))
+                    submitted.append(session_operation(operation, kind, principal, identity, payload_max, self._identify))
                 open_operations.add(identifier)
             except ClusterError as error:
                 if identifier in self._watches:
@@ -298,6 +301,9 @@ class Session:
             self._stream.submit(submitted)
         for grant in grants:  # last, because the frame may open their watches
             self._grant(grant.id, grant.grant.credit_bytes)
+
+    def _identify(self, sent: bytes) -> bytes:
+        return write_claims(sent, self._principal, None if self._proof is None else self._proof.claims, self._clock_ms())
 
     def take_send(self, request: Send) -> bool:
         """Submit a single message. If it must be rejected, change nothing and return False; `take` reports the cause."""

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from cluster.foundation.access import NO_ACCESS, Access, Authority, Login
+from cluster.foundation.access import NO_ACCESS, Access, Authority, ClaimSelection, Login
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.shard.map.map import MapState
 from cluster.shard.map.nodes import Nodes, PlacementSettings, find
@@ -95,6 +95,7 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
     """Their names are never reused. See `shard/system/deletions.py`."""
     hosts: tuple[tuple[str, str], ...] = ()
     """Sorted pairs of a host name and the space that it serves. See `shard/system/hosts.py`."""
+    claims: tuple[ClaimSelection, ...] = ()
 
     @property
     def upgraded(self) -> bool:
@@ -146,7 +147,7 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
         """
         values = list(astuple(self))
         values[_SETTINGS] = tuple(each.encodable() for each in self.settings)
-        for unused in ((), (), 0, (), (), (), (), 0, (), (), (), NOTHING_HELD, 1, NO_ACCESS):
+        for unused in ((), (), (), 0, (), (), (), (), 0, (), (), (), NOTHING_HELD, 1, NO_ACCESS):
             if values[-1] != unused:
                 break
             values.pop()

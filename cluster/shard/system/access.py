@@ -28,6 +28,7 @@ from cluster.foundation.access import (
     Access,
     AccessChange,
     Authority,
+    ClaimSelection,
     CurrentSecrets,
     Grant,
     Invitation,
@@ -39,6 +40,7 @@ from cluster.foundation.access import (
     SigningKey,
     origin_of,
     represented,
+    selection_of,
 )
 from cluster.foundation.guests import GUEST_AUTHORITY
 from cluster.ids import Principal, check_space
@@ -55,8 +57,10 @@ LIMITS_PROTOCOL_VERSION = 3
 """The first peer protocol version that supports delegates, removed authorities, WebAssembly-only spaces, browser logins, size
 limits for open asks, and `Invite.cluster_ms`.
 """
-_NEWER_FIELDS = frozenset(("authority", "client_id", "reach", "cluster_ms"))
-"""Request fields that replicas older than 0.3 reject, even if they are empty."""
+CLAIMS_PROTOCOL_VERSION = 7
+"""The first peer protocol version that supports `ClaimSelection`."""
+_NEWER_FIELDS = frozenset(("authority", "client_id", "reach", "cluster_ms", "email_if", "groups_claim", "groups"))
+"""Request fields that replicas of older releases reject, even if they are empty."""
 AUTHORITIES_MAX = 100
 GRANTS_MAX = 1_000
 INVITATIONS_MAX = 100
@@ -69,6 +73,8 @@ KEY_BYTES_MAX = 2_048
 ISSUER_SPACES_MAX = 100
 REACHED_MAX = 16
 """The maximum number of origins in a page's Content Security Policy, which must fit into a header."""
+SELECTORS_MAX = 64
+"""The maximum number of claim names or group patterns per authority. About 50 group IDs fit into one message."""
 RESTRICTED_SPACES_MAX = 1_000
 REVOCATIONS_MAX = 10_000
 _ORIGIN = re.compile(r"(https?|wss?)://(\*\.)?[A-Za-z0-9.-]+(:[0-9]{1,5})?")
@@ -106,7 +112,7 @@ class AddAuthority(Struct, forbid_unknown_fields=True, frozen=True, tag_field="d
 
 
 class AddIssuer(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="add_issuer"):
-    """A request to add or update an authority whose tokens an external issuer signs. See `Issuer` and `Login`."""
+    """A request to add or update an authority with an external issuer. See `Issuer`, `Login` and `ClaimSelection`."""
 
     name: Name
     url: IssuerText
@@ -118,6 +124,9 @@ class AddIssuer(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do",
     reason: Reason = ""
     client_id: Annotated[str, Meta(max_length=ISSUER_CHARACTERS_MAX)] = ""
     reach: Annotated[tuple[Origin, ...], Meta(max_length=REACHED_MAX)] = ()
+    email_if: Annotated[tuple[IssuerText, ...], Meta(max_length=SELECTORS_MAX)] = ()
+    groups_claim: Annotated[str, Meta(max_length=ISSUER_CHARACTERS_MAX)] = ""
+    groups: Annotated[tuple[IssuerText, ...], Meta(max_length=SELECTORS_MAX)] = ()
 
 
 class AddAnonymous(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="add_anonymous"):
@@ -350,7 +359,7 @@ def change(request: AccessRequest, now: ClusterMetadata, by: str, now_ms: int) -
     access = decide(request, now.access, by, now_ms, RULES[now.semantics])
     after = now if access is now.access else replace(now, access=access)
     if isinstance(request, AddIssuer):
-        after = _with_login(request, after, by, now_ms)
+        after = _with_claims(request, _with_login(request, after, by, now_ms), by, now_ms)
     if after is now:
         return now
     delegates = isinstance(request, GrantRole) and request.role is Role.DELEGATE
@@ -374,6 +383,22 @@ def _with_login(request: AddIssuer, now: ClusterMetadata, by: str, now_ms: int) 
         access=noted(now.access, AccessChange(now_ms, by, what, request.reason)),
         logins=(*(each for each in now.logins if each is not known), *((wanted,) if wanted is not None else ())),
         protocol=max(now.protocol, LIMITS_PROTOCOL_VERSION),
+    )
+
+
+def _with_claims(request: AddIssuer, now: ClusterMetadata, by: str, now_ms: int) -> ClusterMetadata:
+    """Return the metadata with this issuer's selection of claims, or the same object if nothing changes."""
+    wanted = ClaimSelection(request.name, request.email_if, request.groups_claim, request.groups)
+    if wanted == selection_of(now.claims, request.name):
+        return now
+    email = f"the email if {', '.join(wanted.email_if)}" if wanted.email_if else "no email"
+    groups = f"the groups in {wanted.groups_claim} that match {', '.join(wanted.groups)}" if wanted.groups else "no groups"
+    what = f"authority {request.name}: documents learn {email}, and {groups}"
+    return replace(
+        now,
+        access=noted(now.access, AccessChange(now_ms, by, what, request.reason)),
+        claims=(*(each for each in now.claims if each.authority != request.name), wanted),
+        protocol=max(now.protocol, CLAIMS_PROTOCOL_VERSION),
     )
 
 
@@ -402,6 +427,7 @@ def _remove_authority(request: RemoveAuthority, now: ClusterMetadata, by: str, n
         access=noted(replace(access, authorities=others, grants=grants), noticed),
         removed_authorities=(*(each for each in now.removed_authorities if each.name != name), known),
         logins=tuple(each for each in now.logins if each.authority != name),
+        claims=tuple(each for each in now.claims if each.authority != name),
         protocol=max(now.protocol, LIMITS_PROTOCOL_VERSION),
     )
 

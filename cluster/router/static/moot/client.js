@@ -68,7 +68,7 @@ const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user"
  * written: messages from before a login that are still in the tab's storage.
  * begun: whether a gateway may have accepted an operation.
  * isOver: whether the client has stopped permanently. `error` does not imply this, because it also reports failed logins.
- * endsLogin: a callback that login.js sets.
+ * endsLogin: a callback that login.js sets. claims.js sets `renewed` and `identified`.
  */
 export class Client {
   constructor({ url = globalThis.location?.origin, principal, token, guest, warnUnsent = true, offline = false, traceparent, WebSocket }) {
@@ -508,6 +508,7 @@ export class Client {
     this.denied = false;
     this.reported.clear();
     if (this.principal !== principal) this.update({ principal });
+    this.renewed?.(expires);
     clearTimeout(this.renewal);
     if (expires) this.renewal = setTimeout(() => this.renew(), Math.min(Math.max(0.75 * (expires - time), RENEWAL_MIN_MS), RENEWAL_MAX_MS));
     clearTimeout(this.offline);

@@ -119,6 +119,9 @@ export class LiveDocument {
   /** Proves to the document that the user was this browser's guest. Resolves to false if there is nothing to prove. */
   adoptGuest = () => this.client.who("adoptGuest", this);
 
+  /** Sends the user's verified claims to the document. Only a plain cluster accepts `named` ones. */
+  identify = (named) => this.client.who("claim", [this, named]);
+
   /** Answers an ask that the document addressed to this principal. */
   answer = async (ask, value) => {
     return this.write({ answer: { ask: checkedName(ask), value: jsonOf(value) } });

@@ -13,6 +13,7 @@ import { redeemOnce, supersedes } from "./rotation.js";
 import { announce, borrow, endLogins, lend } from "./tabs.js";
 import { takeBack, Written } from "./written.js";
 
+export { claim } from "./claims.js";
 export { restore } from "./written.js";
 
 const LOGIN = "moot-login"; // in sessionStorage; client.js looks whether it is there
