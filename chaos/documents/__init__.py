@@ -14,6 +14,7 @@ parcel.py    exported and imported
 belfry.py    cron alarms in a time zone
 party.py     expires or deletes itself
 quiz.py      guests and their adoption
+helpdesk.py  a scoped index
 payee.py     a signed webhook
 journal.py   the commands that it ran, for runs with disasters
 rooms.py     hidden fields, rows and gates, for runs with two worlds

@@ -70,7 +70,7 @@ class Proposer:
     def purge_spaces(self, deleted: frozenset[str]) -> Job:
         """End the watches of deleted spaces, and purge their documents and accounts."""
         replica = self._replica
-        for name in [name for name in replica.fanout.documents if name[0] in deleted]:
+        for name in [name for name in replica.fanout.guarding if name[0] in deleted]:
             replica.fanout.end_document(DocumentId(*name), space_deleted(name[0]), self._turn)
         yield from self._await_applied()  # earlier entries may create documents, but later ones cannot
         after = b""

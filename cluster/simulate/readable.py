@@ -16,7 +16,7 @@ from cluster.documents import sent_values
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.calls import Requests
 from cluster.documents.runtime import HTTP_CHANNEL
-from cluster.documents.views.indexes import PAGE_SIZE_MAX, IndexQuery
+from cluster.documents.views.indexes import PAGE_SIZE_MAX, IndexQuery, Order
 from cluster.documents.views.terms import SearchFields
 from cluster.errors import PermissionDenied
 from cluster.foundation.session.failures import error_of
@@ -83,7 +83,7 @@ class Reader:
         for name, aggregate in program.aggregates.items():
             yield f"result of {name}", self._read(Kind.QUERY, DocumentId(space, ""), name)
             for order in aggregate.indexes.values():
-                yield f"rows of {order.name}", (rows := self._rows(space, order.name))
+                yield f"rows of {order.name}", (rows := self._index(space, order))
                 if order.search.names:
                     keys = [row["document"] for row in rows]
                     terms = {key: self._terms(DocumentId(space, key), aggregate.export, order.search) for key in keys}
@@ -94,10 +94,16 @@ class Reader:
     def _exists(self, document: DocumentId) -> bool:
         return self._node.document(document).alive
 
-    def _rows(self, space: str, index: str) -> list[Any]:
+    def _index(self, space: str, order: Order) -> list[Any]:
+        if order.scope is None:
+            return self._rows(space, order.name, {})
+        keys = sorted(each.key for each in self._node.documents if each.space == (order.scope.space or space))
+        return [row | {"scope": key} for key in keys for row in self._rows(space, order.name, {order.owners: key})]
+
+    def _rows(self, space: str, index: str, where: dict[str, str]) -> list[Any]:
         rows, after = [], ""
         while True:
-            question = sent_values.encode_arguments(IndexQuery(limit=PAGE_SIZE_MAX, after=after))
+            question = sent_values.encode_arguments(IndexQuery(where, limit=PAGE_SIZE_MAX, after=after))
             page = self._read(Kind.QUERY, DocumentId(space, ""), index, question) or {}
             rows += page.get("rows", [])
             if not (after := page.get("next", "")):

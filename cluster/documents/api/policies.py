@@ -119,6 +119,13 @@ def _overridden(cls: type, named: Policy, semantics: int, owner: type | None, ro
     return ResolvedPolicy(AllOf((named, *candidates)), problem)
 
 
+def viewer_policies(cls: type) -> dict[str, Policy]:
+    """Return the policies of a class that take (self, who), by name."""
+    members = {name: each for kind in reversed(cls.__mro__) for name, each in vars(kind).items()}
+    policies = {name: each for name, each in members.items() if inspect.isfunction(each) and is_policy(each)}
+    return {name: each for name, each in policies.items() if len(inspect.signature(each).parameters) == 2}
+
+
 def holder_of(cls: type, value: object) -> type | None:
     """Return the class, among `cls` and its bases, whose body defines a value."""
     return next((kind for kind in reversed(cls.__mro__) if any(each is value for each in vars(kind).values())), None)

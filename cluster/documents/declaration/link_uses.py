@@ -51,7 +51,8 @@ def link_uses(declaration: Declaration) -> LinkUses:
     access = watch | answer | handlers.all
     export_policies = reader.links(export.to for export in declaration.exports)
     exported = reader.all_links(export.function for export in declaration.exports) | export_policies
-    if not (access or exported):
+    permits = {name: gate | reader.links([policy]) for name, policy in declaration.viewer_policies.items()}
+    if not (access or exported or any(permits.values())):
         return NO_LINK_USES
     return LinkUses(
         gate=gate,
@@ -63,6 +64,7 @@ def link_uses(declaration: Declaration) -> LinkUses:
         exported=exported,
         export_policies=export_policies,
         counted=reader.all_links(export.function for export in declaration.counted),
+        permits=permits,
     )
 
 
@@ -81,7 +83,7 @@ def stale_decisions(declaration: Declaration) -> Iterator[tuple[object, str, str
 
 def access_exports(declaration: Declaration) -> dict[str, object]:
     """Return the functions of the exports that name the readers of an index's entries, by name."""
-    names = {each.export for each in declaration.aggregates.values() if any(order.people for order in each.indexes.values())}
+    names = {each.export for each in declaration.aggregates.values() if any(order.owners for order in each.indexes.values())}
     return {export.name: export.function for export in declaration.exports if export.name in names}
 
 

@@ -261,9 +261,14 @@ def _space_of(export: Any, cls: type[Document]) -> tuple[str, str]:
     """Return (space, error) for the documents that have this export. An empty space means the linking document's own."""
     if not inspect.isfunction(export) or not any(mark.kind == "export" for mark in marks_of(export)):
         return "", "the link's target is not an export"
-    source = class_of(export)
+    return space_defining(export, cls)
+
+
+def space_defining(function: Callable[..., Any], cls: type[Document]) -> tuple[str, str]:
+    """Return (space, error) for the documents that have this method. An empty space means that of `cls`."""
+    source = class_of(function)
     if source is None:
-        return "", f"{export.__qualname__} is not defined in a document class"
+        return "", f"{function.__qualname__} is not defined in a document class"
     if issubclass(cls, source):
         return "", ""
     space = source._moot_space

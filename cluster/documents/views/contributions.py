@@ -35,7 +35,7 @@ _INVERTED: Final = bytes(range(255, -1, -1))
 class Listing(Struct, frozen=True, array_like=True, gc=False):
     """One document in one index.
 
-    owners: the principals who find it, packed like terms. The empty name stands for everyone.
+    owners: the principals who find it, or the key of its scope, packed like terms. The empty name stands for everyone.
     place, place_json: its sort values and key, encoded for sorting and for a page.
     value: the JSON that its row shows, or empty if that is `Contribution.value`.
     terms: its packed words and tags.
@@ -83,7 +83,7 @@ class Outline(Struct, frozen=True, array_like=True):
     """What one version of an aggregate stores and reveals.
 
     outlets: its export, its audiences, and the IDs of its measures and indexes.
-    public_indexes: the IDs of the indexes without `of`.
+    public_indexes: the IDs of the indexes without `of` or `scope`.
     shapes: the exported type, followed by the types within it.
     """
 

@@ -165,7 +165,7 @@ class LeaderTasks:
         """Schedule the background work of a document that commands have changed, if this replica leads."""
         if self.alarms is not None:
             self.changed(live, Occasion.APPLIED, turn)
-            if not live.code_revision and live.id in self._replica.fanout.documents:
+            if not live.code_revision and self._replica.fanout.shows(live.id):
                 self._replica.cache.touch_watched([live.id])  # it may have been thawed after missing a deployment
 
     def step(self, now_ms: float, time_ms: int, turn: ReadyBuilder) -> None:

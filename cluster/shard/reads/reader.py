@@ -201,7 +201,7 @@ class Reader:
 
     def _start_code(self, live: LiveDocument, operation: Operation, unanswered: DeferredReads) -> None:
         """Get the scheduler's permission if reading a document runs author code. Raises _Deferred or Overloaded."""
-        if live.instance is None or not live.instance.reads_run_code:
+        if live.instance is None or not (live.instance.reads_run_code or operation.principal == SUBSCRIBER):
             return
         reads, unanswered.met_large = self._cache.reads, True
         if backoff_ms := reads.backoff_ms(live.id, operation.principal):

@@ -17,6 +17,7 @@ listings.py             page tokens for listings that span all shards
 aggregates.py           scatter-gather queries for aggregates and index pages
 live_queries.py         keeps watched aggregates and index pages up to date
 partial_results.py      long-polls all shards for their partial results of one live query
+permits.py              asks other documents who may query their rows of a scoped index
 feeds.py                feed tokens, and merging the changes that follow them
 control.py              queues admin requests that other nodes forward
 """

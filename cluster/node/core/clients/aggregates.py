@@ -12,17 +12,20 @@ from __future__ import annotations
 import math
 from collections import deque
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
 
 from cluster.documents.runtime import DeclaredAggregate, MergedResult
+from cluster.documents.views.indexes import Scope
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, Unavailable
 from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.ids import SYSTEM_SHARD
 from cluster.node.core.clients.feeds import MergedChanges, mark_of
 from cluster.node.core.clients.listings import check_may_list
+from cluster.node.core.clients.permits import Permit, Permits
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.context import CoreContext
 from cluster.shard.reads.changes import PUBLIC
@@ -32,8 +35,8 @@ from cluster.shard.refusals import failure_for_clients
 MERGED_BYTES = 64 * 1024
 """The bytes of partial results to merge per turn. Merging this much takes a few milliseconds."""
 
-Requester = tuple[int, int]
-"""A client's request, identified by its stream number and operation ID."""
+Requester = tuple[int, int, Permit | None]
+"""A client's request: its stream number, its operation ID, and its permit if the index is scoped."""
 
 
 class QueryKey(NamedTuple):
@@ -43,6 +46,7 @@ class QueryKey(NamedTuple):
     page: for an index, the requested page. For a feed, the token from which to resume.
     who: the principal that sent the query, if the index's results depend on the principal. Otherwise empty.
     public: whether a feed has only the documents that a public index shows.
+    scope: the document from which each request needs its own permit, if any.
     """
 
     space: str
@@ -50,6 +54,7 @@ class QueryKey(NamedTuple):
     page: bytes
     who: str
     public: bool = False
+    scope: Scope | None = None
 
 
 @dataclass(slots=True)
@@ -77,7 +82,8 @@ class _Round:
 class Aggregates:
     """A background task that runs the aggregate, index and feed queries of this node's clients across all shards."""
 
-    def __init__(self, context: CoreContext, streams: Streams) -> None:
+    def __init__(self, context: CoreContext, streams: Streams, permits: Permits) -> None:
+        self._permits = permits
         self._gates = context.gates
         self._node = context.node
         self._routing = context.routing
@@ -89,10 +95,12 @@ class Aggregates:
         streams.answer_here(Kind.QUERY, lambda number, query: self._asked.append((number, query)))
         self._asked: list[tuple[int, Operation]] = []
         """The queries received since the last tick, with their stream numbers."""
+        self._unpermitted: set[Permit] = set()
+        """The permits whose requests wait for the first decision."""
         self._waiting: dict[QueryKey, list[Requester]] = {}
         """The requests that are waiting for the next round of each query."""
         self._admitted_by: dict[QueryKey, bytes] = {}
-        """For each waiting query, the hash of the code whose gate admitted its first request."""
+        """For each waiting query, the hash of the code whose gate admitted its requests, or empty if they differ."""
         self._next: list[QueryKey] = []
         """The waiting queries that have no round in progress."""
         self._running: set[QueryKey] = set()
@@ -111,14 +119,9 @@ class Aggregates:
         queries, self._asked = self._asked, []
         for number, query in queries:
             try:
-                question = self.admitted(query)
+                self._admit(number, query, now_ms)
             except ClusterError as error:
-                self._answer([(number, query.id)], b"", failure_for_clients(error), now_ms)
-                continue
-            if question not in self._waiting and question not in self._running:
-                self._next.append(question)
-            self._waiting.setdefault(question, []).append((number, query.id))
-            self._admitted_by.setdefault(question, self._metadata.space(question.space).code_hash)
+                self._answer([(number, query.id, None)], b"", failure_for_clients(error), now_ms)
         merged_bytes = 0
         while self._arrived and merged_bytes < MERGED_BYTES:
             number, reply = self._arrived.popleft()
@@ -128,9 +131,42 @@ class Aggregates:
         for question in questions:
             self._begin(question, self._waiting.pop(question), now_ms)
 
+    def _admit(self, number: int, query: Operation, now_ms: float) -> None:
+        """Queue a request for the next round, or ask for its permit. Raises Overloaded, or an error from `admitted`."""
+        question = self.admitted(query)
+        code_hash = self._metadata.space(question.space).code_hash
+        if question.scope is None:
+            self._enqueue(question, code_hash, (number, query.id, None))
+        else:
+            listener = partial(self._on_decision, question, code_hash, number, query.id)
+            self._unpermitted.add(self._permits.request(question.space, question.scope, query.principal, listener, now_ms))
+
+    def _on_decision(
+        self, question: QueryKey, code_hash: bytes, number: int, query: int, permit: Permit, now_ms: float
+    ) -> None:
+        """Act on a permit's first decision. `_answer` applies the later ones."""
+        if permit not in self._unpermitted:
+            return
+        self._unpermitted.remove(permit)
+        if permit.failure is None:
+            self._enqueue(question, code_hash, (number, query, permit))
+        else:
+            self._answer([(number, query, permit)], b"", permit.failure, now_ms)
+
+    def _enqueue(self, question: QueryKey, code_hash: bytes, asker: Requester) -> None:
+        if question not in self._waiting and question not in self._running:
+            self._next.append(question)
+        self._waiting.setdefault(question, []).append(asker)
+        if self._admitted_by.setdefault(question, code_hash) != code_hash:
+            self._admitted_by[question] = b""
+
     def _answer(self, askers: list[Requester], payload: bytes, failure: Failure | None, now_ms: float) -> None:
-        for number, query in askers:
-            self._streams.answered(number, self._node, [], [Reply(query, payload=Relayed(payload), failure=failure)], now_ms)
+        for number, query, permit in askers:
+            reply = Reply(query, payload=Relayed(payload), failure=failure)
+            if permit is not None and permit.failure is not None:  # a slow round may have read rows after a revocation
+                reply = Reply(query, failure=permit.failure)
+            self._permits.release(permit)
+            self._streams.answered(number, self._node, [], [reply], now_ms)
 
     def admitted(self, query: Operation) -> QueryKey:
         """Authorize a query and return its identity.
@@ -143,8 +179,8 @@ class Aggregates:
         if not index:
             public = bool(query.page) and self._needs_public_feed(query, aggregate)
             return QueryKey(query.space, query.aggregate, query.page, "", public)
-        personal = aggregate.page(index, query.page).personal
-        return QueryKey(query.space, query.aggregate, query.page, query.principal if personal else "")
+        page = aggregate.page(index, query.page)
+        return QueryKey(query.space, query.aggregate, query.page, query.principal if page.personal else "", scope=page.scope)
 
     def _needs_public_feed(self, query: Operation, aggregate: DeclaredAggregate) -> bool:
         """Whether the caller may not have the full feed, which reveals every key. Raises PermissionDenied if it has neither."""
@@ -170,7 +206,7 @@ class Aggregates:
 
     def _begin(self, question: QueryKey, askers: list[Requester], now_ms: float) -> None:
         """Start a round by sending the query to the shards."""
-        space, name, page, who, public = question
+        space, name, page, who, public, _ = question
         admitted_by = self._admitted_by.pop(question)
         try:
             code_hash, aggregate, index = self.find(space, name)

@@ -17,6 +17,7 @@ import math
 from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from heapq import heappop, heappush
 from itertools import count, islice
 from typing import Any, Final
@@ -32,6 +33,7 @@ from cluster.foundation.session.operations import Delta, Failure, Kind, Operatio
 from cluster.node.core.clients.aggregates import Aggregates, QueryKey
 from cluster.node.core.clients.inflight import REMOTE_OPERATION_TIMEOUT_MS
 from cluster.node.core.clients.partial_results import PartialResults
+from cluster.node.core.clients.permits import Permit, Permits
 from cluster.node.core.clients.streams import WATCHES_PER_STREAM_MAX, Streams
 from cluster.node.core.context import CoreContext
 from cluster.shard.reads.fanout import CREDIT_DEFAULT_BYTES
@@ -68,6 +70,7 @@ class _Watcher:
     welcome: whether the query's result now includes every write that was acknowledged before the client subscribed.
     answered: whether the client has been notified that the watch is open.
     answer_by_ms: the deadline for that notification. If the deadline passes, the watch is rejected.
+    permit: its access to a scoped index. It receives nothing unless that is granted.
     """
 
     asker: Requester
@@ -80,6 +83,11 @@ class _Watcher:
     at: int = 0
     welcome: bool = False
     answered: bool = False
+    permit: Permit | None = None
+
+    @property
+    def is_permitted(self) -> bool:
+        return self.permit is None or self.permit.failure is None
 
 
 @dataclass(slots=True, eq=False)
@@ -140,13 +148,16 @@ class LiveQueries:
     close: closes a stream.
     """
 
-    def __init__(self, context: CoreContext, streams: Streams, aggregates: Aggregates, close: Callable[[int], None]) -> None:
+    def __init__(
+        self, context: CoreContext, streams: Streams, aggregates: Aggregates, permits: Permits, close: Callable[[int], None]
+    ) -> None:
         self._routing = context.routing
         self._metadata = context.metadata
         self._time = context.cluster_time
         self._gates = context.gates
         self._streams = streams
         self._aggregates = aggregates
+        self._permits = permits
         self._close = close
         self._lives: dict[QueryKey, _SharedQuery] = {}
         self._begun: Counter[str] = Counter()
@@ -300,8 +311,34 @@ class LiveQueries:
             self._leave(asker)
         self._watched[number][watch] = live
         live.watchers[asker] = watcher
+        if question.scope is None:
+            self._await_round(live, watcher)
+        else:
+            self._permits.release(None if before is None else before.permit)
+            self._request_permit(live, watcher, now_ms)
+
+    def _await_round(self, live: _SharedQuery, watcher: _Watcher) -> None:
+        watcher.welcome = False
         live.next.append(watcher)
         self._stirred[live] = None
+
+    def _request_permit(self, live: _SharedQuery, watcher: _Watcher, now_ms: float) -> None:
+        question, listener = live.question, partial(self._on_decision, live, watcher)
+        assert question.scope is not None, "only a scoped index needs permits"
+        try:
+            watcher.permit = self._permits.request(question.space, question.scope, watcher.principal, listener, now_ms)
+        except Overloaded as error:
+            self._refuse(watcher, failure_of(error))
+
+    def _on_decision(self, live: _SharedQuery, watcher: _Watcher, permit: Permit, now_ms: float) -> None:
+        """Start, resume or end a watch. One that is open stays paused for as long as its scope cannot decide."""
+        if permit.failure is None:
+            self._await_round(live, watcher)
+        elif permit.failure.retryable and watcher.answered:
+            self._permits.release(permit)
+            self._request_permit(live, watcher, now_ms)
+        else:
+            self._refuse(watcher, permit.failure)
 
     def _end(self, number: int, watch: int) -> None:
         """Remove a watch."""
@@ -315,7 +352,7 @@ class LiveQueries:
         live = self._watched[asker[0]][asker[1]]
         if live is None:
             return
-        del live.watchers[asker]
+        self._permits.release(live.watchers.pop(asker).permit)
         if not live.watchers:
             del self._lives[live.question], self._by_number[live.number]
             self._begun[live.first] -= 1
@@ -342,9 +379,11 @@ class LiveQueries:
         except ClusterError as error:
             self._fail(live, failure_for_clients(error), now_ms)
             return
-        if page is not None and page.personal and not live.question.who:
+        if page is not None and ((page.personal and not live.question.who) or page.scope != live.question.scope):
             self._divide(live, now_ms)
             return
+        if not any(watcher.is_permitted for watcher in live.watchers.values()):
+            return  # a stranger must not be able to time a search of the rows
         answer = aggregate.total() if page is None else page
         if not live.parts.fits(self._routing.map, code_hash):
             if code_hash != live.code_hash:  # the new gate may deny access, and results may have a different shape
@@ -370,7 +409,7 @@ class LiveQueries:
         self._wake(live, min(live.parts.deadline_ms, live.next_ms if shows else math.inf))
 
     def _divide(self, live: _SharedQuery, now_ms: float) -> None:
-        """Give each viewer its own query, because new code has made this index personal."""
+        """Subscribe each viewer again, because new code has made this index personal, or has changed its scope."""
         for watcher in list(live.watchers.values()):
             again = Operation(0, Kind.ARGUMENTS, live.question.space, "", watcher.principal)
             again.page, again.version = live.question.page, watcher.version
@@ -463,13 +502,13 @@ class LiveQueries:
             self._open(live, watcher)
 
     def _admits(self, live: _SharedQuery, aggregate: DeclaredAggregate, watcher: _Watcher) -> bool:
-        """Return whether the gate of the code that produced the result admits a viewer. If not, end the watch."""
+        """Return whether a viewer may see the result now. End the watch if the gate of the result's code denies it."""
         if watcher.code_hash != live.code_hash:
             if not self._gates.admits(aggregate.admits, live.question.space, watcher.principal):
                 self._refuse(watcher, failure_of(PermissionDenied("access denied by the aggregate's gate")))
                 return False
             watcher.code_hash = live.code_hash
-        return True
+        return watcher.is_permitted
 
     def _tell(self, live: _SharedQuery, watcher: _Watcher, at: int, view: bytes) -> None:
         """Send the full `view`, or the current patch if `view` is empty."""

@@ -119,7 +119,7 @@ class PartialResults:
             if shard.asked:
                 self._streams.withdraw(self._number, shard.asked)
                 del self._asked[shard.asked]
-            space, aggregate, page, who, _ = self._question
+            space, aggregate, page, who, *_ = self._question
             self._last_id += 1
             shard.asked, shard.ask_ms = self._last_id, math.inf
             self._asked[shard.asked] = shard

@@ -311,6 +311,11 @@ class Streams:
         for node in self._streams[number].nodes:
             self._inflight.take(node, number, operation)
 
+    def unwatch(self, number: int, identifier: int) -> None:
+        """End a watch of an internal stream, if it is open."""
+        if (watch := self._drop_watch(number, self._streams[number], identifier)) is not None:
+            self._end_everywhere(number, watch)
+
     def submit_to_node(self, number: int, node: NodeId, operation: Operation, now_ms: float) -> None:
         """Forward an admin request to another node, or fail it if that node is unreachable."""
         stream = self._streams.get(number)

@@ -193,7 +193,7 @@ class CompilationExchange:
         for shard in self._schedule.watched:
             replica = self._replicas[shard]
             if replica.leads and len(replica.fanout):
-                replica.cache.touch_watched(replica.fanout.documents)
+                replica.cache.touch_watched(replica.fanout.guarding)
                 self._schedule.ready[shard] = None
 
 

@@ -6,6 +6,7 @@ from cluster.node.core.clients.aggregates import Aggregates
 from cluster.node.core.clients.control import ControlCalls
 from cluster.node.core.clients.document_streams import DocumentStreams
 from cluster.node.core.clients.live_queries import LiveQueries
+from cluster.node.core.clients.permits import Permits
 from cluster.node.core.clients.routes import Routes
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.config import CoreConfig
@@ -25,8 +26,9 @@ class ClientSide:
         self.streams = Streams(context, self.routes)
         self.control = ControlCalls(context.turn)
         self.document_streams = DocumentStreams(context, traces, chains, self.streams, self.close_stream)
-        self.aggregates = Aggregates(context, self.streams)
-        self.live_queries = LiveQueries(context, self.streams, self.aggregates, self.close_stream)
+        self.permits = Permits(self.streams, self.close_stream)
+        self.aggregates = Aggregates(context, self.streams, self.permits)
+        self.live_queries = LiveQueries(context, self.streams, self.aggregates, self.permits, self.close_stream)
 
     def close_stream(self, stream: int) -> None:
         """Close a client stream and notify every node that may be serving one of its watches."""
