@@ -262,3 +262,20 @@ async def test_keys_committed_late_do_not_restore_a_withdrawn_key() -> None:
     keys.refresh(node.cluster.access.authorities[0], CONFIRMED_S)
     await keys._attempts["acme"].task
     assert node.cluster.access.authorities[0].issuer.keys == newest
+
+
+async def test_claims_are_selected_only_without_older_peers_and_then_exclude_them() -> None:
+    node, provider = Node(), auth0("https://127.0.0.1")
+    keys = json.dumps(provider.key_set).encode()
+    node.context.router_versions = lambda: {"r1": 6}
+    await add(node, provider, keys=keys)
+    with pytest.raises(InvalidRequest, match="upgrade r1"):
+        await add(node, provider, keys=keys, email_if=["email_verified"])
+    assert (node.current.claims, node.current.protocol < 7) == ((), True)
+
+    node.context.router_versions = dict
+    for changed in (True, False):
+        assert await add(node, provider, keys=keys, email_if=["email_verified"]) == {"changed": changed}
+    assert node.current.protocol == 7
+    await access.remove_authority(node.context, {"name": "acme", "reason": ""})
+    assert node.current.claims == ()

@@ -92,6 +92,24 @@ async def test_users_may_log_in_at_a_provider(node: ScriptedNode, tmp_path: Path
     assert request["ca"].split() == CERTIFICATE.split()
 
 
+async def test_an_operator_selects_claims(node: ScriptedNode, tmp_path: Path) -> None:
+    add = ("authority", "add", "acme", "--issuer", "https://login.example", "--audience", "chat")
+    for wrong in ((*add, "--groups", "*"), (*add, "--groups-claim", "roles"), (*add[:3], "--cluster", "--email-if", "hd")):
+        assert (await typed(node, tmp_path, *wrong)).code == Exit.USAGE, wrong
+
+    options = ("--email-if", "email_verified,hd", "--groups-claim", "roles", "--groups", "leads, desk-*")
+    selection = {"email_if": ["email_verified", "hd"], "groups_claim": "roles", "groups": ["leads", "desk-*"]}
+    acme = {"name": "acme", "issuer": "https://login.example"}
+    node.answers["AddAuthority"], node.answers["ListAccess"] = [{"changed": True}], [{"authorities": [acme]}]
+    assert "without claims" in (await typed(node, tmp_path, *add, *options)).err, "an older node ignores the selection"
+
+    node.answers["ListAccess"] = [{"authorities": [acme | selection]}]
+    assert (await typed(node, tmp_path, *add, *options)).code == Exit.DONE
+    assert selection.items() <= node.asked("AddAuthority")[-1].items()
+    assert "leads, desk-*" in (await typed(node, tmp_path, "access", "list")).out
+    assert selection.items() <= (await typed(node, tmp_path, "access", "list", "--json")).json["authorities"][0].items()
+
+
 async def test_a_script_can_take_the_token_from_stdout(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["CreateToken"] = [TOKEN]
     done = await typed(node, tmp_path, "token", "create", "alice@staff", "--ttl", "7d")

@@ -222,3 +222,22 @@ async def test_create_token_serves_delegates_and_is_audited(caplog):
             error = await caller.refusal("CreateToken", request, metadata=metadata, service=ADMIN)
             assert error.code().name == "PERMISSION_DENIED"
         assert caller.backend.admin_calls == []
+
+
+def test_a_delegate_has_no_claims_for_its_users() -> None:
+    node = Node()
+    for metadata in (shown("shop@acme", "ann@acme"), node.issue()):
+        with pytest.raises(PermissionDenied, match="own token"):
+            node.identity.claims_of(node.identity.examine(PEER, metadata)[1], "ann@acme")
+
+
+async def test_a_stream_cannot_borrow_claims_by_renewing_with_another_users_token() -> None:
+    stream = StreamToken(Node().identity, PEER, bearer(token_of("ann@acme")), lambda why: None)
+    try:
+        assert json.loads(stream.claims())["groups"] == []
+        with pytest.raises(Unauthenticated):
+            stream.renew(token_of("ben@acme"))
+        with pytest.raises(PermissionDenied):
+            stream.claims()
+    finally:
+        stream.close()
