@@ -18,6 +18,7 @@ from cluster import sync
 from cluster.client import connect
 from cluster.client.client import DOCUMENTS_SERVICE
 from cluster.client.connection import token_refresh
+from cluster.documents.deploy.bundle import from_source
 from cluster.errors import ClusterError, PermissionDenied
 from cluster.foundation.security.router_credential import RouterCredential
 from cluster.foundation.session.identity import new_identity
@@ -30,7 +31,7 @@ from tests.node.secure_cluster import client_of
 from tests.router.auth.guest_token import TOKEN
 from tests.router.javascript import NODE, STATIC
 
-SOURCE = b"""
+SOURCE = """
 from moot import Command, Document, Identity, Principal, field, on, read
 
 class Desk(Document, guests=True, on_missing="create"):
@@ -44,7 +45,7 @@ class Desk(Document, guests=True, on_missing="create"):
     def identified(self, ctx: Command, user: Identity) -> None:
         self.seen = user.email + ":" + ",".join(user.groups)
 """
-DESK = [{"path": "desk/__init__.py", "content": SOURCE}, {"path": "moot-edition", "content": b"0.7\n"}]
+DESK = from_source(SOURCE).pinned(7).encode()
 PROVIDER = auth0("https://127.0.0.1")  # never contacted, because the operator supplies its keys
 SELECTION = {"email_if": ["email_verified"], "groups_claim": "groups", "groups": ["leads", "desk-*"]}
 FORGED = {"email": "boss@example.org", "expires_ms": 2**42, "groups": ["leads"], "issued_ms": 1}
@@ -74,7 +75,7 @@ def secrets_of(node):
 async def a_desk(folder):
     async with a_cluster(folder, init="secure") as (node, join), client_of(node) as operator:
         await select(operator, **SELECTION)
-        await operator.admin("DeploySpace", space="desk", files=DESK)
+        await operator.admin("DeploySpace", space="desk", bundle=DESK)
         await operator.create("desk", "a")
         yield node, join, operator
 
@@ -212,7 +213,7 @@ async def test_the_javascript_client_restarts_its_watch_and_identifies_with_each
 
 async def test_a_caller_names_its_claims_in_a_plain_cluster(tmp_path):
     async with a_cluster(tmp_path) as (node, _), connect(f"127.0.0.1:{node.config.client_port}", principal="n1@node") as owner:
-        await owner.admin("DeploySpace", space="desk", files=DESK)
+        await owner.admin("DeploySpace", space="desk", bundle=DESK)
         await owner.create("desk", "a")
 
         def identify_synchronously():

@@ -22,5 +22,5 @@ export async function claim(client, [document, payload = {}, pin]) {
     throw error;
   }
   if (!document.current) document.leave(); // its denial may still be on the way
-  for (const each of client.used) each.follow(); // the new role may also open other documents and queries
+  for (const each of client.used) if (each === document || each.error?.reason === "PERMISSION_DENIED") each.follow();
 }
