@@ -198,7 +198,7 @@ class Client(BlockingClient[asynchronous.Client]):
         email, groups: the claims to use in a plain cluster, which has no tokens. A secure cluster rejects them.
 
         The client repeats the call with each new token, for the last 100 documents, until a document rejects it.
-        Raises ClusterError, for example PermissionDenied if the handler refuses, or TooLarge if the user has too many groups.
+        Raises ClusterError, for example TooLarge for too many groups. A refusal looks like a denial by the gate.
         """
         return self._wait(self._inner.identify(space, key, email=email, groups=groups))
 

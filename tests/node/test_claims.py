@@ -19,7 +19,7 @@ from cluster.client import connect
 from cluster.client.client import DOCUMENTS_SERVICE
 from cluster.client.connection import token_refresh
 from cluster.documents.deploy.bundle import from_source
-from cluster.errors import ClusterError, PermissionDenied
+from cluster.errors import ClusterError, UnknownDocument
 from cluster.foundation.security.router_credential import RouterCredential
 from cluster.foundation.session.identity import new_identity
 from cluster.tools.local.node_secrets import NodeSecrets
@@ -108,7 +108,7 @@ async def by_websocket(node, address, token, named):
         await socket.send(json.dumps({"open": {"session": session}, "metadata": {"authorization": f"Bearer {token}"}}))
         assert "opened" in json.loads(await socket.recv())
         message = {"document": {"space": "desk", "key": "a"}, "send": {"channel": "-identify", "payload": named}}
-        await socket.send(json.dumps({"operations": [{"id": 1, "sequence": 1, **message}]}))
+        await socket.send(json.dumps({"operations": [{"id": 1, **message}]}))
         (event,) = json.loads(await socket.recv())["events"]
         return event["reply"].get("error", {}).get("reason")
 
@@ -168,7 +168,8 @@ async def test_a_new_selection_applies_to_an_open_session(tmp_path):
         only_groups = {"groups_claim": "groups", "groups": ["pay*"]}
         for selection, expected in ((SELECTION, "ann@example.org:leads"), ({}, ":"), (only_groups, ":payroll")):
             await select(operator, **selection)
-            await asyncio.gather(*[ann.identify("desk", "a") for _ in range(8)])  # enough to be encoded as a run
+            first, again = [await ann.identify("desk", "a") for _ in range(2)]
+            assert first.position == again.position, "unchanged claims are not logged"
             assert await seen(ann) == expected
             assert (await operator.admin("ListAccess")).authorities[0].groups == selection.get("groups", [])
 
@@ -185,8 +186,9 @@ async def test_the_python_client_identifies_with_each_new_token(tmp_path, monkey
     tokens = [login("leads")]
     async with a_desk(tmp_path) as (node, _, _), client_of(node, lambda: tokens[-1]) as ann:
         desk = ann.document("desk", "a")
-        with pytest.raises(PermissionDenied):
+        with pytest.raises(UnknownDocument):
             await anext(desk.watch())
+        assert await reason_of(desk.send("knock")) == "UNKNOWN_DOCUMENT"  # leaves a gap in the sequence numbers
         await desk.identify()
         async with desk.watch() as watch, asyncio.timeout(15):
             assert (await anext(watch)).view["seen"] == "ann@example.org:leads"
@@ -208,7 +210,7 @@ async def test_the_javascript_client_restarts_its_watch_and_identifies_with_each
         command += [f"https://{operator.address}", "a", login("leads"), login("desk-a")]
         trust = {"NODE_EXTRA_CA_CERTS": str(tmp_path / "ca.pem")}
         output = await asyncio.to_thread(subprocess.check_output, command, env=trust, timeout=30)
-    assert json.loads(output) == ["PERMISSION_DENIED", "INVALID_REQUEST", "ann@example.org:leads", "ann@example.org:desk-a"]
+    assert json.loads(output) == ["UNKNOWN_DOCUMENT", "INVALID_REQUEST", "ann@example.org:leads", "ann@example.org:desk-a"]
 
 
 async def test_a_caller_names_its_claims_in_a_plain_cluster(tmp_path):

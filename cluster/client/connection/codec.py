@@ -53,6 +53,8 @@ def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
                 message.epoch, send.exact_epoch = operation.pin, bool(operation.pin_is_exact)
             message.sequence = operation.sequence
             message.acked_through = operation.acked_through
+        elif kind == _READ and operation.channel == IDENTIFY_CHANNEL:
+            message.send.channel, message.send.payload = operation.channel, operation.payload
         elif kind == _READ:
             if operation.channel == UPLOAD_CHANNEL:
                 message.read.upload = operation.payload
@@ -111,7 +113,7 @@ def _add_runs(request: wire.SessionRequest, operations: list[Operation]) -> bool
     starts: list[int] = []
     before: Operation | None = None
     for place, operation in enumerate(operations):
-        if operation.kind != _SEND or operation.pin or operation.channel == IDENTIFY_CHANNEL:
+        if operation.kind != _SEND or operation.pin:
             return False
         if before is None or not (
             operation.key == before.key

@@ -26,37 +26,27 @@ class IdentifiedDocuments:
     """The documents to which one user has most recently identified."""
 
     def __init__(self) -> None:
-        self._epochs: dict[DocumentId, int] = {}
-        """Each document's epoch, oldest call first. Repeats are pinned to it, so they never recreate a deleted document."""
+        self._documents: list[DocumentId] = []
         self._expires_ms = 0
 
-    def identify(self, submit: Submit, document: DocumentId, payload: bytes) -> asyncio.Future[Reply]:
-        """Send the message, and remember the document unless it rejects the message."""
-        reply = self._send(submit, document, payload, 0)
-        self._epochs[document] = self._epochs.pop(document, 0)
-        if len(self._epochs) > IDENTIFIED_MAX:
-            del self._epochs[next(iter(self._epochs))]
+    def identify(self, submit: Submit, document: DocumentId, payload: bytes = b"") -> asyncio.Future[Reply]:
+        """Send the message, and remember the document unless it rejects the message. Only a repeat has no payload."""
+        # The session treats it like a read: it has no sequence number, and is safe to retry.
+        reply = submit(Intent(0, Kind.READ.value, document.space, document.key, IDENTIFY_CHANNEL, payload))
+        reply.add_done_callback(partial(self._forget_if_rejected, document, is_repeat=not payload))
+        self._documents = [*(each for each in self._documents if each != document), document][-IDENTIFIED_MAX:]
         return reply
 
     def repeat(self, submit: Submit, expires_ms: int) -> None:
         """Identify again if the token that the gateway has just accepted, which has this expiry, is a new one."""
         before, self._expires_ms = self._expires_ms, expires_ms
         if before not in (0, expires_ms):
-            for document, epoch in self._epochs.items():
-                self._send(submit, document, b"{}", epoch)
+            for document in self._documents:
+                self.identify(submit, document)
 
-    def _send(self, submit: Submit, document: DocumentId, payload: bytes, pin: int) -> asyncio.Future[Reply]:
-        reply = submit(Intent(0, Kind.SEND.value, document.space, document.key, IDENTIFY_CHANNEL, payload, epoch=pin))
-        reply.add_done_callback(partial(self._record, document, pin))
-        return reply
-
-    def _record(self, document: DocumentId, pin: int, reply: asyncio.Future[Reply]) -> None:
-        if reply.cancelled() or document not in self._epochs:
-            return
-        failure = reply.result().failure
-        if failure is None:
-            self._epochs[document] = reply.result().epoch
-        elif not failure.retryable and failure.applied != Applied.UNKNOWN.value:
-            del self._epochs[document]
-            if pin:  # otherwise the caller gets the error
+    def _forget_if_rejected(self, document: DocumentId, reply: asyncio.Future[Reply], *, is_repeat: bool) -> None:
+        failure = None if reply.cancelled() else reply.result().failure
+        if failure is not None and not failure.retryable and failure.applied != Applied.UNKNOWN.value:
+            self._documents = [each for each in self._documents if each != document]
+            if is_repeat:
                 logger.warning("cannot identify to %s with the new token: %s", document, failure.message)

@@ -33,6 +33,7 @@ from cluster.errors import (
     TooLarge,
     Unavailable,
 )
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.client_events import Intent
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
@@ -324,7 +325,8 @@ def write_operation(pending: PendingOperation, acked_through: int) -> Operation:
 
 def out_of_time(pending: PendingOperation) -> Failure:
     """The failure to report for an intent that has timed out."""
-    if pending.intent.kind != Kind.READ and (pending.wire_id or pending.ambiguous):
+    has_identified = pending.intent.channel == IDENTIFY_CHANNEL and pending.attempts
+    if has_identified or (pending.intent.kind != Kind.READ and (pending.wire_id or pending.ambiguous)):
         return failure_of(OutcomeUnknown("the operation timed out; it may have been applied, or may still be applied"))
     said = None if pending.intent.kind == Kind.READ else pending.document.refusal
     return said or failure_of(Unavailable("the operation timed out; nothing was changed"))

@@ -164,7 +164,9 @@ def session_operation(
         if channel == ADOPT_CHANNEL:
             payload = adoption_payload(payload, principal)
         elif channel == IDENTIFY_CHANNEL and identify is not None:
-            payload = identify(payload)
+            if request.sequence:
+                raise InvalidRequest(f"a message on {IDENTIFY_CHANNEL} must have no `sequence`")
+            return Operation(request.id, _SEND, space, key, principal, channel, identify(payload), key_of_call(principal, b""))
         else:
             check_channel(channel)
     elif kind == "create":

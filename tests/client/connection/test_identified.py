@@ -12,13 +12,13 @@ ERRORS = {"denied": PermissionDenied, "busy": Unavailable, "lost": OutcomeUnknow
 
 
 async def repeats_after(keys):
-    """Identify to each key, reconnect with the same token, renew it, and return the keys and pins of the repeats."""
+    """Identify to each key, reconnect with the same token, renew it, and return the keys of the repeats."""
     documents, sent, loop = IdentifiedDocuments(), [], asyncio.get_running_loop()
 
     def submit(intent):
-        sent.append((intent.key, intent.epoch))
+        sent.append(intent.key)
         reply, error = loop.create_future(), ERRORS.get(intent.key)
-        loop.call_soon(reply.set_result, Reply(0, epoch=7, failure=error and failure_of(error("no"))))
+        loop.call_soon(reply.set_result, Reply(0, failure=error and failure_of(error("no"))))
         return reply
 
     for key in keys:
@@ -28,10 +28,10 @@ async def repeats_after(keys):
     return sent[len(keys) :]
 
 
-async def test_repeats_are_pinned_and_end_only_with_a_rejection():
-    assert await repeats_after(["a", *ERRORS]) == [("a", 7), ("busy", 0), ("lost", 0)]
+async def test_repeats_end_only_with_a_rejection():
+    assert await repeats_after(["a", *ERRORS]) == ["a", "busy", "lost"]
 
 
 async def test_only_the_latest_documents_are_remembered():
     keys = [str(number) for number in range(IDENTIFIED_MAX)]
-    assert [key for key, _ in await repeats_after([*keys, "0", "new"])] == [*keys[2:], "0", "new"]
+    assert await repeats_after([*keys, "0", "new"]) == [*keys[2:], "0", "new"]

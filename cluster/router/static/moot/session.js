@@ -656,8 +656,8 @@ export class Session {
     const room = this.limits.open_operations_max - UNWATCH_RESERVE;
     while (this.reads.length && this.inFlight.size < room) {
       const pending = this.reads.shift();
-      const { read, add } = pending.intent;
-      this.send(pending, { add, read: read && { ...read, at_least: pending.document.position } });
+      const { read, add, send } = pending.intent;
+      this.send(pending, send ? { send } : { add, read: read && { ...read, at_least: pending.document.position } });
     }
     const { ready } = this;
     this.ready = new Set();
