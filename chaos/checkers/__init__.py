@@ -20,6 +20,7 @@ Raft and apply:
     offloading.py            offloaded documents are in the archive, and get no commands
     replicas.py              replicas have identical checkpoints at the same position
     erasures.py              erased data leaves no trace
+    claims.py                only invited users join, and a token takes effect exactly once
     guests.py                guests are admitted only where allowed, and adopted exactly once
     webhooks.py              verified deliveries run once, and others never
     purges.py                purged documents leave no row, and their positions never repeat

@@ -13,6 +13,7 @@ leaky.py     a handler that reads what differs between nodes
 parcel.py    exported and imported
 belfry.py    cron alarms in a time zone
 party.py     expires or deletes itself
+team.py      invitations and verified claims
 quiz.py      guests and their adoption
 helpdesk.py  a scoped index
 payee.py     a signed webhook

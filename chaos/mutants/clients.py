@@ -10,10 +10,12 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import only, steady
 from chaos.plans import faults
 from chaos.runaways.cells import Cell
+from chaos.sim.claims import has_claims
 from chaos.sim.guests import has_guests
 from chaos.sim.scenario import PATIENT_MS, Scenario
 from chaos.sim.webhooks import has_webhooks
 from cluster.documents.execution.command_gate import CommandGate
+from cluster.documents.handlers import identities
 from cluster.documents.handlers.connections import DocumentConnections, connection_of
 from cluster.documents.http import webhooks
 from cluster.documents.runtime import CONNECT_CHANNEL
@@ -88,6 +90,11 @@ def departure_forgotten(patch: Patch) -> None:
 @mutant("a document relies on the gateway to reject the commands of guests", only(where=has_guests), checker="guests")
 def guest_commands_unchecked(patch: Patch) -> None:
     patch.set(CommandGate, "excludes_sender", lambda gate, invocation, trigger: False)
+
+
+@mutant("a repeated or older token takes effect again", only(where=has_claims), checker="claims")
+def accepted_claims_forgotten(patch: Patch) -> None:
+    patch.set(identities, "is_known", lambda root, who, payload, now_ms: False)
 
 
 @mutant("a redelivered webhook runs again", only(where=has_webhooks), checker="webhooks")

@@ -15,6 +15,8 @@ from cluster.documents.declaration import aggregates, class_reader
 from cluster.documents.deploy import privacy_check
 from cluster.documents.execution import failures, program
 from cluster.documents.execution.answers import AnswerRedactor
+from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.execution.triggers import Trigger
 from cluster.documents.handlers import events, refusals
 from cluster.documents.handlers.links import DocumentLinks
 from cluster.documents.state.journal import ADD, REPLACE
@@ -297,3 +299,9 @@ def typed_reads_share_a_response(patch: Patch) -> None:
         return vars(self).setdefault(f"read at {reply.index}", original(self, rpc, reply))
 
     original = patch.set(Translator, "response", response)
+
+
+@mutant("a stranger receives the refusal of an identify handler", case="field/gate/plain/identify/hidden write/live")
+def refusal_of_claims_returned(patch: Patch) -> None:
+    ungated = Trigger("", lambda: None, undone_by_refusal=True)
+    patch.set(DocumentInstance, "_identify", lambda instance, channel, run: instance.run_channel(channel, run, ungated))

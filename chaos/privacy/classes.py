@@ -14,6 +14,7 @@ from textwrap import dedent
 from typing import Final, NamedTuple
 
 from chaos.privacy.model import Content
+from cluster.documents.state import Refused
 from cluster.errors import PermissionDenied
 from cluster.simulate import Simulation
 
@@ -285,6 +286,14 @@ def _query(subject: Simulation) -> None:
             subject.find("Totals.searched", {"name": f"{row['value']['name']}*"}, by=VIEWER)
 
 
+def _identify(subject: Simulation) -> None:
+    """Present claims that the handler refuses with the secret, accepts, and already knows. Then read."""
+    for email in ("", VIEWER, VIEWER):
+        with contextlib.suppress(PermissionDenied, Refused):
+            subject.visitor(VIEWER).identify(email=email)
+    subject.visitor(VIEWER).view()
+
+
 def _view_of_a_chosen_viewer(kind: str) -> LeakPath:
     """Build a view whose `who` is not typed as `Principal`. The viewer passes the owner's name for it."""
     return LeakPath(
@@ -331,6 +340,13 @@ EXITS: Final = {
         lambda subject: subject.visitor(VIEWER).send("object"),
         "@on.message({allow})\ndef object(self, ctx: Command) -> None:\n    raise Declined(self.copied(), str(self.copied()))",
     ),
+    "identify": LeakPath(
+        "view",
+        _identify,
+        "@on.identify\ndef identified(self, ctx: Command, user: Identity) -> None:\n"
+        "    if not user.email:\n        raise Declined(self.copied(), str(self.copied()))",
+        before="from moot import Identity\n",
+    ),
     "http": LeakPath(
         "HTTP response",
         lambda subject: subject.visitor(VIEWER).http.get("/slot"),
@@ -361,6 +377,7 @@ EXITS: Final = {
         '    best = measure.top(3, by="rank")\n    listed = measure.index("name")\n    searched = measure.index(words="name")',
     ),
 }
+_SHOW_ONLY_FIELDS: Final = ("read", "history", "identify")
 
 
 class Shape(NamedTuple):
@@ -389,13 +406,13 @@ class Shape(NamedTuple):
             return False
         if PLACES[self.place].keyed and self.hides_its_table != (rule.level is Level.RECORD):
             return False
-        if rule.only_at_exit and (self.place == "window" or self.exit in ("read", "history")):
+        if rule.only_at_exit and (self.place == "window" or self.exit in _SHOW_ONLY_FIELDS):
             return False
         if self.exit == "presence" and rule.level is Level.RECORD:
             return False  # presence is not part of the state, so only its own field's policy guards it
         if (self.place, self.rule) == ("window", "private field") or (self.place, self.exit) == ("file", "export"):
             return False  # a private field has no window, and links carry no files
-        return not (self.hides_its_table and self.exit in ("read", "history"))
+        return not (self.hides_its_table and self.exit in _SHOW_ONLY_FIELDS)
 
     @property
     def in_python(self) -> bool:

@@ -69,6 +69,7 @@ Clients and operators:
     endings.py              lets documents expire and delete themselves
     final_phase.py          what those phases share
     uploading.py            clients that upload large files
+    claims.py               users who join a team with verified claims
     guests.py               guests who play and are adopted
     webhooks.py             a provider that redelivers webhooks
     transfers.py            exports a space, imports it into another and restores it

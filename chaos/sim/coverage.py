@@ -79,6 +79,7 @@ MARKS: dict[str, str] = {
     "elections": "a leader was elected",
     "feeds_told": "a feed delivered a document's change to a client",
     "erasures": "a document or its history was erased",
+    "users_identified": "users presented verified claims while nodes crashed",
     "guests_adopted": "guests were admitted, locked out and adopted while nodes crashed",
     "webhooks_redelivered": "webhooks were refused, accepted and redelivered while nodes crashed",
     "spaces_deleted": "erased keys were purged and reused, and then all spaces were deleted",
