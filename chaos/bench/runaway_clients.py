@@ -19,6 +19,7 @@ from cluster.client.client import DOCUMENTS_SERVICE
 from cluster.client.watch import Watch
 from cluster.documents.runtime import ADOPT_CHANNEL, HTTP_CHANNEL
 from cluster.errors import ClusterError
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Kind
 from cluster.tools.local.local_cluster import LocalNode
 from cluster.tools.local.ports import HOST
@@ -76,6 +77,8 @@ class LiveClients:
                 document, token = wire.Document(space=SPACE, key=key), msgspec.json.encode({"token": GUEST_TOKEN})
                 adoption = wire.SendRequest(document=document, channel=channel, payload=token)
                 await client.call(DOCUMENTS_SERVICE, "Send", adoption, wire.SendResponse)
+            case _ if channel == IDENTIFY_CHANNEL:
+                await client.identify(SPACE, key)
             case Kind.CONTROL:
                 await self._live.deploy_bundle(SPACE, self._upgraded())
             case Kind.CREATE:

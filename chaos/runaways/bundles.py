@@ -33,6 +33,7 @@ class Python:
     before: str = ""
     after: str = ""
     upgrade: str = ""
+    pin: int | None = None
 
 
 @dataclass(frozen=True)
@@ -42,6 +43,7 @@ class JavaScript:
     manifest: dict[str, Any] = field(default_factory=dict)
     functions: dict[str, str] = field(default_factory=dict)
     upgrade: dict[str, Any] = field(default_factory=dict)
+    pin: int | None = None
 
 
 class Unsupported(NamedTuple):
@@ -129,8 +131,8 @@ def bundle_of(code: Python | JavaScript, steps: int = ENDLESS, *, padded: bool =
     padded: whether the bug spends its steps on filling memory, which takes little real time.
     """
     if isinstance(code, Python):
-        return _python(code, steps, padded, version).encode()
-    return _javascript(code, steps, padded, version).encode()
+        return _python(code, steps, padded, version).pinned(code.pin).encode()
+    return _javascript(code, steps, padded, version).pinned(code.pin).encode()
 
 
 def _python(code: Python, steps: int, padded: bool, version: int) -> Bundle:

@@ -36,6 +36,7 @@ from cluster.documents.http import requests as http
 from cluster.documents.http.webhooks import delivery_payload, webhook_sender
 from cluster.documents.runtime import ADOPT_CHANNEL, HTTP_CHANNEL, WEBHOOK_PATH, Program, Settings
 from cluster.foundation.guests import guest_of
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.foundation.session.operations import CREDIT_BYTES_MAX, Delta, Kind, Operation, Reply
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.shard.apply import runner
@@ -243,6 +244,8 @@ class _Clients:
                 operation.payload = delivery_payload(sent, str(operation.id))
         elif channel == ADOPT_CHANNEL:
             operation.payload = msgspec.json.encode({"guest": guest_of(GUEST_TOKEN)})
+        elif channel == IDENTIFY_CHANNEL:
+            operation.payload = encode_claims("", [], issued_ms=0, expires_ms=2**47)
         elif kind is Kind.WATCH:
             operation.payload, self._watches[who, key] = b"", operation.id
         elif kind is Kind.UNWATCH:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from chaos.runaways.bundles import JavaScript, Python, Subject, Unsupported
+from cluster.documents.handlers.identities import IDENTIFY_SINCE
 
 _CONDITIONS: Final = Unsupported("policies are conditions, which cannot loop")
 _COUNT: Final = {"args": {"count": "int"}}
@@ -62,6 +63,19 @@ HANDLERS: Final = Subject(
             "route hook": _BURN,
         },
     ),
+)
+
+IDENTIFY: Final = Subject(
+    Python(
+        """
+        @on.identify
+        def identify(self, ctx: Command, user: Identity) -> None:
+            burn()
+        """,
+        before="from moot import Identity",
+        pin=IDENTIFY_SINCE,
+    ),
+    JavaScript({"identify": {}}, {"identify": _BURN}, pin=IDENTIFY_SINCE),
 )
 
 TURNING: Final = Subject(

@@ -17,6 +17,7 @@ from cluster.documents.handlers.links import KEYS_STEPS_MAX
 from cluster.documents.runtime import ADOPT_CHANNEL, HTTP_CHANNEL, WEBHOOK_PATH
 from cluster.documents.views.budget import ROW_STEPS_MAX
 from cluster.documents.views.exports import EXPORT_STEPS_MAX
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Kind
 
 
@@ -69,6 +70,7 @@ _COMMANDS: Final = {
     "http-writes": Trigger(subjects.HANDLERS, (_ADD, per_user(Kind.SEND, HTTP_CHANNEL, path="/run")), "on.http"),
     "webhooks": Trigger(subjects.HANDLERS, (_ADD, repeated(Kind.SEND, HTTP_CHANNEL, path=f"{WEBHOOK_PATH}run")), "on.webhook"),
     "adoptions": Trigger(subjects.HANDLERS, (_ADD, per_user(Kind.SEND, ADOPT_CHANNEL)), "on.adopt"),
+    "claims": Trigger(subjects.IDENTIFY, (_ADD, per_user(Kind.SEND, IDENTIFY_CHANNEL)), "on.identify"),
     "alarms": Trigger(subjects.ALARMS, (counted("after"),), "command:ALARM on.alarm"),
     "alarms-of-documents": Trigger(subjects.ALARMS, (per_document(Kind.SEND, "after", count=1),)),
     "repeating-alarms": Trigger(subjects.ALARMS, (counted("every"),)),

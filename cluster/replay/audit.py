@@ -26,6 +26,7 @@ from cluster.documents.state.patches.differences import diff
 from cluster.documents.state.values.scalars import FLIPPED
 from cluster.errors import InvalidRequest
 from cluster.foundation.decoding import UNDECODABLE
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.ids import Position, Principal
 from cluster.replay.altered_values import another
 from cluster.replay.file import epoch_at, position_of
@@ -198,6 +199,8 @@ def _other_payload(payload: str, channel: Channel) -> bytes:
     """Return a different payload with the same shape and types."""
     types = {parameter.name: parameter.type for parameter in channel.parameters}
     given: dict[str, Any] = msgspec.json.decode(payload)
+    if channel.name == IDENTIFY_CHANNEL:  # with other times, the claims might have expired
+        return msgspec.json.encode(given | {name: another(given[name]) for name in ("email", "groups")})
     return msgspec.json.encode({name: another(value, types[name]) for name, value in given.items()})
 
 

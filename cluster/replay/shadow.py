@@ -43,6 +43,7 @@ from cluster.documents.runtime import (
 from cluster.documents.state.blob_store import BLOBS_FIELD
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.foundation.guests import GUEST_DENIED
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal
 from cluster.replay.verify import STARTS_STATE, compare_outcome, concerns_memory, run_again
 from cluster.shard.apply.kinds import KINDS, Trait, copied_state, kinds_with
@@ -374,7 +375,7 @@ def _name_of(past: PastCommand) -> str:
     return _CALLED.get(past.channel, past.channel) if past.number is CommandKind.SEND else past.kind
 
 
-_CALLED = {HTTP_CHANNEL: "an HTTP request", ADDED_CHANNEL: "an addition"}
+_CALLED = {HTTP_CHANNEL: "an HTTP request", ADDED_CHANNEL: "an addition", IDENTIFY_CHANNEL: "an identification"}
 """Display names for built-in channels."""
 
 

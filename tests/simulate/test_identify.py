@@ -12,7 +12,8 @@ from cluster.documents.runtime import DELIVER_CHANNEL
 from cluster.errors import InvalidBundle, InvalidPayload, PermissionDenied, TooLarge, UnknownChannel, UnknownDocument
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.foundation.session.operations import Kind, Operation
-from cluster.ids import DocumentId
+from cluster.ids import DocumentId, Principal
+from cluster.replay.audit import audit
 from cluster.simulate.importing import load
 
 SOURCE = """from moot import Command, Document, Identity, OrderedSet, Principal, Refused, field, on, read
@@ -174,6 +175,16 @@ def test_the_record_of_claims_is_bounded_and_names_nobody(team, monkeypatch):
     team.advance(HOUR)
     team.visitor("user0@acme").identify()
     assert len(record()) == 1
+
+
+def test_an_audit_varies_the_claims_and_an_erasure_removes_them(team):
+    team.visitor(ANN).identify(email=EMAIL, groups=["leads"])
+    found = audit(team.node.history(team.document), Principal.parse(BOSS), live(team).index, None)
+    assert not found.hidden, "with another address, Ann would not have joined"
+
+    assert EMAIL in str(team.node.history(team.document))
+    team.node.operator(Kind.ERASE, team.document, BOSS, {"reason": "a request", "history": True})
+    assert EMAIL not in str(team.node.history(team.document))
 
 
 def test_neither_guests_nor_documents_have_claims(team):

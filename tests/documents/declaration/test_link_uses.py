@@ -21,6 +21,7 @@ from cluster.documents.runtime import (
     Settings,
 )
 from cluster.errors import InvalidBundle
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 
 SOURCE = """
 from dataclasses import dataclass
@@ -238,6 +239,13 @@ def test_no_operation_waits_for_a_link_with_stale_ok_but_exports_report_it() -> 
 def test_code_that_decides_on_access_cannot_read_a_link_with_stale_ok(members: str) -> None:
     with pytest.raises(InvalidBundle, match="decides on access and can read staff"):
         with_stale_staff(members)
+
+
+def test_an_identify_handler_decides_on_access() -> None:
+    members, imported = OPEN + handler("on.identify", more=", user: 'Identity'"), "from moot import Identity"
+    assert with_stale_staff(members, imported, option="False").of_request(IDENTIFY_CHANNEL, b"{}") == STAFF
+    with pytest.raises(InvalidBundle, match="decides on access and can read staff"):
+        with_stale_staff(members, imported)
 
 
 def test_only_an_index_without_readers_may_depend_on_a_link_with_stale_ok() -> None:

@@ -177,6 +177,7 @@ RECIPES = {
     "UnicodeDecodeError": ["'ascii'", "b'a'", "0", "1", TEXT],
     "UnicodeEncodeError": ["'ascii'", TEXT, "0", "1", TEXT],
     "isinstance|issubclass": ["int", "int"],
+    "Identity": [TEXT, "()", "None", "None"],
     "ord": ["'a'"],
     "acos|asin": ["0.5"],
     "namedtuple": ["'Made'", "'a b'"],
