@@ -267,7 +267,7 @@ def _given(cls: type[Chaos[Any]]) -> Iterator[Given]:
     entries: Sequence[object] = cls.given if isinstance(cls.given, tuple | list) else [cls.given]
     for entry in entries:
         match entry:
-            case (type() as document, str(key), {**arguments}) if issubclass(document, Document):
+            case (type() as document, str(key), Mapping() as arguments) if issubclass(document, Document):
                 check_key(key)
                 yield document, key, arguments
             case _:

@@ -33,13 +33,13 @@ class Pages:
                 await _log_in(tab)
             await _write(tab, text)
             if new_login:
-                await _leave(tab, "client.logout()")
+                await leave(tab, "client.logout()")
                 await _log_in(tab)
         except TimeoutError:
             raise AssertionError(f"the page is stuck: {await tab.run(STATE)}") from None
 
 
-async def _leave(tab: Tab, call: str) -> None:
+async def leave(tab: Tab, call: str) -> None:
     """Make a call that navigates, and wait until the application has loaded again."""
     with suppress(Refused):  # the navigation can overtake the response
         await tab.run(f"window.left = true; void {call}")
@@ -48,7 +48,7 @@ async def _leave(tab: Tab, call: str) -> None:
 
 async def _log_in(tab: Tab) -> None:
     await tab.until("client.status === 'login'")
-    await _leave(tab, "client.login()")
+    await leave(tab, "client.login()")
     await tab.until("client.status === 'connected' || Boolean(client.error)")
     assert await tab.run("client.principal") == "ann@acme", await tab.run(STATE)
     assert await tab.run("client.profile.groups.length") == 200, "the token must carry all groups"

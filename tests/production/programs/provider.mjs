@@ -1,4 +1,5 @@
-// An OpenID Connect provider with one user, Ann, who is in 200 groups and needs no password.
+// An OpenID Connect provider without passwords. It logs in the user that the cookie `user` names, by default Ann, who is in
+// 200 groups. Eve has Ann's address, unverified. TOKEN_SECONDS sets the lifetime of tokens.
 // Usage: node provider.mjs ISSUER CERTIFICATE KEY PAGE_ORIGIN...
 import { generateKeyPairSync, randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -6,8 +7,15 @@ import { createServer } from "node:https";
 import Provider from "oidc-provider";
 
 const [issuer, certificate, key, ...origins] = process.argv.slice(2);
-const [accountId, clientId] = ["ann", "notes"];
-const claims = { sub: accountId, groups: Array.from({ length: 200 }, () => randomUUID()) };
+const { hostname, port } = new URL(issuer);
+const clientId = "notes";
+const email = "ann@example.com";
+const accounts = {
+  ann: { sub: "ann", email, email_verified: true, groups: ["leads", ...Array.from({ length: 199 }, () => randomUUID())] },
+  eve: { sub: "eve", email, email_verified: false, groups: ["leads"] },
+};
+// Shorter than the test, so that connected clients must renew their tokens.
+const lifetime = Number(process.env.TOKEN_SECONDS ?? 60);
 
 const provider = new Provider(issuer, {
   clients: [
@@ -18,14 +26,14 @@ const provider = new Provider(issuer, {
       redirect_uris: origins.map((origin) => `${origin}/-/login`),
     },
   ],
-  claims: { openid: Object.keys(claims) },
-  findAccount: () => ({ accountId, claims: () => claims }),
+  claims: { openid: ["sub", "groups"], email: ["email", "email_verified"] },
+  conformIdTokenClaims: false,
+  findAccount: (_context, accountId) => ({ accountId, claims: () => accounts[accountId] }),
   clientBasedCORS: (_context, origin) => origins.includes(origin),
   issueRefreshToken: () => true,
   // Otherwise a new login in one tab would invalidate the refresh token of the other.
   expiresWithSession: () => false,
-  // Shorter than the test, so that connected clients must renew their tokens.
-  ttl: { IdToken: 60, AccessToken: 60 },
+  ttl: { IdToken: lifetime, AccessToken: lifetime },
   jwks: { keys: [generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" })] },
   cookies: { keys: [randomUUID()] },
   features: { devInteractions: { enabled: false } },
@@ -33,14 +41,15 @@ const provider = new Provider(issuer, {
 });
 
 async function logIn(request, response) {
+  const accountId = request.headers.cookie?.match(/\buser=(\w+)/)?.[1] ?? "ann";
   const grant = new provider.Grant({ accountId, clientId });
-  grant.addOIDCScope("openid");
+  grant.addOIDCScope("openid email");
   await provider.interactionFinished(request, response, { login: { accountId }, consent: { grantId: await grant.save() } });
 }
 
 /** Issues Ann's ID token to a program that has no browser. */
 async function issueToken(response) {
-  const token = new provider.IdToken(claims, { client: await provider.Client.find(clientId) });
+  const token = new provider.IdToken(accounts.ann, { client: await provider.Client.find(clientId) });
   token.scope = "openid";
   response.end(await token.issue({ use: "idtoken" }));
 }
@@ -50,4 +59,4 @@ createServer({ cert: readFileSync(certificate), key: readFileSync(key) }, (reque
   if (request.url.startsWith("/interaction/")) return logIn(request, response);
   if (request.url === "/id-token") return issueToken(response);
   return serveProtocol(request, response);
-}).listen(443, () => console.log("listening"));
+}).listen(port || 443, hostname === "localhost" ? "127.0.0.1" : undefined, () => console.log("listening"));

@@ -1,0 +1,130 @@
+"""Tests that the help desk of docs/authoring/organizations.md is safe to copy."""
+
+import sys
+from datetime import timedelta
+
+import pytest
+
+from cluster import Refused
+from cluster.errors import PermissionDenied
+from cluster.simulate import load
+from tests.simulate.guide_documents import GUIDE, files_of
+
+pytestmark = pytest.mark.slow
+
+ADMIN, ANN, CLEO = "admin@staff", "ann@acme", "cleo@acme"
+SETTINGS = {"authority": "acme", "lead_group": "leads"}
+MINUTE = timedelta(minutes=1)
+
+
+@pytest.fixture(scope="module")
+def desk(tmp_path_factory):
+    (file,) = files_of(GUIDE / "organizations.md", tmp_path_factory.mktemp("desk"))
+    return sys.modules[load(f"{file}:Organization").__module__]
+
+
+@pytest.fixture
+def org(desk):
+    org = desk.Organization.simulate(by=ADMIN, key="acme", **SETTINGS)
+    admit(org, ANN, agent=True)
+    admit(org, CLEO, agent=False)
+    return org
+
+
+@pytest.fixture
+def ticket(desk, org):
+    return org.beside(desk.Ticket, key=org.visitor(CLEO).report(text="printer"), by=None)
+
+
+def admit(org, who, agent):
+    org.visitor(ADMIN).invite(email=f"{who}.Example", agent=agent)
+    org.visitor(who).identify(email=f"{who}.example")
+
+
+def is_lead(org, who):
+    return "members" in org.visitor(who).view()
+
+
+def texts(ticket, who):
+    return [row["value"]["text"] for row in ticket.find("Agents.texts", {"org": "acme"}, by=who).rows]
+
+
+@pytest.mark.parametrize(
+    ("who", "email"),
+    [
+        pytest.param("kim@other", "kim@acme.example", id="another authority"),
+        pytest.param("eve@acme", "", id="unverified"),
+        pytest.param("eve@acme", "\N{KELVIN SIGN}im@acme.example", id="lookalike"),
+        pytest.param("eve@acme", "ann@acme.example", id="used"),
+        pytest.param("eve@acme", "eve@acme.example", id="withdrawn"),
+    ],
+)
+def test_an_invitation_admits_nobody_else(org, who, email):
+    for invited in ("kim@acme.example", "eve@acme.example", ""):
+        org.visitor(ADMIN).invite(email=invited)
+    org.visitor(ADMIN).uninvite(email="eve@acme.example")
+    with pytest.raises(PermissionDenied):
+        org.visitor(who).identify(email=email, groups=["leads"])
+
+
+def test_a_role_lasts_as_long_as_the_newest_token(org):
+    for _ in range(2):
+        org.visitor(ANN).identify(groups=["leads"], expires=org.now + 3 * MINUTE)
+        org.advance(2 * MINUTE)
+        assert is_lead(org, ANN)
+    org.advance(MINUTE)
+    assert not is_lead(org, ANN)
+
+
+def test_an_older_tab_cannot_restore_a_role(org):
+    org.visitor(ANN).identify(groups=["leads"])
+    org.advance(2 * MINUTE)
+    org.visitor(ANN).identify(groups=[], expires=org.now + MINUTE)
+    org.advance(MINUTE)
+    org.visitor(ANN).identify(groups=["leads"], issued=org.now - 2 * MINUTE)
+    assert not is_lead(org, ANN)
+
+
+def test_users_create_neither_organizations_nor_tickets(desk, org):
+    with pytest.raises(Refused):
+        org.beside(desk.Organization, key="other", by=ANN, **SETTINGS)
+    with pytest.raises(Refused):
+        org.beside(desk.Ticket, key="spam", by="acme@acme")
+    with pytest.raises(PermissionDenied):
+        org.visitor("eve@acme").report(text="spam")
+
+
+def test_only_its_own_agents_read_and_write_the_notes_of_a_ticket(desk, org, ticket):
+    other = org.beside(desk.Organization, key="other", by=ADMIN, **SETTINGS)
+    admit(other, CLEO, agent=True)
+    for private in (True, False):
+        other.visitor(CLEO).respond(ticket=ticket.document.key, text="forged", private=private)
+    org.visitor(ANN).respond(ticket=ticket.document.key, text="arson", private=True)
+
+    assert texts(ticket, ANN) == ["printer\narson\n"]
+    assert "arson" not in str(ticket.visitor(CLEO).view())
+    with pytest.raises(PermissionDenied):
+        texts(ticket, CLEO)
+    with pytest.raises(PermissionDenied):
+        ticket.visitor(CLEO).note(text="forged")
+
+
+def test_a_long_ticket_stays_in_the_index(org, ticket):
+    for private in (True, False):
+        org.visitor(ANN).respond(ticket=ticket.document.key, text="\x01" * 8_000, private=private)
+    ticket.visitor(CLEO).say(text="hello")
+    assert "hello" in texts(ticket, ANN)[0]
+
+
+def test_removing_an_agent_logs_no_command_in_a_ticket(org, ticket):
+    assert texts(ticket, ANN)
+    commands = ticket.history()["commands"]
+
+    org.visitor(ADMIN).remove(who=ANN)
+    org.advance(MINUTE)
+
+    with pytest.raises(PermissionDenied):
+        org.visitor(ANN).identify(email="ann@acme.example", groups=["leads"])
+    with pytest.raises(PermissionDenied):
+        texts(ticket, ANN)
+    assert ticket.history()["commands"] == commands
