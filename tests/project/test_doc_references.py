@@ -24,7 +24,8 @@ NOT_SOURCE = ("tests/documents/corpus/", name_of(Path(__file__)))
 MODULES = [name for name in NAMES if name.endswith(".py") and not name.startswith(NOT_SOURCE)]
 FOR_MAINTAINERS = ("CONTRIBUTING.md", "chaos/", "docs/architecture.md", "docs/decisions/", "docs/internals/", "tests/")
 EXCEPTIONS = {
-    *("CLOCK_BOOTTIME", "Date", "HashKV", "INCR"),  # names in other systems
+    *("CLOCK_BOOTTIME", "Date", "Enum", "HashKV", "INCR"),  # names in other systems
+    *("AddItem", "TooDearRefusal"),  # names in a typed gRPC service
     "ARGS",  # an argument of make
     *("HTTPStatus.OK", "NaN"),  # values that clients send
     *("box.py", "deploy/moot.secrets", "shop/profiles.py", "tests/game.py"),  # the user's files
