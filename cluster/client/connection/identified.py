@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster.errors import Applied
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL
-from cluster.foundation.session.client import Intent
+from cluster.foundation.session.client_events import Intent
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import DocumentId
 
