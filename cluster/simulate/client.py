@@ -25,7 +25,7 @@ _LIMITS: Final = Limits()
 
 
 def _unsupported(*_: object, **__: object) -> NoReturn:
-    raise InvalidRequest("in tests and in `moot dev`, ask.client cannot watch, query, receive asks or call the admin API")
+    raise InvalidRequest("in tests and in `moot dev`, ask.client cannot watch, query, identify, get asks or call the admin API")
 
 
 class _InProcessConnection:
@@ -33,6 +33,7 @@ class _InProcessConnection:
 
     address = ""
     watch = further_line = _unsupported
+    identified = property(_unsupported)
 
     def __init__(self, principal: str, execute: Execute) -> None:
         self._principal = principal

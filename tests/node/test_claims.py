@@ -30,6 +30,7 @@ from tests.node.routers import a_router
 from tests.node.secure_cluster import client_of
 from tests.router.auth.guest_token import TOKEN
 from tests.router.javascript import NODE, STATIC
+from tests.tools.devserver.serving import serving
 
 SOURCE = """
 from moot import Command, Document, Identity, Principal, field, on, read
@@ -103,7 +104,11 @@ async def send(client, payload, key=b""):
 
 async def by_websocket(node, address, token, named):
     trust = ssl.create_default_context(cadata=secrets_of(node).authority.certificate_pem.decode())
-    async with open_websocket(f"wss://{address}/-/session", ssl=trust, subprotocols=["moot.v1"], proxy=None) as socket:
+    return await identify_at(f"wss://{address}", token, named, trust)
+
+
+async def identify_at(origin, token, named, trust=None):
+    async with open_websocket(f"{origin}/-/session", ssl=trust, subprotocols=["moot.v1"], proxy=None) as socket:
         session = new_identity(int(time.time() * 1000), os.urandom(10)).hex()
         await socket.send(json.dumps({"open": {"session": session}, "metadata": {"authorization": f"Bearer {token}"}}))
         assert "opened" in json.loads(await socket.recv())
@@ -226,3 +231,11 @@ async def test_a_caller_names_its_claims_in_a_plain_cluster(tmp_path):
         assert await reason_of(owner.acting_as(token=TOKEN).identify("desk", "a")) == "PERMISSION_DENIED"
         assert await reason_of(owner.identify("desk", "a", groups="leads")) == "INVALID_REQUEST"
         assert await seen(owner) == "ann@example.org:a,b"
+
+
+async def test_a_page_names_its_claims_in_the_development_server(tmp_path):
+    (tmp_path / "desk.py").write_text(SOURCE)
+    (tmp_path / "pyproject.toml").write_text('[tool.moot]\nedition = "0.7"\n')
+    async with serving(tmp_path / "desk.py") as page:
+        assert (await page.post("/api/send", {"as": "n1@node", "key": "a", "kind": "create"})).status == 200
+        assert await identify_at(f"ws://127.0.0.1:{page.port}", "plain:ann@acme", {"groups": ["leads"]}) is None
