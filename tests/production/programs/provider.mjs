@@ -33,7 +33,8 @@ const provider = new Provider(issuer, {
   issueRefreshToken: () => true,
   // Otherwise a new login in one tab would invalidate the refresh token of the other.
   expiresWithSession: () => false,
-  ttl: { IdToken: lifetime, AccessToken: lifetime },
+  // Pages use the ID token, and must not wait for the `expires_in` of the access token.
+  ttl: { IdToken: lifetime, AccessToken: 3 * lifetime },
   jwks: { keys: [generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" })] },
   cookies: { keys: [randomUUID()] },
   features: { devInteractions: { enabled: false } },

@@ -355,7 +355,8 @@ async function exchange({ client_id, audience, token_endpoint, generation, refre
   const kind = audience === client_id ? "id_token" : "access_token"; // the only one that is for this client itself
   const token = answer[kind];
   if (!token) throw failure(`the identity provider returned no ${kind}`);
-  const life = 1000 * expires_in;
+  const { iat, exp } = claimsOf(token) ?? {}; // `expires_in` describes the access token, which may outlive the ID token
+  const life = 1000 * Math.min(expires_in, exp - iat || Infinity);
   const times = { renewAt: Date.now() + USED * life, endsAt: Date.now() + life };
   const tokens = { token, refresh: refresh_token, rotations: refresh_token === refresh ? rotations : rotations + 1 };
   const login = { client_id, audience, token_endpoint, generation, id, profile: claimsOf(id_token) ?? profile, ...tokens, ...times };
@@ -363,7 +364,7 @@ async function exchange({ client_id, audience, token_endpoint, generation, refre
   return login;
 }
 
-/** What an ID token says. Nothing checks it: it is only shown to the one whom it is about. */
+/** A token's claims. They are not verified, because they serve only for display and to schedule renewals. */
 function claimsOf(token) {
   try {
     const bytes = Uint8Array.from(atob(token.split(".")[1].replaceAll("-", "+").replaceAll("_", "/")), (each) => each.charCodeAt(0));
