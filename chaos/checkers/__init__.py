@@ -22,6 +22,7 @@ Raft and apply:
     erasures.py              erased data leaves no trace
     claims.py                only invited users join, and a token takes effect exactly once
     guests.py                guests are admitted only where allowed, and adopted exactly once
+    scopes.py                the rows of a scoped index reach only its current agents
     webhooks.py              verified deliveries run once, and others never
     purges.py                purged documents leave no row, and their positions never repeat
     local_time.py            cron alarms fire once per scheduled time when the clocks change

@@ -10,11 +10,13 @@ from msgspec.structs import replace
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import only
 from chaos.plans import faults
+from chaos.sim.scopes import has_scopes
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.state import record_redaction
 from cluster.documents.views.evaluator import Evaluator
 from cluster.foundation.session.operations import Consistency, Kind, Operation, Reply
 from cluster.ids import DocumentId, NodeId
+from cluster.node.core.clients.permits import Permits
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.subsystems.network import PeerNetwork
 from cluster.shard.model.document import LiveDocument
@@ -143,3 +145,8 @@ def weak_reads_cached(patch: Patch) -> None:
         return replace(first, id=reply.id) if operation.consistency == Consistency.AT_LEAST else reply
 
     original = patch.set(Reader, "_read", read)
+
+
+@mutant("a permit stays granted while its scope is unreachable", only(where=has_scopes, shards=3), checker="scopes")
+def permit_outlives_its_subscription(patch: Patch) -> None:
+    patch.set(Permits, "_suspend", lambda permits, permit, failure, now_ms: None)

@@ -82,6 +82,11 @@ def stale_document_stays_listed(patch: Patch) -> None:
     patch.set(Indexer, "amend", lambda indexer, batch, document, is_stale=None: None)
 
 
+@mutant("a scope decides with links that are not confirmed", case="linked scope/open query/cut off/in memory")
+def scope_trusts_the_copy(patch: Patch) -> None:
+    original = patch.set(Subscribers, "_decide", lambda *given: (original(*given)[0], 0))
+
+
 @mutant("an export is computed from links that are not confirmed", case="linked export/new link/healthy/evicted")
 def export_trusts_the_copy(patch: Patch) -> None:
     patch.set(Subscribers, "_doubt", lambda subscribers, live: (0, False))

@@ -71,6 +71,7 @@ Clients and operators:
     uploading.py            clients that upload large files
     claims.py               users who join a team with verified claims
     guests.py               guests who play and are adopted
+    scopes.py               a team that dismisses the agents who watch its scoped index
     webhooks.py             a provider that redelivers webhooks
     transfers.py            exports a space, imports it into another and restores it
     operator_client.py      operator requests with known expected responses

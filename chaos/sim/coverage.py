@@ -81,6 +81,7 @@ MARKS: dict[str, str] = {
     "erasures": "a document or its history was erased",
     "users_identified": "users presented verified claims while nodes crashed",
     "guests_adopted": "guests were admitted, locked out and adopted while nodes crashed",
+    "scopes_revoked": "agents lost access to a scoped index during crashes and partitions",
     "webhooks_redelivered": "webhooks were refused, accepted and redelivered while nodes crashed",
     "spaces_deleted": "erased keys were purged and reused, and then all spaces were deleted",
     "documents_expired": "documents expired and deleted themselves while nodes crashed",

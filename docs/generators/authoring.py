@@ -107,7 +107,7 @@ _RECEIVERS: Final[dict[str, str]] = {
     "Request": "request",
 }
 """The text in front of a member's name. For other classes it is the name of the class."""
-_DECORATED: Final = frozenset(("F", "P", "Any", "Callable[[F], F]", "Declared", "DeclaredIndex"))
+_DECORATED: Final = frozenset(("F", "P", "Any", "Callable[[F], F]", "Declared", "DeclaredIndex | DeclaredScope"))
 """The types of decorated functions and of measures. They are omitted because they are uninformative."""
 _SHORTER: Final = {
     "Callable[[Command, *Arguments], object]": "Callable",

@@ -37,6 +37,7 @@ class Driver:
         self.seen = Counter()
         self.code = draw_code(random)
         self.log("deploy", self.code)
+        site.create_teams(self.code)
         site.deploy(self.code)
         self.connect()
 
@@ -127,7 +128,7 @@ class Driver:
     def check_unseen(self):
         """Repeat each kind of comparison that has had nothing to compare yet."""
         for check, kinds in (
-            (self.check_everything, {"where", "start", "stop", "reverse", "text", "prefix", "labels"}),
+            (self.check_everything, {"where", "start", "stop", "reverse", "text", "prefix", "labels", "team"}),
             (self.check_paging, {"after"}),
             (self.check_race, {"race"}),
             (self.check_feeds, {"removal in the full feed", "removal in the public feed"}),
@@ -148,14 +149,16 @@ class Driver:
         if result.get("rows"):
             where = query.page["where"]
             self.seen.update(name for name in ("start", "stop", "reverse", "after") if query.page.get(name))
-            self.seen.update(name if name in ("text", "labels") else "where" for name in where)
+            self.seen.update(name if name in ("text", "labels", "team") else "where" for name in where)
             self.seen["prefix"] += where.get("text", "").endswith("*")
         return result
 
     def check_everything(self):
         """Compare the measures, all rows of one index, and a few random pages."""
         self.check_result(Query())
-        whole = replace(self.draw_query(), page={"where": {}, "reverse": False, "limit": len(KEYS)})
+        drawn = self.draw_query()
+        scope = {name: value for name, value in drawn.page["where"].items() if name == "team"}
+        whole = replace(drawn, page={"where": scope, "reverse": False, "limit": len(KEYS)})
         for query in [whole, *(self.draw_query() for _ in range(4))]:
             self.check_result(query)
 

@@ -13,13 +13,13 @@ from tests.queries.notes import INDEXES, VALUES
 SCHEMA = """
 CREATE TABLE notes (
     key TEXT PRIMARY KEY, rank INT, title TEXT, price INT, places INT, weight REAL, due INT,
-    labels TEXT, members TEXT, draft INT
+    labels TEXT, members TEXT, team TEXT, draft INT
 );
 CREATE VIRTUAL TABLE texts USING fts5(key UNINDEXED, text, tokenize = 'unicode61 remove_diacritics 2');
 """
 EXPORTS = """
 WITH exports AS (
-    SELECT key, rank + ? AS rank, title, price, places, weight, due, labels, members FROM notes WHERE ? OR NOT draft
+    SELECT key, rank + ? AS rank, title, price, places, weight, due, labels, members, team FROM notes WHERE ? OR NOT draft
 )
 """
 SCALARS = {
@@ -73,7 +73,8 @@ class Model:
         row = note | {name: json.dumps(note[name]) for name in ("labels", "members")}
         row |= {"key": key, "price": to_column("price", note["price"]), "places": len(note["price"].partition(".")[2])}
         execute(
-            "INSERT INTO notes VALUES (:key, :rank, :title, :price, :places, :weight, :due, :labels, :members, :draft)", row
+            "INSERT INTO notes VALUES (:key, :rank, :title, :price, :places, :weight, :due, :labels, :members, :team, :draft)",
+            row,
         )
         execute("INSERT INTO texts VALUES (:key, :text)", row)
 
@@ -103,7 +104,7 @@ class Model:
 
     def feed(self, code, *, public):
         """The values that a consumer holds once it has caught up, by key."""
-        listed = " OR ".join(_is_in(INDEXES[name]) for name in code.indexes if not INDEXES[name].personal)
+        listed = " OR ".join(_is_in(each) for each in map(INDEXES.get, code.indexes) if not (each.personal or each.scoped))
         return {row["document"]: row["value"] for row in self._rows(code, f"WHERE {listed}" if public else "")}
 
     def _measure(self, code, name):
@@ -139,6 +140,8 @@ def _conditions(query, after):
     yield (_is_in(index),)
     if index.personal:
         yield "? IN (SELECT value FROM json_each(members))", query.who
+    if index.scoped:
+        yield "team = ?", where.pop("team")
 
     if "text" in where:
         yield "key IN (SELECT key FROM texts WHERE texts MATCH ?)", where.pop("text")

@@ -8,6 +8,8 @@ from typing import NamedTuple
 USERS = ["alice@acme", "alice@acme2", "ben@acme"]
 LISTER = "lister@acme"
 """The only principal that the `listing` policy admits."""
+TEAMS = {"red": USERS[:2], "red2": USERS[1:], "é": USERS}
+"""The agents of each team."""
 KEYS = [f"note{number}" for number in range(16)]
 
 WORDS = ["t", "te", "tea", "Team", "steam", "café", "CAFE", "самовар", "Сам", "42"]
@@ -27,10 +29,12 @@ class Index(NamedTuple):
     by: tuple[str, ...]
     personal: bool = False
     searchable: bool = False
+    scoped: bool = False
 
     @property
     def source(self):
         options = ['of="members"'] * self.personal + ['words="text", tags="labels", disclose=True'] * self.searchable
+        options += ['scope="team", allow=Team.is_agent'] * self.scoped
         return f"measure.index({', '.join([*map(repr, self.by), *options])})"
 
 
@@ -40,6 +44,8 @@ INDEXES = {
     "my_titles": Index(("title", "weight"), personal=True),
     "my_keys": Index((), personal=True),
     "my_prices": Index(("price", "due"), personal=True, searchable=True),
+    "queue": Index(("rank",), searchable=True, scoped=True),
+    "team_dues": Index(("due", "title"), scoped=True),
     "catalog": Index(("weight",), searchable=True),
     "due_titles": Index(("title", "due"), searchable=True),
 }
@@ -57,10 +63,10 @@ MEASURES = {
     "ranks_per_due": 'measure.group("due", measure.sum("rank"))',
     "prices_per_rank": 'measure.group("rank", measure.sum("price"))',
 }
-PERMANENT = frozenset({"mine", "agenda", "notes"})
+PERMANENT = frozenset({"mine", "agenda", "queue", "notes"})
 """What every version declares. The public feed needs an index without `of`."""
 
-SOURCE = """# moot: edition = "0.6"
+SOURCE = """# moot: edition = "0.7"
 # Revision {code.revision}
 from decimal import Decimal
 
@@ -75,6 +81,19 @@ class Entry(Record):
     labels: list[str] = field.{labels}()
     text: str = field.private()
     members: list[Principal] = field.private()
+    team: str | None = field.private()
+
+class Team(Document, space="teams"):
+    gate = anyone
+    agents: list[Principal] = field.private()
+
+    @on.construct
+    def begin(self, ctx: Command, agents: list[Principal]) -> None:
+        self.agents = agents
+
+    @read.policy
+    def is_agent(self, who: Principal) -> bool:
+        return who in self.agents
 
 class Note(Document):
     gate = anyone
@@ -88,9 +107,9 @@ class Note(Document):
     @on.message
     def put(
         self, ctx: Command, rank: int, title: str, price: Decimal, weight: float, due: int | None,
-        labels: list[str], text: str, members: list[Principal], draft: bool,
+        labels: list[str], text: str, members: list[Principal], team: str | None, draft: bool,
     ) -> None:
-        self.saved, self.draft = Entry(rank, title, price, weight, due, labels, text, members), draft
+        self.saved, self.draft = Entry(rank, title, price, weight, due, labels, text, members, team), draft
 
     @on.delete
     def close(self, ctx: Command) -> bool:
@@ -101,7 +120,9 @@ class Note(Document):
         it = self.saved
         if it is None or (self.draft and not {code.exports_drafts}):
             return None
-        return Entry(it.rank + {code.bonus}, it.title, it.price, it.weight, it.due, list(it.labels), it.text, list(it.members))
+        return Entry(
+            it.rank + {code.bonus}, it.title, it.price, it.weight, it.due, list(it.labels), it.text, list(it.members), it.team
+        )
 
 class Notes(Aggregate, source=Note.entry):
     gate = anyone
@@ -173,6 +194,7 @@ def draw_note(random, key):
         "labels": random.choices([*LABELS, secret], k=random.randrange(5)),
         "text": random.choice([" ", ", ", "\n"]).join([*random.choices(WORDS, k=random.randrange(9)), secret]),
         "members": random.choices(USERS, k=random.randrange(6)),
+        "team": random.choice([*TEAMS, *TEAMS, None, "", "red\nred2"]),
         "draft": random.random() < 0.15,
     }
 
@@ -191,7 +213,10 @@ def draw_query(random, name):
     if index.searchable and random.random() < 0.3:
         where["labels"] = random.sample(LABELS, random.choice((1, 1, 2)))
 
+    if index.scoped:
+        where["team"] = random.choice(list(TEAMS))
+
     bounded = VALUES[index.by[fixed]] if fixed < len(index.by) else KEYS
     bounds = {bound: random.choice(bounded) for bound in ("start", "stop") if random.random() < 0.25}
     page = {"where": where, "reverse": random.random() < 0.5, "limit": random.choice((1, 2, 3, 5, 100)), **bounds}
-    return Query(name, random.choice(USERS), page)
+    return Query(name, random.choice(TEAMS[where["team"]] if index.scoped else USERS), page)

@@ -21,10 +21,16 @@ from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.archiving.store import Store
 from tests.node.core.world import SHORT_LOGS, SimulatedNode, World
 from tests.node.restore.restored import restored
+from tests.queries.notes import TEAMS
 
 SPACE = "notes"
 ARCHIVE = ArchiveConfig(every_ms=200, base_every_ms=2_000, cold_after_ms=1_500, cold_bytes_min=0)
 POLLS_MAX = 200
+
+
+def bundle_of(code, name):
+    whole = bundle.from_source(code.source)
+    return replace(whole, entry=f"{whole.entry.partition(':')[0]}:{name}").encode()
 
 
 class ArchivingNode(SimulatedNode):
@@ -89,8 +95,13 @@ class Site:
     def ask(self, query):
         return self.client.result(Kind.QUERY, "", query.name, query.page or b"", space=SPACE, principal=query.who)
 
+    def create_teams(self, code):
+        self.client.deploy("teams", bundle_of(code, "Team"))
+        for key, agents in TEAMS.items():
+            self.client.result(Kind.CREATE, key, "", {"agents": agents}, space="teams")
+
     def deploy(self, code):
-        self.client.deploy(SPACE, bundle.from_source(code.source).encode())
+        self.client.deploy(SPACE, bundle_of(code, "Note"))
         self._deployed_version = self.client.node.core.metadata.current.version
 
     def split(self):

@@ -125,6 +125,16 @@ _INDEX: Final = """class Lines(Aggregate, source=Subject.line):
     mine = measure.index("text", of="readers")
     searched = measure.index("text", of="readers", words="text")
 """
+_SCOPED_LINE: Final = """@read.export
+def line(self) -> Line:
+    return Line(self.secret, [], self.own_key)
+
+own_key: str = field.private("")
+"""
+_SCOPED_INDEX: Final = """class Lines(Aggregate, source=Subject.line):
+    gate = anyone
+    scoped = measure.index("text", scope="name", allow=Subject.is_staff)
+"""
 _READER: Final = """class Reader(Document, space="readers"):
     subject: str = field.private("")
     source = link(Subject.line, key=lambda self: self.subject)
@@ -192,6 +202,12 @@ GUARDS: Final = {
     "linked connect handler": Guard(_CHECKS + _CONNECT, ("new watch",)),
     "linked delete handler": Guard(_OPEN + _DELETE, ("deletion",)),
     "linked index": Guard(_OPEN + _LINE, ("query", "search"), beside=_INDEX),
+    "linked scope": Guard(
+        _OPEN + _SCOPED_LINE,
+        ("scoped query", "open query"),
+        store="self.secret, self.own_key = text, text.split()[-1]",
+        beside=_SCOPED_INDEX,
+    ),
     "linked export": Guard(
         _OPEN + _LINE.replace("export", "export(to=is_staff)"), ("new link", "open link"), beside=_READER + _KEEPS
     ),

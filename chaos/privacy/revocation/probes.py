@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import timedelta
 from functools import cache, partial
 from typing import Any, Final
 
@@ -18,7 +19,7 @@ from chaos.privacy.watcher import Watcher
 from cluster.documents import sent_values
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT, IndexQuery
-from cluster.foundation.session.operations import Kind
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.simulate import Simulation
 from cluster.simulate.http import Http
 
@@ -88,6 +89,33 @@ def _search(world: World, subject: Simulation, who: str) -> Attempt:
     return attempt
 
 
+def _scoped_query(world: World, subject: Simulation, who: str) -> Attempt:
+    page = {"where": {"name": subject.key}}
+    return lambda secret: _reveals(secret, _response(subject, who, Kind.QUERY, "Lines.scoped", page))
+
+
+class _PageWatcher(Watcher):
+    """A live query of the rows whose scope is the subject."""
+
+    def _operation(self, id: int, kind: Kind, payload: bytes) -> Operation:
+        page = msgspec.json.encode({"where": {"name": self._subject.key}})
+        return Operation(id, kind, self._subject.space, "", self.who, "Lines.scoped", page)
+
+
+def _open_query(world: World, subject: Simulation, who: str) -> Attempt:
+    """The live query must end or stop changing. A client whose query has ended asks again."""
+    watcher = _PageWatcher(subject, who, DENIALS)
+    _open(subject, watcher)
+
+    def attempt(secret: str) -> bool:
+        subject.advance(timedelta(seconds=1))  # updates are paced
+        if not watcher.is_open:
+            return _scoped_query(world, subject, who)(secret)
+        return _reveals(secret, msgspec.json.encode(watcher.view))
+
+    return attempt
+
+
 def _watch(world: World, subject: Simulation, who: str, *, resumed: bool = False) -> Attempt:
     """Every delta counts, because a later one could take the secret back."""
     watcher = Watcher(subject, who, DENIALS)
@@ -142,6 +170,8 @@ PROBES: Final = {
     "post": Probe(partial(_http, Kind.SEND)),
     "query": Probe(_query),
     "search": Probe(_search),
+    "scoped query": Probe(_scoped_query),
+    "open query": Probe(_open_query, ("restarted",), keeps_copy=True),
     "new link": Probe(_new_link),
     "open link": Probe(_through_reader, keeps_copy=True),
     "relayed read": Probe(_through_reader),

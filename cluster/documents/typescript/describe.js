@@ -8,7 +8,7 @@ const MEMBERS = {
   message: "messages", alarm: "alarms", answer: "answers", view: "views", personal: "views", event: "events", export: "exports",
   get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", record_upgrade: "record_upgrades", presence: "presence",
   link: "links", aggregate: "aggregates", construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
-  adopt: "adopt", identify: "identify",
+  adopt: "adopt", policy: "policies", identify: "identify",
 };
 const ONCE = new Set(["construct", "adopt", "identify", "connect", "disconnect", "delete"]);
 
@@ -90,6 +90,7 @@ export class Description {
       },
       answer: () => ({ value: value.spelt }),
       presence: () => ({ value: value.spelt, ...guarded("to", to, "sees") }),
+      policy: () => (part.admits?.anyone ? "True" : this.#condition(part.admits, part, ["self", this.document.state], ["who"])),
       link: () => this.#linked(part),
       aggregate: () => this.#aggregated(part),
       upgrade: () => ({ before: Object.keys(before) }),
@@ -120,9 +121,17 @@ export class Description {
   }
 
   #aggregated(part) {
-    const { source, gate, measures } = part;
+    const { source, gate } = part;
+    const measures = part.measures && Object.fromEntries(Object.entries(part.measures).map(([name, each]) => [name, this.#measure(each, part)]));
     if (source?.kind !== "export" || source.document !== this.document) this.#refuse(part, "an aggregate's source must be an export of the same document");
     return { source: this.#names.get(source)?.name, gate: gate?.anyone ? "anyone" : this.#condition(gate, part, ["who"]), measures };
+  }
+
+  #measure(measure, aggregate) {
+    if (measure?.allow === undefined) return measure;
+    if (measure.allow?.kind !== "policy") this.#refuse(aggregate, "an index's `allow` must be an exported policy() of a document");
+    const { space, name = "" } = this.#names.get(measure.allow) ?? {};
+    return { ...measure, allow: space ? `${space}.${name}` : name };
   }
 
   #describeTarget(space, name, message) {

@@ -504,11 +504,12 @@ export declare const measure: {
   /**
    * A paginated index of the documents, sorted by the given fields. `of` names a field that holds principals, and restricts each
    * caller to their own documents. `words` and `tags` name fields of strings that queries can search. Rows omit the
-   * `words` field, unless it is a sort field.
+   * `words` field, unless it is a sort field. Instead of `of`, `scope` names a field with another document's key. A query then
+   * names one key, and that document's gate and its policy `allow` must admit the caller.
    */
   index<const B extends string = never, const O extends string = never, const S extends string = never, const T extends string = never>(
     by: readonly B[],
-    options?: { of?: O; words?: S; tags?: T },
+    options?: { of?: O; words?: S; tags?: T; scope?: O; allow?: Part<"policy"> },
   ): Measure<"index", NoInfer<B | O | S | T>, NoInfer<Exclude<S, B>>>;
 };
 /** @hidden */
@@ -568,6 +569,8 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   }): ViewPart<A, R, W>;
   /** Declares an ephemeral event. `to` restricts which viewers receive it. */
   event<F extends Fields = Empty>(of: { fields?: F; to?: Policy<S> }): Event<F>;
+  /** Declares a named policy, for the `allow` of a scoped index. */
+  policy(admits: Policy<S>): Part<"policy">;
   /** Declares a value that other documents can link to. `to` restricts who may read it. */
   export<R, W>(of: { returns: Type<R, W>; to?: Policy<S>; run(doc: Reading<S>): NoInfer<R> }): Export<R, W>;
   /**
@@ -684,6 +687,8 @@ export declare function document<
 export declare function space(name: string): {
   /** Declares an export of that space, for `link` and `links`. */
   export<R, W>(name: string, returns: Type<R, W>): Export<R, W>;
+  /** Declares a policy of that space, for a scoped index. */
+  policy(name: string): Part<"policy">;
   /** Declares a message of that space, for `ctx.send`. */
   message<A extends Fields = Empty, R = never, W = R>(name: string, of?: { args?: A; returns?: Type<R, W> }): Message<A, R, W>;
 };

@@ -45,6 +45,7 @@ export function document(of) {
   made.delete = (...given) => (given.length > 1 ? deletes : mayDelete)(...given);
   made.link = (source, part) => maker("link", linkTo(source, part.key, false))(part);
   made.links = (source, part) => declare("link", { ...linkTo(source, part.keys, true), ...checked("links", part) });
+  made.policy = (admits) => declare("policy", { admits });
   made.aggregate = (source, part) => maker("aggregate", { source })(part);
   made.upgrade = (since, part) =>
     declare(part.record ? "record_upgrade" : "upgrade", { before: {}, since, returns: part.record, ...checked("upgrade", part) });

@@ -75,7 +75,7 @@ export function handler(module, others = {}) {
   const { state = {} } = Object.values(module).find((part) => part?.kind === "document") ?? {};
   const doc = documentOf(state), reader = readerOf(state);
   for (const [space, other] of Object.entries(others)) {
-    for (const [name, part] of Object.entries(other)) if (["message", "export"].includes(part?.kind)) elsewhere.set(part, { space, name });
+    for (const [name, part] of Object.entries(other)) if (["message", "export", "policy"].includes(part?.kind)) elsewhere.set(part, { space, name });
   }
   const ctx = contextOf(names);
 

@@ -35,7 +35,7 @@ export const OPTIONS = {
   upgrade: ["record", "before", "run"],
   aggregate: ["gate", "measures"],
   "measure.top": ["by", "lowest"],
-  "measure.index": ["of", "words", "tags"],
+  "measure.index": ["of", "words", "tags", "scope", "allow"],
   "space().message": ["args", "returns"],
   "ctx.after": ALARM,
   "ctx.every": ALARM,

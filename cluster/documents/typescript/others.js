@@ -7,7 +7,7 @@ import { declared, list, maybe, str } from "./values.js";
 /** Of one link. The host has the same limit, and follows nothing beyond it. */
 const KEYS_MAX = 256;
 
-/** Space and name of the messages and exports of other documents. handle.js adds those of imported files. */
+/** Space and name of the messages, exports and policies of other documents. handle.js adds those of imported files. */
 export const elsewhere = new Map();
 
 export function space(space) {
@@ -18,6 +18,7 @@ export function space(space) {
   };
   return {
     export: (name, returns) => named(name, { kind: "export", returns }),
+    policy: (name) => named(name, { kind: "policy" }),
     message: (name, of) => named(name, { args: {}, ...checked("space().message", of), kind: "message" }),
   };
 }

@@ -114,8 +114,8 @@ class DocumentClasses:
         self._make_functions()
         self._make_targets()
         self._make_links()
-        self._make_others()
         self._make_aggregates(filename, line_of)
+        self._make_others()
         if not self.findings:
             self.document = self._make_document()
 
@@ -444,7 +444,24 @@ class DocumentClasses:
                     conditions = {GATE: parse_condition(aggregate.gate, (), ())}  # evaluated without a document
                     lines = {GATE: line_of(("aggregates", name))}
                     gate = read.gate(policies_of(conditions, filename, lines, self._semantics)[GATE])
-                self.aggregates[name] = aggregate_class(name, aggregate, self._export(aggregate.source), gate, self._module)
+                self.aggregates[name] = aggregate_class(
+                    name, aggregate, self._export(aggregate.source), gate, self._module, self._scope_policy, self._semantics
+                )
+
+    def _scope_policy(self, named: str) -> Callable[..., bool]:
+        """Return a stub for the policy of a scoped index, which only identifies it."""
+
+        def policy(document: Document, who: object) -> bool:
+            raise TypeError("this policy can run only in the scope's document")
+
+        space, _, name = named.rpartition(".")
+        taken = [_SELF, Taken("who", _PLAIN)]
+        if space:
+            check_space(space)
+            self._add_elsewhere(space, name, read.policy(policy), taken, bool)
+        else:
+            self._declare(policy, f"{self._manifest.document}.{name}", taken, bool)
+        return policy
 
     def _add_write(
         self,

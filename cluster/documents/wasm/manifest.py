@@ -220,13 +220,18 @@ class Group(_OfField, frozen=True):
 
 
 class Index(Measure, frozen=True):
-    """An aggregate measure that lists all documents, ordered by the given fields."""
+    """An aggregate measure that lists all documents, ordered by the given fields.
+
+    allow: the policy of a scoped index, as `space.name` if it belongs to another class.
+    """
 
     by: tuple[str, ...] = ()
     of: str = ""
     words: str = ""
     tags: str = ""
     disclose: bool = False
+    scope: str | UnsetType = UNSET
+    allow: str | UnsetType = UNSET
 
 
 class Aggregate(Struct, frozen=True, forbid_unknown_fields=True):

@@ -1,0 +1,39 @@
+"""Tests scoped indexes that TypeScript declares or decides on."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from chaos.documents import helpdesk
+from cluster.documents.deploy.bundle import from_path
+from cluster.documents.deploy.edition_choice import choose
+from cluster.errors import InvalidBundle, PermissionDenied
+from cluster.simulate.importing import load, local_loader
+from tests.documents.typescript.project import needs_node, project, with_packages
+
+pytestmark = needs_node
+
+DESK = """import * as m from "moot-client/document";
+export const desk = m.document({ gate: m.anyone, state: {} });
+export const isBob = desk.policy((doc, who) => who === "bob@acme");
+export const line = desk.export({ returns: m.record("Line", { team: m.str }), run: () => ({ team: "acme" }) });
+const own = m.measure.index([], { scope: "team", allow: isBob });
+const python = m.measure.index([], { scope: "team", allow: m.space("teams").policy("is_agent") });
+export const Lines = desk.aggregate(line, { gate: m.anyone, measures: { own, python } });
+"""
+
+
+def test_a_policy_in_either_language_decides(tmp_path):
+    folder = project(with_packages(tmp_path), "desk", DESK)
+    (folder / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "desk.ts", "edition": "0.7"}}))
+    desk = load(folder).simulate(key="acme")
+    desk.beside(helpdesk.Team, key="acme").visitor("ann@acme").appoint(agents=["ann@acme"])
+
+    for index, agent, stranger in (("Lines.own", "bob@acme", "ann@acme"), ("Lines.python", "ann@acme", "bob@acme")):
+        assert len(desk.find(index, {"team": "acme"}, by=agent).rows) == 1
+        with pytest.raises(PermissionDenied):
+            desk.find(index, {"team": "acme"}, by=stranger)
+    with pytest.raises(InvalidBundle, match=r"pin to edition 0\.7"):
+        choose(from_path(folder).pinned(6), local_loader(folder))
