@@ -84,7 +84,8 @@ def stale_document_stays_listed(patch: Patch) -> None:
 
 @mutant("a scope decides with links that are not confirmed", case="linked scope/open query/cut off/in memory")
 def scope_trusts_the_copy(patch: Patch) -> None:
-    original = patch.set(Subscribers, "_decide", lambda *given: (original(*given)[0], 0))
+    decide = Subscribers._decide
+    patch.set(Subscribers, "_decide", lambda *given: (decide(*given)[0], 0))
 
 
 @mutant("an export is computed from links that are not confirmed", case="linked export/new link/healthy/evicted")

@@ -180,6 +180,14 @@ def test_a_deployment_that_adds_a_scope_checks_open_queries():
     assert (desk.shown(ann), desk.shown(eve)) == (([1], None), ([0], "PERMISSION_DENIED"))
 
 
+def test_a_policy_is_scheduled_and_charged_to_its_caller(monkeypatch):
+    desk, charged = Desk(), []
+    reads = type(desk.leader.core.replicas[desk.world.shard_of("acme", "teams")].cache.reads)
+    monkeypatch.setattr(reads, "stop", lambda reads, document, principal="", what="": charged.append((document, principal)))
+    desk.ask(EVE)
+    assert (("teams", "acme"), EVE) in charged
+
+
 def test_one_principal_cannot_take_all_permits(monkeypatch):
     monkeypatch.setattr(permits, "PERMITS_OF_ONE_MAX", 1)
     desk = Desk()
