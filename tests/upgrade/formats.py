@@ -162,6 +162,7 @@ _SINCE_7: Mapping[str, str] = {
         ("ClusterMetadata.claims", "AddIssuer.email_if", "AddIssuer.groups_claim", "AddIssuer.groups"),
         "0.7.0: left out until an operator selects claims; after that, older releases are refused",
     ),
+    "SubscribeOrder.caller": "0.7.0: only for scoped indexes; older releases reject it, so the query fails closed",
     "ShardMetadata.replay_point": "0.7.0: older releases replay the whole log, and drop it when they truncate the log",
     "ShardMetadata.log_outline": "0.7.0: likewise",
     "FilesQuery.building": "0.7.0: older releases ignore it, and respond as replicas that have no index to build",

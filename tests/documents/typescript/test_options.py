@@ -60,8 +60,8 @@ type Declared = Of<Methods, ""> & Of<typeof m, ""> & Of<typeof m.measure, "measu
 
 type Listed<K> = K extends keyof typeof OPTIONS ? (typeof OPTIONS)[K][number] : never;
 type Differing<K extends keyof Declared> = Exclude<Declared[K], Listed<K>> | Exclude<Listed<K>, Declared[K]>;
-/** `measure.group` takes a measure, not options. */
-type Names = Exclude<keyof Declared, "measure.group">;
+/** `measure.group` takes a measure, and `policy` a policy, not options. */
+type Names = Exclude<keyof Declared, "measure.group" | "policy">;
 declare const differing: { [K in Names]: `${K}: ${Differing<K> & string}` }[Names] | Exclude<keyof typeof OPTIONS, Names>;
 export const none: never = differing;
 """

@@ -15,23 +15,35 @@ from tests.documents.typescript.project import needs_node, project, with_package
 
 pytestmark = needs_node
 
+TEAM = """import * as m from "moot-client/document";
+export const team = m.document({ space: "teams", gate: m.anyone, state: {} });
+export const is_agent = team.policy(m.anyone);
+"""
+"""Only the name of an imported policy counts: the code that is deployed to its space decides."""
 DESK = """import * as m from "moot-client/document";
+import { is_agent } from "./team.ts";
 export const desk = m.document({ gate: m.anyone, state: {} });
 export const isBob = desk.policy((doc, who) => who === "bob@acme");
 export const line = desk.export({ returns: m.record("Line", { team: m.str }), run: () => ({ team: "acme" }) });
 const own = m.measure.index([], { scope: "team", allow: isBob });
 const python = m.measure.index([], { scope: "team", allow: m.space("teams").policy("is_agent") });
-export const Lines = desk.aggregate(line, { gate: m.anyone, measures: { own, python } });
+const imported = m.measure.index([], { scope: "team", allow: is_agent });
+export const Lines = desk.aggregate(line, { gate: m.anyone, measures: { own, python, imported } });
 """
 
 
 def test_a_policy_in_either_language_decides(tmp_path):
     folder = project(with_packages(tmp_path), "desk", DESK)
+    (folder / "team.ts").write_text(TEAM)
     (folder / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "desk.ts", "edition": "0.7"}}))
     desk = load(folder).simulate(key="acme")
     desk.beside(helpdesk.Team, key="acme").visitor("ann@acme").appoint(agents=["ann@acme"])
 
-    for index, agent, stranger in (("Lines.own", "bob@acme", "ann@acme"), ("Lines.python", "ann@acme", "bob@acme")):
+    for index, agent, stranger in (
+        ("Lines.own", "bob@acme", "ann@acme"),
+        ("Lines.python", "ann@acme", "bob@acme"),
+        ("Lines.imported", "ann@acme", "bob@acme"),
+    ):
         assert len(desk.find(index, {"team": "acme"}, by=agent).rows) == 1
         with pytest.raises(PermissionDenied):
             desk.find(index, {"team": "acme"}, by=stranger)
