@@ -17,6 +17,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.node.core.clients import permits
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.model.link_freshness import GRACE_MS
+from cluster.shard.reads.subscribers import Subscribers
 from cluster.shard.reads.totals import Totals
 from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.world import World
@@ -132,6 +133,15 @@ def test_callers_share_a_live_query_but_not_their_access():
     desk.appoint(BOB)
     desk.put(1)
     assert [desk.shown(each) for each in (ann, bob, eve.id)] == [([0], "PERMISSION_DENIED"), ([1], None), ([], None)]
+
+
+def test_an_undecided_caller_misses_the_updates_of_a_shared_query(monkeypatch):
+    desk = Desk()
+    ann, bob = desk.watch(ANN), desk.watch(BOB)
+    monkeypatch.setattr(Subscribers, "_decide", lambda subscribers, live, order, who: (True, int(order.caller == ANN)))
+    desk.appoint(BOB, ANN)
+    desk.put(1)
+    assert (desk.shown(ann), desk.shown(bob)) == (([0], None), ([1], None))
 
 
 def test_a_stranger_causes_no_search():
