@@ -110,7 +110,7 @@ class Scopes:
         self._write(Kind.SEND, TEAM, "appoint", agents=[each.principal for each in agents])
         gateway = self._source.choice(world.running()).name
         for agent in agents:
-            agent.open_page(gateway)
+            agent.open_page(world.routers.names[0] if world.routers.names and fault == "crash" else gateway)
         self._await("the first pages", lambda: all(each.sees(number - 1) for each in agents))
         world.run_until(world.now_ms + self._source.choice((0.0, 5_000.0)))  # the shard may become quiescent
 

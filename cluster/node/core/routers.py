@@ -33,6 +33,7 @@ from cluster.shard.messages.ready import (
     ResetItem,
 )
 from cluster.shard.model.entries import ADDERS, FILES, NOBODY
+from cluster.shard.reads.subscribers import caller_of
 
 ROUTER_ITEMS: Final = frozenset((ForwardItem, GrantItem, CloseItem, ResetItem, ReachRequest, MetadataRequest, BundleRequest))
 """The only items that a member accepts from a router."""
@@ -117,7 +118,7 @@ class Routers:
 
 def check_routed(operation: Operation) -> None:
     """Raise PermissionDenied unless a gateway could have sent this operation on behalf of a client."""
-    kind, principal = operation.kind, operation.principal
+    kind, principal = operation.kind, caller_of(operation)
     if kind == Kind.CONTROL and operation.channel in (REFRESH_ISSUER, REPORT_FAILURE):
         return
     reserved = principal.endswith(_RESERVED) and (principal, kind) not in _GATEWAY_ROLES

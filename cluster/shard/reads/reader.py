@@ -64,7 +64,7 @@ from cluster.shard.persistence.cache import DocumentCache, DocumentCold
 from cluster.shard.reads import export_pages, items
 from cluster.shard.reads.fanout import LARGE_BYTES, Fanout
 from cluster.shard.reads.public_files import public_file
-from cluster.shard.reads.subscribers import Subscribers, reader_of
+from cluster.shard.reads.subscribers import Subscribers, caller_of
 from cluster.shard.reads.totals import Totals
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.refusals import compared, failure_for_clients
@@ -195,7 +195,7 @@ class Reader:
             self.answered.append((name, stream, operation.id))
         if self._running:
             self._running = False
-            self._cache.reads.stop(name, reader_of(operation))
+            self._cache.reads.stop(name, caller_of(operation))
         if operation.kind != Kind.ARGUMENTS:  # `Fanout` accounts for these
             work.read(began_s, name, operation.principal)
 
@@ -204,7 +204,7 @@ class Reader:
         if live.instance is None or not (live.instance.reads_run_code or operation.principal == SUBSCRIBER):
             return
         reads, unanswered.met_large = self._cache.reads, True
-        if backoff_ms := reads.backoff_ms(live.id, reader_of(operation)):
+        if backoff_ms := reads.backoff_ms(live.id, caller_of(operation)):
             message = "the document is backing off, because its views keep exceeding their step budget"
             raise Overloaded(message, retry_after_ms=math.ceil(backoff_ms), bound="backoff")
         if not reads.start(live.id):

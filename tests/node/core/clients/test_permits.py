@@ -12,12 +12,15 @@ import pytest
 import chaos.documents
 from cluster.documents.deploy import bundle
 from cluster.documents.state.patches.patch import apply_patch
+from cluster.errors import PermissionDenied
 from cluster.foundation.access import Role
-from cluster.foundation.session.operations import Kind
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.node.core.clients import permits
+from cluster.node.core.routers import check_routed
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
+from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.model.link_freshness import GRACE_MS
-from cluster.shard.reads.subscribers import Subscribers
+from cluster.shard.reads.subscribers import SubscribeOrder, Subscribers
 from cluster.shard.reads.totals import Totals
 from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.world import World
@@ -196,6 +199,17 @@ def test_a_policy_is_scheduled_and_charged_to_its_caller(monkeypatch):
     monkeypatch.setattr(reads, "stop", lambda reads, document, principal="", what="": charged.append((document, principal)))
     desk.ask(EVE)
     assert (("teams", "acme"), EVE) in charged
+
+
+@pytest.mark.parametrize("kind", [Kind.WATCH, Kind.UNWATCH])
+def test_a_router_may_subscribe_to_a_users_permit_but_not_to_an_export(kind):
+    def order(caller):
+        return msgspec.json.encode(SubscribeOrder("tickets/aggregates", "is_agent", "", caller))
+
+    check_routed(Operation(1, kind, "teams", "acme", SUBSCRIBER, payload=order(ANN)))
+    for payload in (order(""), order("operator@moot"), b"{"):
+        with pytest.raises(PermissionDenied):
+            check_routed(Operation(1, kind, "teams", "acme", SUBSCRIBER, payload=payload))
 
 
 def test_one_principal_cannot_take_all_permits(monkeypatch):
