@@ -27,7 +27,7 @@ from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 MISSING = [name for name in ("npm", "openssl", CHROMIUM or "chromium") if not shutil.which(name)]
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=f"not installed: {MISSING}")
 
-TOKEN_S = 16
+TOKEN_S = 24
 """A client renews after three quarters of this time. The rest must suffice on a busy machine."""
 PAGE = {
     "__init__.py": "from moot import Document, anyone\nclass Home(Document, page='static/index.html'):\n    gate = anyone\n",

@@ -84,7 +84,7 @@ def reply_to(team, channel, payload, who=ANN, kind=Kind.SEND):
 @pytest.mark.parametrize("groups", [["leads"], [f"group-{number:03}" for number in range(160)]])
 def test_an_invited_user_joins_and_has_roles_until_the_token_expires(team, groups):
     ann = team.visitor(ANN)
-    ann.identify(email=EMAIL, groups=groups[::-1] * 2)
+    ann.identify(email=EMAIL.upper(), groups=groups[::-1] * 2)
     assert ann.view()["members"] == {ANN: groups}
     team.advance(HOUR)
     assert ann.view()["members"] == {ANN: []}

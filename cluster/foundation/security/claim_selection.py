@@ -12,23 +12,21 @@ from typing import Final
 
 from cluster.errors import InvalidRequest, TooLarge
 from cluster.foundation.access import ClaimSelection
+from cluster.foundation.session.claims import normalize_email
 
 _VERDICTS: Final = ("email_verified", "xms_edov")
 """The boolean claims in which issuers state whether they have verified the address. Some send them as strings."""
 
 
 def select_email(claims: Mapping[str, object], selection: ClaimSelection) -> str:
-    """Return the verified address, or an empty string.
-
-    Only ASCII letters become lower case. Unicode's rules would turn the Kelvin sign into `k`, and so merge two mailboxes.
-    """
+    """Return the verified address, or an empty string."""
     email = claims.get("email")
     if not selection.email_if or not isinstance(email, str):
         return ""
     if any(name in claims and str(claims[name]).lower() not in ("true", "1") for name in _VERDICTS):
         return ""
     is_verified = all(_is_affirmative(_find(claims, _path_of(name))) for name in selection.email_if)
-    return email.encode().lower().decode() if is_verified else ""
+    return normalize_email(email) if is_verified else ""
 
 
 def select_groups(claims: Mapping[str, object], selection: ClaimSelection) -> list[str]:

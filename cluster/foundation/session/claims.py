@@ -34,6 +34,11 @@ class Claims(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     issued_ms: _Time
 
 
+def normalize_email(email: str) -> str:
+    """Lowercase only ASCII letters. Unicode's rules would turn the Kelvin sign into `k`, and so merge two mailboxes."""
+    return email.encode().lower().decode()
+
+
 def encode_claims(email: str, groups: Sequence[str], issued_ms: int, expires_ms: int) -> bytes:
     """Return the canonical payload, in which the groups are sorted and distinct. Raises TooLarge."""
     issued_ms, expires_ms = (max(0, min(each, _TIME_MS_MAX)) for each in (issued_ms, expires_ms))

@@ -14,7 +14,7 @@ import msgspec
 from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.guests import is_guest
-from cluster.foundation.session.claims import CLAIMS_BYTES_MAX, encode_claims
+from cluster.foundation.session.claims import CLAIMS_BYTES_MAX, encode_claims, normalize_email
 
 NAMED_CLAIMS_MS: Final = 86_400_000
 """The lifetime of claims in a plain cluster, which has no tokens to renew. It outlasts a day of development."""
@@ -40,7 +40,7 @@ def write_claims(sent: bytes, principal: str, verified: Callable[[], bytes] | No
         raise InvalidRequest(f"identify accepts only `email` and a list of `groups`, within {CLAIMS_BYTES_MAX} bytes") from None
 
     if verified is None:
-        return encode_claims(named.email.encode().lower().decode(), named.groups, now_ms, now_ms + NAMED_CLAIMS_MS)
+        return encode_claims(normalize_email(named.email), named.groups, now_ms, now_ms + NAMED_CLAIMS_MS)
     if named != _Named():
         raise InvalidRequest("this cluster is secure, so claims come from the token: call identify without arguments")
     return verified()
