@@ -574,6 +574,8 @@ class NodeLiveness:
         self._peers.pop(router, None)
         self.silent.discard(router)
         self.deaf.discard(router)
+        if self.repeatable is not None:
+            self.repeatable = self.repeatable._replace(peers=tuple(peer for peer in self.repeatable.peers if peer != router))
 
     def find_deaf(self, now_ms: float, timeout_ms: float) -> list[NodeId]:
         """Return the peers that have not replied for `timeout_ms`, reporting each once. Call `find_silent` next."""

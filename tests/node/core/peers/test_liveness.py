@@ -322,6 +322,13 @@ def test_a_resent_round_keeps_the_leader_live_and_its_reply_counts_from_the_firs
     assert pair.a.promised_until_ms(B, SHARD, TERM) == 1_100
 
 
+def test_no_round_is_resent_to_a_forgotten_router() -> None:
+    pair = leading()
+    pair.round(100, {})
+    pair.a.forget(B)
+    assert pair.a.repeatable.peers == ()
+
+
 def test_no_round_is_resent_while_a_peer_may_lack_the_list() -> None:
     """Its answer would be that it needs the list, and it would believe in no leader until that comes."""
     pair = leading()
