@@ -162,6 +162,7 @@ _SINCE_7: Mapping[str, str] = {
         ("ClusterMetadata.claims", "AddIssuer.email_if", "AddIssuer.groups_claim", "AddIssuer.groups"),
         "0.7.0: left out until an operator selects claims; after that, older releases are refused",
     ),
+    "claims": "0.7.0: only for code in edition 0.7, which older releases cannot load",
     "SubscribeOrder.caller": "0.7.0: only for scoped indexes; older releases reject it, so the query fails closed",
     "ShardMetadata.replay_point": "0.7.0: older releases replay the whole log, and drop it when they truncate the log",
     "ShardMetadata.log_outline": "0.7.0: likewise",
@@ -606,6 +607,12 @@ def _aggregates() -> Iterator[Format]:
         return  # 0.1.0 had no aggregates
 
 
+def _claims() -> Iterator[Format]:
+    """The payload of `identify`; not in releases before 0.7."""
+    with suppress(AttributeError):
+        yield _json("claims", LOG, at("cluster.foundation.session.claims:Claims"))
+
+
 def _first_rows(entries: str) -> Iterator[Format]:
     """What is left of histories that were cut; not in releases before 0.2."""
     with suppress(AttributeError):
@@ -720,6 +727,7 @@ def formats() -> list[Format]:
         *_renewals(),
         *_sums(),
         *_aggregates(),
+        *_claims(),
         _gossip(),
         Format("entry", LOG, at(f"{entries}:Entry"), at(f"{entries}:encode_entry"), at(f"{entries}:decode_entry")),
         Format(
