@@ -55,6 +55,7 @@ ALLOWED = {
     },
     RAW_JSON: {
         "documents.state": "defines the forms",
+        "router.grpc.typed": "its own `to_json` converts a client's request, never state",
         "documents.views": "the redaction point",
         "documents.handlers.refusals": "arguments of refusals, which pass `public_part`",
         "documents.handlers.author_errors.refusal_body": "refusals of format 1, which pass `AnswerRedactor`",
