@@ -1,5 +1,7 @@
 """A document that keeps a secret, and tells something of it on the channel that its keeper chooses."""
 
+# moot: edition = "0.5"
+
 from datetime import timedelta
 
 from moot import (

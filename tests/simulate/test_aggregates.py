@@ -14,6 +14,7 @@ from cluster.simulate import Simulation
 from tests.simulate.conftest import Define
 
 GAMES = """
+# moot: edition = "0.5"
 from decimal import Decimal
 
 from cluster import Aggregate, Command, Document, Principal, Record, anyone, field, measure, on, read

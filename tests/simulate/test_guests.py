@@ -92,6 +92,7 @@ def test_an_adoption_passes_the_gate_with_either_identity(tmp_path: Path) -> Non
     [(CART, "0.4"), (CART, ""), (CART.replace(", guests=True", ""), "0.5")],
     ids=["0.4", "no pin", "closed"],
 )
+@pytest.mark.filterwarnings("ignore:.*an adoption runs only if:cluster.errors.EditionWarning")
 def test_a_guest_lends_no_rights_in_older_code_or_without_the_option(tmp_path: Path, source: str, edition: str) -> None:
     cart = cart_of_a_guest(tmp_path, source, edition)
     with pytest.raises(PermissionDenied):

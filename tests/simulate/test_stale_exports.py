@@ -152,6 +152,7 @@ def masked(source: str) -> str:
 
 
 @pytest.mark.parametrize("widened", WIDENED)
+@pytest.mark.filterwarnings("ignore:.*an export too large for its index:cluster.errors.EditionWarning")
 def test_an_aggregate_that_exposes_more_omits_what_older_code_exported(define: Define, widened: str) -> None:
     before, after = WIDENED[widened]
     gift = define(HEAD + before).Gift.simulate()
