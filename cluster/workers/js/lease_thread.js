@@ -24,6 +24,7 @@ class LeaseKeeper {
     this.main = new Peer(port, this);
     const token = hasToken ? () => this.main.request("token") : undefined;
     const connection = (this.connection = new WorkConnection({ ...options, token }, work, (leased) => this.#offer(leased)));
+    // @ts-expect-error: the client sets `error` through `update`, which the compiler cannot follow.
     const report = () => this.main.notify("end", plainError(connection.error));
     if (connection.isOver) report();
     else connection.over.signal.addEventListener("abort", report);
@@ -79,5 +80,6 @@ class LeaseKeeper {
   }
 }
 
+if (!parentPort) throw new Error("lease_thread.js must run in a worker thread");
 parentPort.on("message", (opening) => new LeaseKeeper(opening));
 parentPort.postMessage("ready");
