@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from chaos.runaways.bundles import JavaScript, Python, Subject, Unsupported
-from cluster.documents.handlers.identities import IDENTIFY_SINCE
+from cluster.documents.edition_rules import IDENTITY_CLAIMS
 
 _CONDITIONS: Final = Unsupported("policies are conditions, which cannot loop")
 _COUNT: Final = {"args": {"count": "int"}}
@@ -73,9 +73,9 @@ IDENTIFY: Final = Subject(
             burn()
         """,
         before="from moot import Identity",
-        pin=IDENTIFY_SINCE,
+        pin=IDENTITY_CLAIMS,
     ),
-    JavaScript({"identify": {}}, {"identify": _BURN}, pin=IDENTIFY_SINCE),
+    JavaScript({"identify": {}}, {"identify": _BURN}, pin=IDENTITY_CLAIMS),
 )
 
 TURNING: Final = Subject(

@@ -19,6 +19,7 @@ local_time/           time zones from the rules in a bundle, and cron schedules
 portable/             replacements for interpreter behaviour that differs between Python versions
 wasm/                 documents compiled to WebAssembly
 typescript/           the library and build tool for documents written in TypeScript
+edition_rules.py      the named rules of each edition, with the first bundle format that has them
 meter.py              the execution budget of the running command
 seeds.py              separates a command's random values from its IDs
 runaways.py           errors for author code that the node interrupted for using too much time or memory

@@ -25,6 +25,15 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, NoReturn, TypeVar
 
+from cluster.documents.edition_rules import (
+    COPY_STEPS,
+    EXTENDED_API,
+    FULL_METERING,
+    IMMUTABLE_CLASSES,
+    PRINCIPALS_EQUAL_STRINGS,
+    STEP_ALLOWANCE,
+    VALIDATION_STEPS,
+)
 from cluster.ids import let_principals_equal_text
 
 T = TypeVar("T")
@@ -51,7 +60,7 @@ SEMANTICS: Final = 7
 """The latest runtime version for author code.
 
 Code keeps the version that it was deployed with (`Bundle.semantics`), so every replay produces the same results. Where a
-later version fixed a behaviour, the sandbox branches on `METER.semantics`.
+later version fixed a behaviour, the sandbox compares `METER.semantics` with a rule of `edition_rules.py`.
 """
 
 _NEVER_AGAIN: Final = -(1 << 62)
@@ -185,7 +194,7 @@ class Meter:
             self._outer_decimals = decimal.getcontext()
             decimal.setcontext(FIXED_DECIMALS)
         self.steps_left = self.steps_allowed = steps
-        self.allowance_left = ALLOWANCE_PER_STEP * steps if semantics >= 5 else 0
+        self.allowance_left = ALLOWANCE_PER_STEP * steps if semantics >= STEP_ALLOWANCE else 0
         self.calls_left = depth
         self.run += 1
         self._outer_semantics = self.semantics
@@ -224,7 +233,7 @@ class Meter:
         """Increase the budget, for work that is proportional to the state rather than to the command."""
         self.steps_allowed += steps
         self.steps_left += steps
-        if self.semantics >= 5:
+        if self.semantics >= STEP_ALLOWANCE:
             self.allowance_left += ALLOWANCE_PER_STEP * steps
 
     def interrupt(self, fault: Fault) -> NoReturn:
@@ -250,7 +259,7 @@ class Meter:
 
 
 METER: Final = Meter()
-let_principals_equal_text(lambda: METER.semantics >= 2)
+let_principals_equal_text(lambda: METER.semantics >= PRINCIPALS_EQUAL_STRINGS)
 
 
 class FixedDecimals:
@@ -342,30 +351,30 @@ def with_allowance(function: Callable[..., T], /, *arguments: Any, **named: Any)
 
 def charge_copied(count: int) -> None:
     """Charge for copying `count` values into or out of the state. Free in format 1. Raises Exhausted."""
-    charge_since(2, count // ITEMS_PER_STEP)
+    charge_since(COPY_STEPS, count // ITEMS_PER_STEP)
 
 
 def charge_checked(size: int) -> None:
     """Charge for validating or comparing a string of `size` characters. Free before format 3. Raises Exhausted."""
     if size >= CHECKED_PER_STEP:
-        charge_since(3, size // CHECKED_PER_STEP)
+        charge_since(VALIDATION_STEPS, size // CHECKED_PER_STEP)
 
 
 def charge_visited(count: int) -> None:
     """Charge for iterating over `count` elements. Free before format 4. Raises Exhausted."""
     if count >= VISITED_PER_STEP:
-        charge_since(4, count // VISITED_PER_STEP)
+        charge_since(FULL_METERING, count // VISITED_PER_STEP)
 
 
 def check_affordable(steps: int) -> None:
     """Raise Exhausted early if the budget cannot cover `steps` that will be charged later. No effect before format 4."""
-    if steps > METER.steps_left + METER.allowance_left and METER.semantics >= 4:
+    if steps > METER.steps_left + METER.allowance_left and METER.semantics >= FULL_METERING:
         charge(steps)
 
 
 def check_loading(what: str) -> None:
     """Raise TypeError during a command or read, because `what` modifies a class or function that all documents share."""
-    if METER.semantics >= 4 and METER.runs and not METER.loads:
+    if METER.semantics >= IMMUTABLE_CLASSES and METER.runs and not METER.loads:
         raise TypeError(f"{what} modifies code that all documents share: use it only at module level")
 
 
@@ -381,7 +390,7 @@ def leave_call() -> None:
     METER.calls_left += 1
 
 
-def check_newer(semantics: int = 2) -> None:
+def check_newer(semantics: int = EXTENDED_API) -> None:
     """Raise AttributeError if the running code predates runtime version `semantics`, as a node of that version would."""
     if METER.semantics < semantics:
         raise AttributeError("this feature is newer than the release that deployed the document's code: deploy the code again")

@@ -17,7 +17,6 @@ from cluster.errors import PermissionDenied, Unauthenticated
 GUEST_AUTHORITY: Final = "guest"
 GUEST_TOKEN: Final = "guest:"
 """The prefix of a guest's token."""
-GUESTS_SINCE_FORMAT: Final = 4
 GUEST_DENIED: Final = b'{"by":"guests"}'
 """The stored response to a guest whom a document's code does not admit."""
 

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.documents.deploy.bundle import decode
+from cluster.documents.edition_rules import GUEST_ACCESS
 from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle
-from cluster.foundation.guests import GUESTS_SINCE_FORMAT
 from cluster.foundation.text_files import json_of
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import ProgramCache
@@ -93,7 +93,7 @@ class GuestSpaces:
     def _code_admits(self, code_hash: bytes) -> bool:
         found = self._served[code_hash]
         if found is None:
-            is_possible = self._metadata.current.bundle_format >= GUESTS_SINCE_FORMAT
+            is_possible = self._metadata.current.bundle_format >= GUEST_ACCESS
             found = self._served[code_hash] = is_possible and self._examine(code_hash)
         return found
 

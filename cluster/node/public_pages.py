@@ -14,10 +14,9 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
+from cluster.documents.edition_rules import PUBLIC_PAGES
 from cluster.shard.model.metadata_cache import MetadataCache
 
-SINCE_FORMAT: Final = 3
-"""The first bundle format with public pages. A cluster at this format has no nodes that predate the feature."""
 KNOWN_MAX: Final = 4_096
 _OPTION: Final = re.compile(rb'^class\s[^:]{1,1000}\bpage\s*=|"page"\s*:\s*"static/', re.MULTILINE)
 """Matches the option in a class definition or in a manifest."""
@@ -40,7 +39,7 @@ class PublicPages:
         A router learns of a deployment before it has the bundle. Meanwhile the previous code decides, so pages stay up.
         """
         known = self._metadata.find_space(space)
-        if known is None or self._metadata.current.bundle_format < SINCE_FORMAT:
+        if known is None or self._metadata.current.bundle_format < PUBLIC_PAGES:
             return False
         served = [self._has_option(code_hash) for code_hash in known.served_codes]
         if None in served:

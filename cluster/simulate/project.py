@@ -6,18 +6,17 @@ import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Final, Generic
+from typing import Any, Generic
 
 from cluster.documents.deploy.bundle import Bundle, document_path
 from cluster.documents.deploy.edition_choice import Choice, Loaded, choose
 from cluster.documents.deploy.editions import EDITIONS
 from cluster.documents.deploy.project import check_keys, description_of, nearest_with, space_paths, split_class
+from cluster.documents.edition_rules import IMPLIED_PROJECTS
 from cluster.errors import InvalidBundle, InvalidSetting
 from cluster.shard.model.settings import SETTINGS, parse
 from cluster.simulate.importing import each_class, inside
 from cluster.simulate.unbuilt_pages import local_bundle
-
-_IMPLIES_SINCE: Final = 6
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +105,7 @@ class Project:
     @property
     def is_explicit(self) -> bool:
         """Whether the project has only the classes and page access that it names, as in editions before 0.6."""
-        return self.pin is not None and self.pin < _IMPLIES_SINCE
+        return self.pin is not None and self.pin < IMPLIED_PROJECTS
 
     def classes(
         self, load: Callable[[Bundle], Loaded], includes: Callable[[str, ProjectClass[Loaded]], bool] | None = None

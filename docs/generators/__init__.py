@@ -5,5 +5,6 @@ client.py      prints docs/authoring/python-client.md
 workers.py     prints docs/authoring/python-workers.md
 commands.py    prints docs/cli.md
 authoring.py   prints docs/authoring/reference.md
+editions.py    prints docs/internals/formats.md, with a current list of edition rules
 javascript.py  prints docs/authoring/javascript-client.md
 """

@@ -19,6 +19,7 @@ from datetime import datetime, timedelta
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
 
+from cluster.documents.edition_rules import DECLARATION_CHECKS, IMMUTABLE_CLASSES, SIGNED_WEBHOOKS, STACKED_DECORATORS
 from cluster.documents.meter import METER, charge_items, check_loading, check_newer
 from cluster.documents.runtime import WEBHOOK_PATH
 from cluster.documents.state import FieldOptions, Record, StateRoot, Window
@@ -87,10 +88,10 @@ def class_of(function: Callable[..., Any]) -> type[Document] | None:
 
 def marked(function: F, mark: Mark) -> F:
     """Attach a mark to a function."""
-    if not callable(function) and METER.semantics >= 2:
+    if not callable(function) and METER.semantics >= DECLARATION_CHECKS:
         raise TypeError(f"{mark} can only decorate a function, not a {type(function).__name__}")
     check_loading(str(mark))
-    before = marks_of(function) if METER.semantics >= 2 else ()  # in format 1, only the outermost counts
+    before = marks_of(function) if METER.semantics >= STACKED_DECORATORS else ()  # in format 1, only the outermost counts
     setattr(function, _MARKS, (*before, mark))
     return function
 
@@ -254,7 +255,7 @@ class _On:
         A valid signature replaces the gate. `ctx.cause` is the delivery's ID. Once the handler has succeeded, redeliveries do
         not run it again.
         """
-        check_newer(4)
+        check_newer(SIGNED_WEBHOOKS)
         if not isinstance(name, str):
             raise TypeError('a webhook needs a name, as in @on.webhook("payments")')
         charge_items(len(name))
@@ -453,7 +454,11 @@ def _named_by(cls: type[Document], name: str, function: FunctionType) -> Functio
 
     This makes `ctx.send(Purse.receive, ...)` address a `Purse` even if a base class defines the handler.
     """
-    if name in vars(cls) or METER.semantics < 2 or not any(mark.kind in ("message", "export") for mark in marks_of(function)):
+    if (
+        name in vars(cls)
+        or METER.semantics < STACKED_DECORATORS
+        or not any(mark.kind in ("message", "export") for mark in marks_of(function))
+    ):
         return function
     inherited: dict[str, FunctionType] = cls._moot_inherited
     if name not in inherited:
@@ -518,7 +523,7 @@ class Document(metaclass=DocumentType):
         that history, and has the original document's key by default.
         Raises InvalidBundle if the class cannot be deployed. An error of the constructor propagates. See `moot.simulate`.
         """
-        if METER.runs and METER.semantics >= 4:
+        if METER.runs and METER.semantics >= IMMUTABLE_CLASSES:
             raise TypeError("simulate is only for tests and cannot be called from document code")
         # Imported dynamically because a simulation runs an entire node, which is a much higher layer. Only tests call this.
         simulation = importlib.import_module("cluster.simulate")
@@ -556,7 +561,7 @@ class Document(metaclass=DocumentType):
         if on_missing not in ("refuse", "create"):
             raise TypeError(f'on_missing of {cls.__name__} must be "create" or "refuse"')
         cls._moot_creates_missing = on_missing == "create"
-        if not isinstance(version, int) or version < 1 or (version is True and METER.semantics >= 2):
+        if not isinstance(version, int) or version < 1 or (version is True and METER.semantics >= DECLARATION_CHECKS):
             raise TypeError(f"version of {cls.__name__} must be a positive integer")
         cls._moot_version = version
         if delete_after is not None and not (isinstance(delete_after, timedelta) and delete_after >= DELETE_AFTER_MIN):

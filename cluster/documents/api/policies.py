@@ -16,12 +16,11 @@ from typing import Any, Final, NamedTuple
 
 from cluster.documents.api.document import anyone, is_policy, marks_of
 from cluster.documents.api.policy_signatures import is_from_mixin, underlying, wrong_parameters, wrong_self
+from cluster.documents.edition_rules import POLICY_RESOLUTION
 from cluster.documents.state import FieldOptions, Record
 
 Policy = Callable[..., bool]
 
-RESOLVING_SEMANTICS: Final = 4
-"""The first runtime version in which an override replaces a policy."""
 _ROLES: Final = frozenset({"gate", "listing"})
 """Names that assign a role to a policy, as in `gate = read.gate(is_member)`. Overriding one does not override the policy."""
 
@@ -113,7 +112,7 @@ def _overridden(cls: type, named: Policy, semantics: int, owner: type | None, ro
     name, override = next(iter(overrides.items()))
     fault = _ambiguity(named, found, name, owner) or _misfit(named, name, override)
     problem = Problem((cls, name), *fault) if fault else _collision(cls, named, name)
-    if problem is None and semantics >= RESOLVING_SEMANTICS:
+    if problem is None and semantics >= POLICY_RESOLUTION:
         return ResolvedPolicy(override)
     candidates = [value if inspect.isfunction(value) else None for value in overrides.values()]
     return ResolvedPolicy(AllOf((named, *candidates)), problem)

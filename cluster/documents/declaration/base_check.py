@@ -13,13 +13,12 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.documents.api.document import anyone, is_policy, marks_of
 from cluster.documents.declaration.declaration import Declaration
+from cluster.documents.edition_rules import STRICT_BASES
 from cluster.documents.state import FieldOptions
 
 if TYPE_CHECKING:
     from cluster.documents.deploy.checks.findings import Finding
 
-STRICT_SEMANTICS: Final = 6
-"""The first runtime version that rejects every shadowed member, and every default that admits anyone."""
 _OPEN_DEFAULT: Final = "may_read"
 """The only policy of a base that admits anyone unless it is overridden."""
 _HANDLERS: Final = (b"request_compaction", b"claim_reply")
@@ -41,7 +40,7 @@ def check_python_bases(
 
     modules: the names of the modules that define the bases.
     """
-    cls, is_strict = declaration.cls, declaration.semantics >= STRICT_SEMANTICS
+    cls, is_strict = declaration.cls, declaration.semantics >= STRICT_BASES
     bases = [kind for kind in cls.__mro__ if kind.__module__.partition(".")[2] in modules]
     for base, mixin, name in _shadowed(cls, bases):
         reason = f"{base.__name__}.{name} overrides {mixin.__name__}.{name}"

@@ -16,6 +16,7 @@ from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, anyone
 from cluster.documents.api.newer_values import Defaults, without_unknown
 from cluster.documents.api.safe_integers import safe_integers_of, unsafe_integer
+from cluster.documents.edition_rules import PARSING_STEPS, UNKNOWN_RESULT_FIELDS
 from cluster.documents.handlers.context import EPOCH, NOTHING, Command, Maybe
 from cluster.documents.handlers.identities import Identity
 from cluster.documents.handlers.outbox import MADE_ID
@@ -180,8 +181,8 @@ class Channel:
 def _paid(payload: bytes) -> dict[str, Any]:
     """Decode a canonical payload and charge for converting its values. Free before format 3. Raises Exhausted."""
     given: dict[str, Any] = canonical_json.decode(payload)
-    if METER.semantics >= 3 and len(payload) >= canonical_json.SMALL_BYTES:
-        charge_since(3, canonical_json.conversion_steps(given))
+    if METER.semantics >= PARSING_STEPS and len(payload) >= canonical_json.SMALL_BYTES:
+        charge_since(PARSING_STEPS, canonical_json.conversion_steps(given))
     return given
 
 
@@ -225,7 +226,7 @@ class AnswerChannel(Channel):
             with self._reading(given):
                 value = parameter.type.from_json(given["value"])
         except ValueError:
-            if METER.semantics < 3:
+            if METER.semantics < UNKNOWN_RESULT_FIELDS:
                 raise
             value = parameter.type.from_json(without_unknown(parameter.type, given["value"]))  # a result of newer code
         return {parameter.name: Maybe(value, True)}

@@ -21,6 +21,7 @@ from msgspec import UNSET
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, class_of, marks_of
 from cluster.documents.api.newer_values import without_unknown
+from cluster.documents.edition_rules import STALE_LINKS
 from cluster.documents.handlers.author_errors import returned_by
 from cluster.documents.handlers.context import NOTHING, Maybe
 from cluster.documents.handlers.links import KEYS_MAX, KEYS_STEPS_MAX, LINKS_FIELD
@@ -38,8 +39,6 @@ T = TypeVar("T")
 
 LINKS_MAX: Final = 16
 """Maximum number of links per class."""
-STALE_OK_SINCE: Final = 7
-"""The first runtime version with the option `stale_ok`."""
 _OMITTED: Final[Any] = UNSET
 _UNFIT: Final = (TypeError, ValueError, InvalidName)
 """The exceptions that a state type raises for an invalid value."""
@@ -89,7 +88,7 @@ def is_stale_ok(given: object, semantics: int | None = None) -> bool:
     """Validate the option `stale_ok`, by default for the running code. Raises TypeError."""
     if given is UNSET:
         return False
-    if (semantics or METER.semantics) < STALE_OK_SINCE:  # nodes of earlier releases reject even False
+    if (semantics or METER.semantics) < STALE_LINKS:  # nodes of earlier releases reject even False
         raise TypeError("a link's option `stale_ok` (`staleOk` in TypeScript) needs a pin to edition 0.7 or later")
     if not isinstance(given, bool):
         raise TypeError("`stale_ok` must be True or False")

@@ -20,6 +20,15 @@ import msgspec
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Mark, marks_of
 from cluster.documents.declaration.channels import Channel, Refuse
+from cluster.documents.edition_rules import (
+    FILE_UPLOADS,
+    FIRST_FORMAT,
+    GATEWAY_PATHS,
+    LARGE_WEBHOOKS,
+    QUERY_PARAMETERS,
+    ROUTES_BY_SHAPE,
+    SIGNED_WEBHOOKS,
+)
 from cluster.documents.handlers.context import Command
 from cluster.documents.http.requests import (
     JSON_MEDIA_TYPE,
@@ -74,14 +83,14 @@ class Reserved(NamedTuple):
 
 
 RESERVED: Final = {
-    STATIC: Reserved(1, "static files"),
-    BLOB: Reserved(1, "the document's blobs"),
-    WATCH: Reserved(2, "watching the document"),
-    TOKEN: Reserved(2, "the tokens of web pages"),
-    ADD: Reserved(2, "tally increments"),
-    AGGREGATE: Reserved(2, "aggregates"),
-    UPLOAD: Reserved(3, "file uploads"),
-    WEBHOOK: Reserved(4, "signed webhooks"),
+    STATIC: Reserved(FIRST_FORMAT, "static files"),
+    BLOB: Reserved(FIRST_FORMAT, "the document's blobs"),
+    WATCH: Reserved(GATEWAY_PATHS, "watching the document"),
+    TOKEN: Reserved(GATEWAY_PATHS, "the tokens of web pages"),
+    ADD: Reserved(GATEWAY_PATHS, "tally increments"),
+    AGGREGATE: Reserved(GATEWAY_PATHS, "aggregates"),
+    UPLOAD: Reserved(FILE_UPLOADS, "file uploads"),
+    WEBHOOK: Reserved(SIGNED_WEBHOOKS, "signed webhooks"),
 }
 _PART: Final = re.compile(r"[A-Za-z0-9._~-]{1,64}\Z")
 _NAMED: Final = re.compile(r"\{([A-Za-z_][A-Za-z0-9_]{0,62})\}\Z")
@@ -297,7 +306,7 @@ class Routes:
             self.webhooks.add(route.webhook)
         self.all.append(route)
         self.all.sort(key=lambda one: [(not isinstance(part, str), str(part)) for part in one.parts])
-        if METER.semantics >= 3:  # older formats also order routes by the names of their parameters
+        if METER.semantics >= ROUTES_BY_SHAPE:  # older formats also order routes by the names of their parameters
             self.all.sort(key=lambda one: [(part == "{}", part) for part in one.shape])
         return ""
 
@@ -336,7 +345,7 @@ class Routes:
 
         semantics: the code's bundle format. Replicas repeat this check after an upgrade, so its limits belong to the format.
         """
-        may_be_large = semantics >= 5 and str(given.get("path")).startswith(WEBHOOK_PATH)
+        may_be_large = semantics >= LARGE_WEBHOOKS and str(given.get("path")).startswith(WEBHOOK_PATH)
         request = checked(given, DELIVERY_BYTES_MAX if may_be_large else REQUEST_BODY_BYTES_MAX)
         if request.method not in WRITE_METHODS:
             raise self.unknown(request)
@@ -454,7 +463,7 @@ def _parameters(
         elif parameter.name in ("who", "request") and parameter.name not in wanted:
             refuse("signature", f"{parameter.name} is not a path parameter", f"declare {takes} and the path parameters")
             return None
-        elif parameter.name not in wanted and parameter.default is not parameter.empty and METER.semantics >= 2:
+        elif parameter.name not in wanted and parameter.default is not parameter.empty and METER.semantics >= QUERY_PARAMETERS:
             if (kind := _plain(kind)) in (str, int):
                 query[parameter.name] = kind is int
             # Parameters of other types are supplied by another route of the handler or by a message.
@@ -475,7 +484,7 @@ def _parameters(
 def _plain(kind: object) -> object:
     """Unwrap `int | None` to `int`, for a parameter that only some of a handler's paths supply."""
     kinds = set(get_args(kind)) - {type(None)}
-    return kinds.pop() if len(kinds) == 1 and METER.semantics >= 2 else kind
+    return kinds.pop() if len(kinds) == 1 and METER.semantics >= QUERY_PARAMETERS else kind
 
 
 def _body(hints: dict[str, Any], type_of_result: Callable[[], StateType | None], refuse: Refuse) -> Body | None:

@@ -24,6 +24,7 @@ from cluster.documents.deploy.editions import EDITIONS, UNPINNED, UNPINNED_FORMA
 from cluster.documents.deploy.project import PACKAGE_JSON, PYPROJECT, read_description, source_in_typescript, split_class
 from cluster.documents.deploy.project_files import Listing, in_every_edition, is_authors, is_servable, with_site
 from cluster.documents.deploy.vendoring import module_name
+from cluster.documents.edition_rules import ASK_GATING, HEURISTICS_NEED_PIN, LOCAL_TIME, STRICT_HEURISTICS
 from cluster.documents.http.static_files import STATIC, is_static
 from cluster.documents.local_time.packing import installed_rules
 from cluster.documents.local_time.rules import RULES_FILE, Database
@@ -133,7 +134,7 @@ class Bundle:
     @property
     def gates_asks(self) -> bool:
         """Whether the recipient of an ask loses it when the gate no longer admits them. It does not need a pin."""
-        return self.format >= 6
+        return self.format >= ASK_GATING
 
     @property
     def is_strict(self) -> bool:
@@ -141,7 +142,7 @@ class Bundle:
 
         Nodes of that release apply them to all code of format 4.
         """
-        return self.semantics == 4 or (self.semantics > 4 and self.is_pinned)
+        return self.semantics == STRICT_HEURISTICS or (self.semantics >= HEURISTICS_NEED_PIN and self.is_pinned)
 
     @property
     def manifest(self) -> str:
@@ -153,7 +154,7 @@ class Bundle:
     def zones(self) -> Zones:
         """Decode the bundle's time zone rules. Raises InvalidBundle."""
         content = dict(self.files).get(RULES_FILE)
-        if content is None or self.semantics < 4:
+        if content is None or self.semantics < LOCAL_TIME:
             return NO_ZONES
         try:
             return Zones(msgspec.msgpack.decode(content, type=Database).zones)

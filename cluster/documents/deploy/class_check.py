@@ -15,6 +15,7 @@ from cluster.documents.deploy.checks.immutable_records import mark_unchanging
 from cluster.documents.deploy.checks.mutable_globals import changeable
 from cluster.documents.deploy.checks.subclasses import stored_subclasses
 from cluster.documents.deploy.importer import BundleModules, defined_in
+from cluster.documents.edition_rules import DECLARATION_CHECKS, REFUSAL_PAYLOADS
 from cluster.documents.handlers.refusals import constructor_of
 from cluster.documents.meter import METER
 from cluster.documents.sandbox.author_types import PREFIX
@@ -73,7 +74,7 @@ def _changed_constants(modules: BundleModules, analysis: Analysis) -> Iterator[F
 
 def _unsuitable_refusal(modules: BundleModules, refusal: type[Refused]) -> list[Finding]:
     """Find refusal fields that the constructor does not take, and parameters that cannot be sent to the caller."""
-    if METER.semantics < 2:
+    if METER.semantics < REFUSAL_PAYLOADS:
         return []
     constructor = constructor_of(refusal)
     if constructor is None:
@@ -104,10 +105,10 @@ def _unsuitable_record(modules: BundleModules, record: type[Record]) -> list[Fin
         return [Finding(*modules.place_of(record, name), "annotation", f"field {reason}", instead)]
     findings = []
     constructor = vars(record).get("__init__")
-    if METER.semantics >= 2 and "__dataclass_fields__" in vars(record):
+    if METER.semantics >= DECLARATION_CHECKS and "__dataclass_fields__" in vars(record):
         reason, replacement = _needless_dataclass(record)
         findings.append(Finding(*modules.place_of(record, ""), "construct", reason, replacement))
-    elif METER.semantics >= 2 and constructor and "__init__" not in constructor.__code__.co_names:
+    elif METER.semantics >= DECLARATION_CHECKS and constructor and "__init__" not in constructor.__code__.co_names:
         reason = f"the __init__ of {record.__name__} does not call super().__init__(), which sets the fields"
         place = modules.place_of(record, "__init__")
         findings.append(Finding(*place, "construct", reason, "call it with the fields, or write a __post_init__ instead"))

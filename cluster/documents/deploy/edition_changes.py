@@ -1,6 +1,6 @@
 """The changes between editions that can affect a correct program, each with a search for the lines that it affects.
 
-`moot space check` prints them. Changes that only correct a wrong result are listed in docs/internals/formats.md instead.
+`moot space check` prints them. `cluster.documents.edition_rules` also has the rules that only correct a wrong result.
 """
 
 from __future__ import annotations
@@ -15,6 +15,37 @@ from cluster.documents.api.document import anyone
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.checks.record_strings import record_strings
 from cluster.documents.deploy.wasm_loading import module_of
+from cluster.documents.edition_rules import (
+    ADOPTION_BY_GUEST,
+    ASK_GATING,
+    CATCHABLE_REFUSALS,
+    CLIENT_INDEX_LIMITS,
+    DOTTED_IMPORTS,
+    EXTENDED_API,
+    FLOWS,
+    HELD_ANSWERS,
+    IDENTITY_BY_VALUE,
+    IN_PLACE_REPETITION,
+    INDEX_LIMITS,
+    JSON_COERCION,
+    LENT_BLOBS,
+    LIVE_LIST_LOOPS,
+    MAYBE_TRUTH,
+    MUTUAL_PRESENCE,
+    NESTED_JSON,
+    OVERDUE_SCHEDULES,
+    READ_ONLY_TABLES,
+    REDACTED_RECORD_STRINGS,
+    REPRICED_CALLS,
+    RESCHEDULED_ALARM_ORDER,
+    REVISED_BASES,
+    SAFE_INTEGERS,
+    SELF_DELETION,
+    SIGNED_WEBHOOKS,
+    STORED_OBJECTS,
+    STRING_ROW_IDS,
+    TABLE_SIZE_READS,
+)
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.source import parsed, walk
 from cluster.documents.state import Record
@@ -31,7 +62,7 @@ Search = Callable[[DocumentProgram], Iterable[SourceLine]]
 class EditionChange(NamedTuple):
     """One change in behavior.
 
-    since: the first runtime version that has it.
+    since: its rule in `cluster.documents.edition_rules`, which is the first runtime version that has it.
     is_feature: whether the affected lines load in earlier formats, but fail when they run.
     before: the earlier behavior, if correct programs exist that need either one. Unpinned code is then warned.
     protects: whether the earlier behavior discloses data or admits strangers.
@@ -55,7 +86,7 @@ class EditionChange(NamedTuple):
     def applies_to(self, bundle: Bundle) -> bool:
         """Return whether the code of a bundle has the later behavior."""
         if self.is_in_base and not bundle.is_pinned:
-            return self.since <= 6
+            return self.since <= REVISED_BASES
         return self.since <= (bundle.conflict_semantics if self.before else bundle.semantics)
 
 
@@ -143,85 +174,103 @@ def _feature(since: int, names: str) -> EditionChange:
 
 
 GATED_ASKS: Final = EditionChange(
-    6, "the recipient of an ask loses it when the gate no longer admits them", _asks_behind_a_gate
+    ASK_GATING, "the recipient of an ask loses it when the gate no longer admits them", _asks_behind_a_gate
 )
 CHANGES: Final = (
-    _feature(2, "key due refused send"),
-    EditionChange(2, "a refusal that the handler catches no longer refuses the command", _nodes(ast.ExceptHandler, "")),
-    EditionChange(2, "a `Maybe` has the truth value of its content", _nodes(ast.Subscript, r"Maybe\[")),
-    EditionChange(2, "the IDs of rows in a table without a key are strings", _nodes(ast.AnnAssign, r"\w+: Table\[(?!.*key=)")),
-    EditionChange(2, "`is` compares equal values as identical", _nodes(ast.Compare, r".* is (not )?(?!None|True|False|not )")),
+    _feature(EXTENDED_API, "key due refused send"),
     EditionChange(
-        2,
+        CATCHABLE_REFUSALS, "a refusal that the handler catches no longer refuses the command", _nodes(ast.ExceptHandler, "")
+    ),
+    EditionChange(MAYBE_TRUTH, "a `Maybe` has the truth value of its content", _nodes(ast.Subscript, r"Maybe\[")),
+    EditionChange(
+        STRING_ROW_IDS, "the IDs of rows in a table without a key are strings", _nodes(ast.AnnAssign, r"\w+: Table\[(?!.*key=)")
+    ),
+    EditionChange(
+        IDENTITY_BY_VALUE,
+        "`is` compares equal values as identical",
+        _nodes(ast.Compare, r".* is (not )?(?!None|True|False|not )"),
+    ),
+    EditionChange(
+        STORED_OBJECTS,
         "storing a value stores the object instead of a copy, and storing one object twice fails the command",
         _nodes((ast.Assign, ast.Call), r"self\.\w+(\[.*\] = |\.(append|insert|put)\((.*, )?)[a-z_]\w*\)?$"),
     ),
-    _feature(3, "start all first"),
-    EditionChange(3, "HTTP handlers read nested JSON, and forms with files", _nodes(ast.Call, r"on\.http\(")),
-    EditionChange(3, "a rescheduled alarm fires after others with the same time", _nodes(ast.Attribute, r"on\.alarm$")),
-    _feature(4, "delete cron"),
+    _feature(FLOWS, "start all first"),
+    EditionChange(NESTED_JSON, "HTTP handlers read nested JSON, and forms with files", _nodes(ast.Call, r"on\.http\(")),
     EditionChange(
-        4,
+        RESCHEDULED_ALARM_ORDER,
+        "a rescheduled alarm fires after others with the same time",
+        _nodes(ast.Attribute, r"on\.alarm$"),
+    ),
+    _feature(SELF_DELETION, "delete cron"),
+    EditionChange(
+        REDACTED_RECORD_STRINGS,
         "the string of a record omits its hidden fields, so different records can have the same string",
         _strings_of_records,
         before="the string of a record shows its hidden fields to whoever receives it",
         protects=True,
     ),
     EditionChange(
-        4,
+        SIGNED_WEBHOOKS,
         "a route under /-webhook/ accepts only signed requests",
         _nodes(ast.Call, r"on\.http\('/-webhook/", containing="/-webhook/"),
         before="a route under /-webhook/ needs no signature",
         protects=True,
     ),
-    EditionChange(4, "a flow that fails keeps its answers for the retry", _nodes(ast.AsyncFunctionDef, "")),
-    EditionChange(4, "`*=` changes a list of the state in place", _nodes(ast.AugAssign, r"[^=]* \*= ")),
+    EditionChange(HELD_ANSWERS, "a flow that fails keeps its answers for the retry", _nodes(ast.AsyncFunctionDef, "")),
+    EditionChange(IN_PLACE_REPETITION, "`*=` changes a list of the state in place", _nodes(ast.AugAssign, r"[^=]* \*= ")),
     EditionChange(
-        4,
+        LIVE_LIST_LOOPS,
         "a loop over a list of the state sees `clear`, `sort` and `reverse` in its body",
         _nodes(ast.For, r"for [^\n]* in (self\.[\w.]+):.*\1\.(clear|sort|reverse)\("),
     ),
-    EditionChange(4, "`import a.b` binds `a`, as in Python", _nodes(ast.Import, r"import \w+\.\w+$")),
-    EditionChange(4, "in TypeScript, an `int` argument beyond 2^53 - 1 is rejected", _manifest(r'"int"')),
+    EditionChange(DOTTED_IMPORTS, "`import a.b` binds `a`, as in Python", _nodes(ast.Import, r"import \w+\.\w+$")),
+    EditionChange(SAFE_INTEGERS, "in TypeScript, an `int` argument beyond 2^53 - 1 is rejected", _manifest(r'"int"')),
     EditionChange(
-        5,
+        OVERDUE_SCHEDULES,
         "setting a schedule again keeps a firing that is due",
         _nodes(ast.Call, r"ctx\.(cron\(|every\((?=.*start=)).*id="),
     ),
-    EditionChange(5, "in TypeScript, a handler can store and return a `blob`", _manifest(r"\bBlob\b")),
+    EditionChange(LENT_BLOBS, "in TypeScript, a handler can store and return a `blob`", _manifest(r"\bBlob\b")),
     EditionChange(
-        5,
+        READ_ONLY_TABLES,
         "in TypeScript, a table in `before` or from a link is a read-only table instead of its JSON",
         _manifest(r'(?s)\A(?=.*Table\[).*"(upgrades|links)":'),
     ),
-    EditionChange(5, "an HTTP body accepts the same values as a message, and JSON in a form's field `payload`", _json_bodies),
     EditionChange(
-        5,
+        JSON_COERCION, "an HTTP body accepts the same values as a message, and JSON in a form's field `payload`", _json_bodies
+    ),
+    EditionChange(
+        ADOPTION_BY_GUEST,
         "an adoption also runs if the gate admits only the guest",
         _adoptions,
         before="an adoption runs only if the gate admits the user",
     ),
     EditionChange(
-        5,
+        INDEX_LIMITS,
         "a write that makes an export too large for its index fails",
         _indexed_exports,
         before="a write that makes an export too large for its index succeeds, and the document leaves the index",
     ),
-    EditionChange(6, "only the viewers that may see a presence field appear in it", _restricted_presence),
+    EditionChange(MUTUAL_PRESENCE, "only the viewers that may see a presence field appear in it", _restricted_presence),
     GATED_ASKS,
-    EditionChange(6, "`values()` of a table, `update` of a stored dict and `maketrans` cost more steps", _repriced_calls),
     EditionChange(
-        6,
+        REPRICED_CALLS, "`values()` of a table, `update` of a stored dict and `maketrans` cost more steps", _repriced_calls
+    ),
+    EditionChange(
+        REVISED_BASES,
         "a chat refuses to edit or regenerate past a tool that has run, and limits a reply by its compacted size",
         _base_with("claim_reply", "regenerate"),
         advisory="regenerating a reply or editing a message can repeat a tool call, such as a payment",
         is_in_base=True,
     ),
-    EditionChange(6, "a Yjs document also asks for compaction when idle", _base_with("push_file", "compact"), is_in_base=True),
     EditionChange(
-        7,
+        REVISED_BASES, "a Yjs document also asks for compaction when idle", _base_with("push_file", "compact"), is_in_base=True
+    ),
+    EditionChange(
+        CLIENT_INDEX_LIMITS,
         "an index limit fails only a client's write; after any other command, the document leaves the index",
-        lambda program: _indexed_exports(program) if program.declaration.conflict_semantics >= 5 else [],
+        lambda program: _indexed_exports(program) if program.declaration.conflict_semantics >= INDEX_LIMITS else [],
         advisory="an alarm, an answer or another document's message is lost if it leaves this export too large for its index",
     ),
 )
@@ -229,7 +278,12 @@ CHANGES: Final = (
 
 def missing_features(bundle: Bundle, program: DocumentProgram) -> list[SourceLine]:
     """Return the lines that use a feature of a later edition than the bundle's, which would fail only when they run."""
-    if bundle.manifest and bundle.semantics < 4 and _COUNTS_ROWS.search(module_of(bundle)[1]) and "Table[" in program.text:
+    if (
+        bundle.manifest
+        and bundle.semantics < TABLE_SIZE_READS
+        and _COUNTS_ROWS.search(module_of(bundle)[1])
+        and "Table[" in program.text
+    ):
         return [program.place_of("")]
     later = [change for change in CHANGES if change.is_feature and not change.applies_to(bundle)]
     return [place for change in later for place in change.places(program)]

@@ -15,14 +15,13 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import Generic, TypeVar
 
-from cluster.documents.api.policies import RESOLVING_SEMANTICS
 from cluster.documents.declaration.link_uses import handler_only_links
-from cluster.documents.declaration.links import STALE_OK_SINCE
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle
 from cluster.documents.deploy.checks.findings import Finding, invalid
 from cluster.documents.deploy.edition_changes import CHANGES, GATED_ASKS, EditionChange, missing_features
 from cluster.documents.deploy.editions import EDITIONS, UNPINNED, UNPINNED_FORMAT, how_to_pin
 from cluster.documents.deploy.version_check import author_file
+from cluster.documents.edition_rules import AWAITED_LINKS, POLICY_RESOLUTION, STALE_LINKS
 from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import InvalidBundle
 
@@ -77,7 +76,7 @@ class Choice(Generic[Loaded]):
 
     def _exposures(self) -> Iterator[str]:
         if exposures := self.program.declaration.exposures:
-            is_old = self.bundle.semantics < RESOLVING_SEMANTICS
+            is_old = self.bundle.semantics < POLICY_RESOLUTION
             remedy = self.how_to_pin(FORMAT) if is_old else "correct the code, and build it with the current moot-client"
             yield (
                 f"edition {EDITIONS[self.bundle.semantics]} has a security advisory that this code may fall under. "
@@ -104,12 +103,12 @@ class Choice(Generic[Loaded]):
     def _awaited_links(self) -> Iterator[str]:
         program = self.program
         option = "staleOk: true" if program.engine else "stale_ok=True"
-        for link in handler_only_links(program.declaration, program.link_uses) if program.semantics < 6 else ():
+        for link in handler_only_links(program.declaration, program.link_uses) if program.semantics < AWAITED_LINKS else ():
             file, line = program.place_of(link.name)
             yield (
                 f"{file}:{line}: a handler that can read the link {link.name} fails while its source is unreachable. Up to "
                 f"release 0.5, it read the last value. If the link does not decide on access, add `{option}` to it, and "
-                f"{self.how_to_pin(STALE_OK_SINCE)}{', in place of the current pin' * self.bundle.is_pinned}. "
+                f"{self.how_to_pin(STALE_LINKS)}{', in place of the current pin' * self.bundle.is_pinned}. "
                 "`moot space check` lists what else that edition changes in the code"
             )
 

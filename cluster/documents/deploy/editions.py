@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.documents.deploy.project import nearest_with
+from cluster.documents.edition_rules import UNPINNED_RULES
 from cluster.documents.meter import SEMANTICS
 from cluster.errors import InvalidBundle
 from cluster.foundation.text_files import toml_of
@@ -25,7 +26,7 @@ EDITIONS: Final = {1: "0.1", 2: "0.2", 3: "0.3", 4: "0.4", 5: "0.5", 6: "0.6", 7
 NEWEST: Final = EDITIONS[SEMANTICS]
 UNPINNED: Final = 5
 """The last edition that code gets without a pin. It never changes, so that such code behaves the same in every release."""
-UNPINNED_FORMAT: Final = 6
+UNPINNED_FORMAT: Final = UNPINNED_RULES
 """The format of unpinned code in edition 0.5. A later one would exclude more nodes, and change nothing."""
 
 _COMMENT: Final = re.compile(rb"(?:^|\r)#[ \t]*moot:[ \t]*edition\b([^\r\n]*)", re.MULTILINE)

@@ -8,6 +8,7 @@ from cluster.documents.api.document import Document
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.checks.used_names import reached
 from cluster.documents.deploy.importer import BundleModules, defined_in
+from cluster.documents.edition_rules import ENTRY_CLASS_SEARCH
 
 
 def document_class(modules: BundleModules, entry: str, wanted: str, semantics: int) -> type[Document] | Finding:
@@ -15,7 +16,7 @@ def document_class(modules: BundleModules, entry: str, wanted: str, semantics: i
     classes = defined_in(modules.modules[entry], Document)
     if wanted and wanted in classes:
         return classes[wanted]
-    if semantics >= 2:
+    if semantics >= ENTRY_CLASS_SEARCH:
         elsewhere = [found for module in modules.modules.values() if wanted in (found := defined_in(module, Document))]
         if len(elsewhere) == 1:  # `drawing:Lobby`, which is in drawing/lobby.py
             return elsewhere[0][wanted]

@@ -19,11 +19,12 @@ from collections.abc import Iterator
 from typing import Any, Final, Generic
 
 from cluster.documents.api.document import Document, field
-from cluster.documents.api.policies import RESOLVING_SEMANTICS, AllOf, resolve_policy
+from cluster.documents.api.policies import AllOf, resolve_policy
 from cluster.documents.declaration.class_reader import is_constant
 from cluster.documents.declaration.overrides import masked_field
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.importer import BundleModules, defined_in
+from cluster.documents.edition_rules import POLICY_RESOLUTION
 from cluster.documents.source import parsed, walk
 from cluster.documents.state import FieldOptions, Record, state_type
 from cluster.documents.state.load_registry import LoadRegistry, taking_census
@@ -120,7 +121,7 @@ class PrivacyCheck:
         """Resolve the visibility of a record field."""
         record, options = record_type.record, record_type.options[name]
         meant = [(options.visibility, record._declared[name][2]), *self._inherited(record, name)]
-        if self._semantics < RESOLVING_SEMANTICS:
+        if self._semantics < POLICY_RESOLUTION:
             meant += self._annotated(record, name)
         if name in record_type.masked and options.visibility != "private":
             masked = masked_field(record_type.masked[name], name)
@@ -134,7 +135,7 @@ class PrivacyCheck:
                     self.warnings[problem.warning] = None
                 if problem is not None and problem.refuses:
                     self._report(*problem.where, "policy", problem.reason, problem.replacement)
-                elif isinstance(policy, AllOf) and self._semantics < RESOLVING_SEMANTICS:
+                elif isinstance(policy, AllOf) and self._semantics < POLICY_RESOLUTION:
                     reason = f"answers show {record.__name__}.{name} without checking the override of {visibility.__name__}"
                     self._report(record, visibility.__name__, "policy", reason, "deploy it again")
         if any(visibility == "private" for visibility, _ in meant):
@@ -143,7 +144,7 @@ class PrivacyCheck:
             settled = policies[0] if len(policies) == 1 else _all_of(policies)
         else:
             return
-        if self._semantics >= RESOLVING_SEMANTICS:
+        if self._semantics >= POLICY_RESOLUTION:
             record_type.options[name] = dataclasses.replace(options, visibility=settled)
         elif settled != options.visibility:
             record_type.narrowed[name] = settled
@@ -162,7 +163,7 @@ class PrivacyCheck:
             self._report(record, name, "privacy", f"{base.__name__} hides {name}, but {record.__name__} would show it", instead)
             return [(marked.visibility, base)]
         is_plain = name in vars(record) and not hasattr(type(vars(record)[name]), "__get__")
-        if base is not record and is_plain and self._semantics >= RESOLVING_SEMANTICS:
+        if base is not record and is_plain and self._semantics >= POLICY_RESOLUTION:
             self._report(record, name, "privacy", f"{name} has no type, so it does not change the hidden field", instead)
         return []
 

@@ -17,13 +17,13 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from cluster.documents.edition_rules import STRICT_PROJECT_KEYS
 from cluster.errors import InvalidBundle
 from cluster.foundation.text_files import json_of, toml_of
 
 PYPROJECT: Final = "pyproject.toml"
 PACKAGE_JSON: Final = "package.json"
 _KEYS: Final = ("document", "edition", "settings", "spaces", "vendor")
-_STRICT_SINCE: Final = 7
 _INSTALLED: Final = frozenset({"site-packages", "dist-packages", "node_modules"})
 
 
@@ -62,7 +62,7 @@ def check_keys(code: Path, edition: int | None, settings: Collection[str]) -> li
     for file in (folder / name for folder in enclosing(code) for name in (PYPROJECT, PACKAGE_JSON)):
         with suppress(InvalidBundle):  # a broken file is reported only where it is needed
             found += [f"{file}: {each}" for each in _ineffective_keys(file, settings)] if _mentions(file, "moot") else []
-    if found and (edition or 0) >= _STRICT_SINCE:
+    if found and (edition or 0) >= STRICT_PROJECT_KEYS:
         raise InvalidBundle("\n".join(found))
     return found
 

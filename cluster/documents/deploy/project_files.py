@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Final
 
+from cluster.documents.edition_rules import ALL_SERVABLE_FILES
 from cluster.documents.http.hashed_names import VITE_MANIFEST, hashed_paths
 from cluster.documents.http.static_files import IMMUTABLE_FILE, STATIC, WELL_KNOWN, is_static
 
@@ -23,8 +24,6 @@ IGNORED_DIRECTORIES: Final = frozenset({"__pycache__", "tests", "build", "dist",
 _INSTALLED: Final = ("__pycache__", "node_modules")
 _ENVIRONMENT: Final = "pyvenv.cfg"
 """The file that marks a directory as a virtual environment."""
-WHOLE_SINCE: Final = 5
-"""The first bundle format that deploys every servable file."""
 _OUTPUT: Final = ("build", "dist")
 _PAGE_CODE: Final = (".html", ".htm", ".css", ".js", ".mjs")
 _REFERENCE: Final = re.compile(r"""["'`(=]([^\s"'`()=<>?#]+)""")
@@ -76,7 +75,7 @@ def with_site(
     read: returns the contents of files. It gets no file that is left out, because that may be too large.
     """
     files = dict(bundled)
-    if pin is not None and pin < WHOLE_SINCE:
+    if pin is not None and pin < ALL_SERVABLE_FILES:
         return files
     rest = {path: file for path, file in listed.items() if _barriers(path)}
     while wanted := _needed(rest, files) if pin is None else rest:

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.documents.deploy.project import PYPROJECT, read_description
+from cluster.documents.edition_rules import REVISED_BASES
 from cluster.documents.source import parsed, walk
 from cluster.errors import InvalidBundle
 
@@ -92,7 +93,11 @@ def bases(names: Iterable[str]) -> dict[str, bytes]:
 
 def with_pin(path: str, content: bytes, pin: int | None) -> bytes:
     """Return a bundle's file under a pin. Only a base changes: without a pin, it has the rules of edition 0.6."""
-    return _PIN_CONSTANT.sub(b"True" if pin and pin < 6 else b"False", content) if module_name(path) in BASES else content
+    return (
+        _PIN_CONSTANT.sub(b"True" if pin and pin < REVISED_BASES else b"False", content)
+        if module_name(path) in BASES
+        else content
+    )
 
 
 def _distribution(requirement: str) -> tuple[str, str, list[tuple[str, str, bytes]]]:

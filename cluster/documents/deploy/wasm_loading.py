@@ -31,6 +31,7 @@ from cluster.documents.deploy.checks.findings import Finding, invalid
 from cluster.documents.deploy.checks.typescript_terms import spelt
 from cluster.documents.deploy.fingerprints.hashing import manifest_fingerprints
 from cluster.documents.deploy.importer import retire_code
+from cluster.documents.edition_rules import STRICT_SOURCE_MAPS
 from cluster.documents.state import Record
 from cluster.documents.wasm.compiling import compile_module
 from cluster.documents.wasm.document_class import DocumentClasses, ManifestPath
@@ -245,7 +246,7 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
         reason = f"there is no file {manifest.module!r} in the manifest's directory"
         raise invalid([module.finding(("module",), reason, "run moot wasm build to compile it")])
     unknown = module.unknown_options()
-    if unknown and bundle.semantics >= 5 and bundle.is_pinned:
+    if unknown and bundle.semantics >= STRICT_SOURCE_MAPS and bundle.is_pinned:
         raise invalid(unknown)
     zones = bundle.zones()
     if manifest.time_zones and not zones.rules:

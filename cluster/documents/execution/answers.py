@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import HiddenTally, is_for_everyone
+from cluster.documents.edition_rules import REDACTION_BY_TYPE
 from cluster.documents.handlers.increments import decode_additions
 from cluster.documents.runtime import ADDED_CHANNEL, CONNECT_CHANNEL, DELETE_CHANNEL, HTTP_CHANNEL, Code
 from cluster.documents.state import StaleEdit, StateType
@@ -114,7 +115,7 @@ def answer_redactor(declaration: Declaration, classes: Callable[[], Iterable[typ
     stored = [spec.type for spec in specs]
     hidden += [kind.fields[name] for kind, names in _hiding_records(stored) for name in names]
     records: dict[frozenset[str], frozenset[str]] = {}
-    if declaration.semantics < 2:
+    if declaration.semantics < REDACTION_BY_TYPE:
         declared = [record_type_of(cls) for cls in classes() if issubclass(cls, Record)]
         for kind, names in _hiding_records([*stored, *declared]):
             members = frozenset(kind.fields)

@@ -13,6 +13,7 @@ from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, anyone, excludes
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.declaration.declaration import Declaration
+from cluster.documents.edition_rules import ASK_GATING, GUEST_ACCESS, REFUSAL_PAYLOADS
 from cluster.documents.execution import failures
 from cluster.documents.execution.triggers import Trigger
 from cluster.documents.handlers.author_errors import check_no_fault, verdict_of
@@ -23,7 +24,7 @@ from cluster.documents.meter import METER, Exhausted
 from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import ANSWER_CHANNEL, MISSING_CHANNEL, UPGRADE_CHANNEL, Code, Invocation, Outcome
 from cluster.documents.state import Journal
-from cluster.foundation.guests import GUEST_DENIED, GUESTS_SINCE_FORMAT, is_guest
+from cluster.foundation.guests import GUEST_DENIED, is_guest
 from cluster.ids import DocumentId, Principal
 
 if TYPE_CHECKING:
@@ -66,7 +67,7 @@ class CommandGate:
     def _excludes(self, who: Principal, invocation: Invocation) -> bool:
         """Whether a command denies `who` for being a guest. Never while a replica of release 0.3 could disagree."""
         declaration = self._program.declaration
-        return (invocation.knows_guests or declaration.semantics >= GUESTS_SINCE_FORMAT) and excludes(declaration.cls, who)
+        return (invocation.knows_guests or declaration.semantics >= GUEST_ACCESS) and excludes(declaration.cls, who)
 
     def denial(
         self, channel: Channel, invocation: Invocation, who: Principal, guest: Principal | None = None
@@ -89,7 +90,7 @@ class CommandGate:
             if not admitted and gate is not None and guest is not None:
                 admitted = verdict_of(gate(self._document, guest))
             if admitted and channel.allow is not None:
-                denied = _DENIED_BY_ALLOW if METER.semantics >= 2 else DENIED
+                denied = _DENIED_BY_ALLOW if METER.semantics >= REFUSAL_PAYLOADS else DENIED
                 admitted = verdict_of(channel.allow(self._document, who))
             check_no_fault()
             error = METER.refusal or (Exhausted(METER.limit) if METER.limit else None)
@@ -137,7 +138,7 @@ class CommandGate:
         for who, ids in made.items():
             if steps >= self._program.settings_for(invocation).steps_max:
                 break
-            if admits(who) and (self._program.semantics >= 6 or not admits(Principal(_STRANGER, who.authority))):
+            if admits(who) and (self._program.semantics >= ASK_GATING or not admits(Principal(_STRANGER, who.authority))):
                 gated += ids
         METER.printed = printed
         return gated, steps

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from cluster.documents import canonical_json
+from cluster.documents.edition_rules import REDACTED_OUTCOMES, REFUSAL_PAYLOADS
 from cluster.documents.execution.triggers import Trigger
 from cluster.documents.handlers.author_errors import budget_error, check_no_fault, error_id_of, refusal_body, traceback_of
 from cluster.documents.meter import METER, Exhausted
@@ -43,7 +44,7 @@ def refused(program: DocumentProgram, refusal: Exception, invocation: Invocation
 
     If no caller receives the refusal, it is reported to operators.
     """
-    if isinstance(refusal, StaleEdit) and METER.semantics >= 4:
+    if isinstance(refusal, StaleEdit) and METER.semantics >= REDACTED_OUTCOMES:
         ungated = trigger is not None and not trigger.gated
         if ungated or program.answers.withholds_text(invocation.channel):
             refusal = StaleEdit("", refusal.index)  # first, so that the size of the hidden text cannot affect the outcome
@@ -79,6 +80,6 @@ def denied(program: DocumentProgram, answer: bytes, invocation: Invocation, erro
     files, error_id = program.files, error_id_of(invocation)
     settings = program.settings_for(invocation)
     diagnostic = budget_error(error, files, settings) if isinstance(error, Exhausted) else traceback_of(error, files)
-    if METER.semantics >= 2:
+    if METER.semantics >= REFUSAL_PAYLOADS:
         answer = canonical_json.encode({**canonical_json.decode(answer), "error_id": error_id})
     return Outcome(Code.DENIED, answer, error=diagnostic, error_id=error_id)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from cluster.documents.edition_rules import MUTUAL_PRESENCE
 from cluster.documents.views.evaluator import Evaluator
 from cluster.ids import Principal
 
@@ -22,7 +23,7 @@ class DocumentPresence:
         self.presence_name = field.name
         # Code of earlier editions may collect values that only a host sees. The Yjs base classes never did.
         is_awareness = (field.name, field.type.record.__name__) == ("awareness", "YAwareness")
-        self.is_mutual = field.policy is not None and (semantics >= 6 or is_awareness)
+        self.is_mutual = field.policy is not None and (semantics >= MUTUAL_PRESENCE or is_awareness)
 
     def presented(self, payload: bytes) -> bytes:
         """See runtime.Presence."""

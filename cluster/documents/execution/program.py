@@ -22,6 +22,7 @@ from cluster.documents.declaration.channels import NO_CONTEXT, Channel, TallyInc
 from cluster.documents.declaration.declaration import NO_CONSTRUCT, Declaration
 from cluster.documents.declaration.link_uses import link_uses
 from cluster.documents.declaration.schema import document_schema
+from cluster.documents.edition_rules import PARSING_STEPS
 from cluster.documents.execution import upgrades
 from cluster.documents.execution.answers import answer_redactor
 from cluster.documents.execution.get_requests import public_file
@@ -202,7 +203,7 @@ class DocumentProgram:
 
     def check_sent(self, channel: str, payload: bytes, limits: Limits | None = None) -> bytes:
         """See runtime.Program."""
-        settings = self._settings if limits is None or self.semantics < 3 else limits.over(self._settings)
+        settings = self._settings if limits is None or self.semantics < PARSING_STEPS else limits.over(self._settings)
         steps_max = settings.steps_max if len(payload) >= canonical_json.SMALL_BYTES else 0
         try:
             return self.check(channel, payload, steps_max)

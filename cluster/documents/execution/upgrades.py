@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Before, Document
 from cluster.documents.declaration.compatibility import carried, flows_changed, handlers_gone, place_after
+from cluster.documents.edition_rules import RECORD_UPGRADES
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.author_errors import error_id_of
 from cluster.documents.handlers.context import Command
@@ -55,7 +56,7 @@ def upgrade(
     taken = carried(old, new, run)
     if taken.changes and old.version not in new.upgrades:
         return None, _refused(invocation, "; ".join(change.reason for change in taken.changes))
-    previous = (_with_new_classes(before, program) if new.semantics >= 2 else before).load(document, state)
+    previous = (_with_new_classes(before, program) if new.semantics >= RECORD_UPGRADES else before).load(document, state)
     instance = DocumentInstance(program, document)
     try:
         instance.take_over(state, {name: source for name, source in taken.sources.items() if name not in taken.conversions})

@@ -13,6 +13,7 @@ from types import CodeType, FrameType, TracebackType
 from typing import Any, Final
 
 from cluster.documents.canonical_json import encodable
+from cluster.documents.edition_rules import ASK_SIZE_LIMIT, LIBRARY_STEPS, REDACTED_OUTCOMES
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX
 from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.handlers.refusals import carried_by, constructor_of, quotes_hidden
@@ -54,11 +55,11 @@ def refusal_body(refusal: Exception) -> dict[str, Any]:
     """
     assert isinstance(refusal, Refused)
     name = type(refusal).__name__
-    if METER.semantics >= 2:
+    if METER.semantics >= LIBRARY_STEPS:
         with_allowance(charge_traversal, refusal._moot_given)
         arguments = carried_by(refusal)
         hides = is_text_made(refusal, METER.semantics) and (
-            arguments != carried_by(refusal, whole=True) or (METER.semantics >= 4 and quotes_hidden(refusal))
+            arguments != carried_by(refusal, whole=True) or (METER.semantics >= REDACTED_OUTCOMES and quotes_hidden(refusal))
         )
         constructor = constructor_of(type(refusal))
         names = {"names": [one.name for one in constructor.parameters]} if constructor and constructor.parameters else {}
@@ -101,7 +102,7 @@ def budget_error(error: Exhausted, files: Mapping[str, str], settings: Settings,
 
     steps: the step budget, if it differs from the settings.
     """
-    if error.limit == "asks" and METER.semantics < 3:
+    if error.limit == "asks" and METER.semantics < ASK_SIZE_LIMIT:
         settings = replace(settings, asks_bytes_max=settings.asks_max or ASKS_MAX_BEFORE_3)
     most = (
         steps if steps and error.limit == "steps" else getattr(settings, _LIMITS.get(error.limit, ""), _FIXED.get(error.limit))

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.documents.api.document import Document, anyone, is_policy
 from cluster.documents.api.policies import NOBODY
 from cluster.documents.api.policy_signatures import takes_subject, wrong_parameters, wrong_self
+from cluster.documents.edition_rules import EVENT_POLICIES
 from cluster.documents.handlers.event_encoding import encode_event
 from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Emission
@@ -68,12 +69,12 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
         raise TypeError("the `to` of an event must be a @read.policy, such as self.may_hear")
     is_bound = policy is not to
     is_own = isinstance(getattr(to, "__self__", None), Document)
-    if is_bound and METER.semantics >= 4 and not is_own:
+    if is_bound and METER.semantics >= EVENT_POLICIES and not is_own:
         raise TypeError("the `to` of an event must be a policy of the document, not of another object")
     if inspect.isfunction(policy) and (
         misuse := wrong_parameters(policy) or (None if is_own else wrong_self(policy, Document))
     ):
-        if METER.semantics >= 4:
+        if METER.semantics >= EVENT_POLICIES:
             raise TypeError("; ".join(misuse))
         policy, is_bound = NOBODY, True  # older formats must replay unchanged, so withhold the event instead of failing
     charge_traversal(event)

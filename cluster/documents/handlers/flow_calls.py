@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, NoReturn, Protocol, TypeVar, TypeVarTuple, overload
 
+from cluster.documents.edition_rules import FLOWS
 from cluster.documents.meter import check_newer
 from cluster.documents.sandbox.iteration import list_of
 
@@ -108,7 +109,7 @@ class FlowCalls:
 
         A flow is an `async def` of the document: `ctx.start(self.checkout, "A1")`. `ctx.cancel` takes the id.
         """
-        check_newer(3)
+        check_newer(FLOWS)
         flows = None if self._armed is None else self._armed.flows
         if flows is None:
             raise TypeError("this document has no flows: write the function as `async def`")
@@ -142,7 +143,7 @@ class FlowCalls:
         results are a list; otherwise they are a tuple. If one operation raises an exception, the others are cancelled and the
         exception propagates.
         """
-        check_newer(3)
+        check_newer(FLOWS)
         return Group("tuple", list(waits)) if _are_alone(waits) else Group("list", list_of(waits[0]))
 
     @overload
@@ -162,7 +163,7 @@ class FlowCalls:
         """In a flow, wait until one of several operations finishes, and cancel the others. Returns `(index, result)`, where
         `index` identifies the finished operation among the arguments, counting from 0.
         """
-        check_newer(3)
+        check_newer(FLOWS)
         group = Group("first", list(waits) if _are_alone(waits) else list_of(waits[0]))
         if not group.parts:
             raise ValueError("ctx.first needs at least one operation to wait for")
@@ -175,5 +176,5 @@ def _are_alone(waits: tuple[Any, ...]) -> bool:
 
 
 def _refuse_outside(name: str) -> NoReturn:
-    check_newer(3)
+    check_newer(FLOWS)
     raise TypeError(f"cannot wait outside a flow: write `await ctx.{name}(...)` in an `async def` of the document")

@@ -16,7 +16,6 @@ from cluster.documents.state import Dict, FieldSpec, Record, StateRoot, field_sp
 from cluster.foundation.session.claims import decode_claims
 from cluster.ids import Principal
 
-IDENTIFY_SINCE: Final = 7
 IDENTITIES_FIELD: Final = "-identities"
 IDENTITIES_MAX: Final = 10_000
 """The number of users whose claims a document remembers. They count toward the size of its state."""

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple, get_type_hints
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, class_of, marks_of
 from cluster.documents.api.newer_values import defaults_of
+from cluster.documents.edition_rules import DETAILED_ERRORS
 from cluster.documents.meter import METER, uncounted
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.sandbox.costs import charge_traversal
@@ -120,7 +121,8 @@ def bound(name: str, parameters: Any, args: tuple[object, ...]) -> bytes:
             try:
                 members[parameter.name] = parameter.type.to_json(parameter.type.admit(value))
             except (TypeError, ValueError) as error:
-                if METER.semantics >= 2 and len(error.args) == 1:  # other errors build their message from several arguments
+                # Other errors build their message from several arguments.
+                if METER.semantics >= DETAILED_ERRORS and len(error.args) == 1:
                     error.args = (f"{parameter.name}: {error.args[0]}",)
                 raise
     finally:

@@ -19,6 +19,16 @@ from typing import Any, Final, TypeVar, get_origin, overload
 
 from cluster.documents import canonical_json
 from cluster.documents.api.newer_values import without_unknown
+from cluster.documents.edition_rules import (
+    FULL_MULTIPART,
+    HTTP_HEADERS,
+    JSON_COERCION,
+    LARGE_JSON_FLOATS,
+    MULTIPART_FORMS,
+    NESTED_JSON,
+    NESTED_MULTIPART,
+    TRAILING_JSON_MEMBERS,
+)
 from cluster.documents.http import multipart, multipart_format3
 from cluster.documents.meter import METER, charge, charge_items, charge_since, check_newer
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
@@ -104,7 +114,7 @@ class BadRequest(Refused):
 
 def _folded(name: Any) -> Any:
     """Lower-case a header name, because HTTP ignores case. Format 1 code must use lower-case names itself."""
-    return name.lower() if isinstance(name, str) and METER.semantics >= 2 else name
+    return name.lower() if isinstance(name, str) and METER.semantics >= HTTP_HEADERS else name
 
 
 @known_as("dict")
@@ -159,7 +169,7 @@ class Request:
 
         Raises BadRequest if the body is not in this format.
         """
-        if self.media_type == MULTIPART_MEDIA_TYPE and METER.semantics >= 3:
+        if self.media_type == MULTIPART_MEDIA_TYPE and METER.semantics >= MULTIPART_FORMS:
             return {name: part if isinstance(part, str) else part.name for name, part in self._parts().items()}
         if self.media_type != FORM_MEDIA_TYPE:
             raise BadRequest(f"the body is no form: {self.media_type or 'it has no media type'}")
@@ -171,7 +181,7 @@ class Request:
 
         Raises BadRequest if the body is not in this format.
         """
-        check_newer(3)
+        check_newer(MULTIPART_FORMS)
         return {name: part.file for name, part in self._parts().items() if not isinstance(part, str)}
 
     def _parts(self) -> dict[str, str | multipart.SentFile]:
@@ -179,9 +189,9 @@ class Request:
             raise BadRequest(f"the body is no form with files: {self.media_type or 'it has no media type'}")
         charge(len(self.body))
         try:
-            if METER.semantics < 4:
+            if METER.semantics < FULL_MULTIPART:
                 return multipart_format3.parts_of(self.body)
-            return multipart.parts_of(self.body, nested=METER.semantics >= 5)
+            return multipart.parts_of(self.body, nested=METER.semantics >= NESTED_MULTIPART)
         except ValueError as error:
             raise BadRequest(str(error)) from None
 
@@ -199,11 +209,15 @@ class Request:
         Raises BadRequest if the body is not in this format.
         """
         kind = TYPES_BY_GUARD.get(kind, kind)
-        plain = METER.semantics >= 3 and _is_plain(kind)
+        plain = METER.semantics >= NESTED_JSON and _is_plain(kind)
         wanted = None if plain else state_type(kind, owner=Request)
         charge(1 + len(self.body) // 4)
         try:
-            value = self._json_value(exact=plain) if METER.semantics >= 5 else _json_before_format_5(self.body, typed=not plain)
+            value = (
+                self._json_value(exact=plain)
+                if METER.semantics >= JSON_COERCION
+                else _json_before_format_5(self.body, typed=not plain)
+            )
         except (InvalidPayload, TooLarge):
             # Omit the parser's message: it may differ between Python versions, and the result must replay identically.
             raise BadRequest("the body is not JSON") from None
@@ -212,38 +226,38 @@ class Request:
             if sent is not Any and type(value) is not sent:
                 raise BadRequest(f"the body is no JSON {'object' if sent is dict else 'array'}")
             return value
-        if METER.semantics >= 3:
+        if METER.semantics >= NESTED_JSON:
             value = without_unknown(wanted, value)
         try:
             return _converted(wanted, value)
         except (TypeError, ValueError, InvalidName):
-            place = _misfit(wanted, value) if METER.semantics >= 3 else ""
+            place = _misfit(wanted, value) if METER.semantics >= NESTED_JSON else ""
             raise BadRequest(f"the body does not fit {wanted.name}{place and f': {place}'}") from None
 
     def _json_value(self, *, exact: bool) -> Any:
         text = self.body
         if self.media_type == FORM_MEDIA_TYPE and text.startswith(b"payload="):
-            charge_since(5, len(text))
+            charge_since(JSON_COERCION, len(text))
             text = fields_of(text)["payload"].encode()
         return canonical_json.parse_value(text, depth_max=JSON_DEPTH_MAX - 1, exact=exact)  # as deep as a parameter
 
 
 def _json_before_format_5(body: bytes, *, typed: bool) -> Any:
     """Decode a body as strictly as the log's own JSON, for the replay of older code. Raises InvalidPayload or TooLarge."""
-    large_floats = typed and METER.semantics >= 4
+    large_floats = typed and METER.semantics >= LARGE_JSON_FLOATS
     given = canonical_json.parse(
         b'{"value":%b}' % body, bytes_max=len(body) + 16, depth_max=JSON_DEPTH_MAX, large_floats=large_floats
     )
-    if len(given) > 1 and METER.semantics >= 3:  # older formats treat this body as null
+    if len(given) > 1 and METER.semantics >= TRAILING_JSON_MEMBERS:  # older formats treat this body as null
         raise InvalidPayload("the body has a member after its value")
     return given["value"] if given.keys() == {"value"} else None
 
 
 def _converted(kind: StateType, value: Any) -> Any:
     """Convert decoded JSON to a value of this type. Raises TypeError, ValueError or InvalidName."""
-    if METER.semantics < 5:
+    if METER.semantics < JSON_COERCION:
         return kind.from_json(value)
-    charge_since(5, canonical_json.conversion_steps(value))
+    charge_since(JSON_COERCION, canonical_json.conversion_steps(value))
     return json_coercion.read(kind, value)
 
 
@@ -469,7 +483,7 @@ def decoded(payload: bytes) -> Request:
         plain["method"],
         plain["path"],
         plain.get("query", {}),
-        Headers(plain.get("headers", {})) if METER.semantics >= 2 else plain.get("headers", {}),
+        Headers(plain.get("headers", {})) if METER.semantics >= HTTP_HEADERS else plain.get("headers", {}),
         body_of(plain),
         plain.get("media_type", ""),
     )
@@ -481,7 +495,7 @@ def answered(response: Response) -> dict[str, Any]:
     default = "" if not response.body else TEXT_MEDIA_TYPE if isinstance(response.body, str) else BYTES_MEDIA_TYPE
     if media_type := response.media_type or default:
         plain["media_type"] = media_type
-    headers = _sendable(response.headers) if METER.semantics >= 2 else response.headers
+    headers = _sendable(response.headers) if METER.semantics >= HTTP_HEADERS else response.headers
     if headers:
         plain["headers"] = dict(sorted(headers.items()))
     return plain | content(response.body)

@@ -15,12 +15,14 @@ Code with bundle format 4 or later has the same outcomes everywhere. Code with a
 Python versions of its release (3.11 to 3.13) it keeps each version's behavior, including the differences. On later versions it
 gets the behavior of 3.13.
 
-A difference among 3.11, 3.12 and 3.13 is therefore removed `if METER.semantics >= 4`, and one that a later version introduced
-is removed `if METER.semantics >= PORTABLE_SINCE`. tests/documents/portability detects both kinds.
+A difference among 3.11, 3.12 and 3.13 is therefore removed `if METER.semantics >= PORTABILITY`, and one that a later version
+introduced is removed `if METER.semantics >= PORTABLE_SINCE`. tests/documents/portability detects both kinds.
 """
 
 import sys
 from typing import Final
 
-PORTABLE_SINCE: Final = 4 if sys.version_info < (3, 14) else 1
+from cluster.documents.edition_rules import FIRST_FORMAT, PORTABILITY
+
+PORTABLE_SINCE: Final = PORTABILITY if sys.version_info < (3, 14) else FIRST_FORMAT
 """The first bundle format that gets this package's replacements on the running interpreter."""

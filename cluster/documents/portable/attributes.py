@@ -30,6 +30,7 @@ from uuid import UUID, SafeUUID
 
 import msgspec
 
+from cluster.documents.edition_rules import PORTABILITY
 from cluster.documents.meter import METER
 from cluster.documents.portable import iso_8601
 
@@ -149,7 +150,7 @@ CHECKED_NAMES: Final = UNLISTED_NAMES | {"fromisoformat"} | ({"time"} if sys.ver
 
 def is_listed(value: Any, name: str) -> bool:
     """Return whether author code may read this attribute. Attributes of the author's and Moot's classes are always allowed."""
-    if name in _WITHDRAWN and METER.semantics < 4:
+    if name in _WITHDRAWN and METER.semantics < PORTABILITY:
         return True
     if name in getattr(value, "__dict__", ()) and not isinstance(value, type):
         return True

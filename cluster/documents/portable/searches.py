@@ -15,6 +15,7 @@ from operator import index, indexOf
 from types import BuiltinMethodType
 from typing import Any, Final
 
+from cluster.documents.edition_rules import OBJECTS_IN_ERRORS
 from cluster.documents.meter import METER
 
 _QUOTED: Final = frozenset({str, bytes, int, float, bool, type(None), type})
@@ -29,7 +30,7 @@ _CONTAINERS: Final = {
 
 def search(find: Callable[..., Any], item: Any, /, *bounds: Any) -> Any:
     """Call a method such as `items.index`, and raise its error with the wording of Python 3.13."""
-    if type(item) not in _QUOTED and METER.semantics >= 4 and isinstance(find, BuiltinMethodType):
+    if type(item) not in _QUOTED and METER.semantics >= OBJECTS_IN_ERRORS and isinstance(find, BuiltinMethodType):
         items = find.__self__
         if find.__name__ == "index" and isinstance(items, list | deque):
             return _index(items, item, *bounds)

@@ -13,6 +13,7 @@ from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
+from cluster.documents.edition_rules import PORTABILITY
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import METER, with_allowance
 from cluster.ids import Principal
@@ -25,7 +26,7 @@ _LEVELS_MAX: Final = 4
 
 def sort(items: list[Any], key: Callable[[Any], Any] | None = None, reverse: bool = False) -> None:
     """items.sort(key=key, reverse=reverse). Before bundle format 4, this uses the interpreter's sort."""
-    if METER.semantics < 4:
+    if METER.semantics < PORTABILITY:
         items.sort(key=key, reverse=reverse)
         return
     reverse = bool(reverse)  # Python 3.11 accepts only integers

@@ -8,6 +8,7 @@ from types import BuiltinFunctionType, FunctionType, GenericAlias, MethodType, M
 from typing import Any, Final
 from uuid import UUID
 
+from cluster.documents.edition_rules import LIBRARY_STEPS, PORTABILITY, STATE_ISINSTANCE
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_since, with_allowance
 from cluster.documents.portable.unicode_versions import has_newer
@@ -62,7 +63,7 @@ def name_of(value: Any) -> str:
     found = TYPES_BY_GUARD.get(value, value) if callable(value) else value
     if isinstance(found, type):
         return portable_name(_KNOWN_AS.get(found, found)).lstrip("@")
-    if (isinstance(found, property) or typing.get_origin(found) is typing.Union) and METER.semantics >= 4:
+    if (isinstance(found, property) or typing.get_origin(found) is typing.Union) and METER.semantics >= PORTABILITY:
         raise AttributeError("__name__")  # only some Python versions have one
     if isinstance(found, UnionType):  # it has one since Python 3.14
         raise AttributeError("__name__")
@@ -73,13 +74,13 @@ def portable_name(kind: type) -> str:
     """Return a version-independent name for a class. Some built-in classes have different names in different versions."""
     if kind is UnionType:
         return "UnionType"
-    renamed = METER.semantics >= 4 and kind.__module__ in ("builtins", "typing")
+    renamed = METER.semantics >= PORTABILITY and kind.__module__ in ("builtins", "typing")
     return _RENAMED.get(kind.__name__, kind.__name__) if renamed else kind.__name__
 
 
 def is_special_form(value: object) -> bool:
     """Return whether this is a member of `typing` that is a class in some Python versions and an instance in others."""
-    if METER.semantics < 4:
+    if METER.semantics < PORTABILITY:
         return value is typing.Union
     is_union = isinstance(value, type) and portable_name(value) == "UnionType"  # since Python 3.14 that is `typing.Union`
     return is_union or value is typing.Union or value is typing.Annotated
@@ -87,7 +88,7 @@ def is_special_form(value: object) -> bool:
 
 def instances_of(kind: Any) -> Any:
     """Return the types that isinstance checks for when an author names this type."""
-    if METER.semantics >= 2:
+    if METER.semantics >= STATE_ISINSTANCE:
         return _ALSO.get(kind, kind)
     return (str, Text) if kind is str else kind
 
@@ -97,7 +98,7 @@ class _Pattern(type):
 
     def __instancecheck__(cls, value: object) -> bool:
         kind = cls.__bases__[0]
-        return isinstance(value, _ALSO[kind] if METER.semantics >= 2 else kind)
+        return isinstance(value, _ALSO[kind] if METER.semantics >= STATE_ISINSTANCE else kind)
 
 
 class _DictPattern(dict[Any, Any], metaclass=_Pattern):
@@ -163,10 +164,10 @@ class _ChargingUuid(type):
     """The metaclass that meters `UUID(text)`, which scans the whole string before it rejects a long one."""
 
     def __call__(cls, *arguments: Any, **named: Any) -> UUID:
-        if METER.semantics >= 2:
+        if METER.semantics >= LIBRARY_STEPS:
             for given in (*arguments, *named.values()):
-                charge_since(2, len(given) // ITEMS_PER_STEP if isinstance(given, str) else 0)
-                if isinstance(given, str) and has_newer(given) and METER.semantics >= 4:
+                charge_since(LIBRARY_STEPS, len(given) // ITEMS_PER_STEP if isinstance(given, str) else 0)
+                if isinstance(given, str) and has_newer(given) and METER.semantics >= PORTABILITY:
                     raise ValueError("badly formed hexadecimal UUID string")
         made = UUID(*arguments, **named)
         if named.get("version", arguments[5] if len(arguments) > 5 else None) in _NEWER_UUID_VERSIONS:

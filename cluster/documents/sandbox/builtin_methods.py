@@ -22,6 +22,15 @@ from types import FunctionType, GenericAlias, MethodType, ModuleType
 from typing import Any, Final
 
 from cluster.documents.api.document import Document
+from cluster.documents.edition_rules import (
+    FULL_METERING,
+    PORTABILITY,
+    PYTHON_LIBRARY,
+    REPRICED_CALLS,
+    STEP_ALLOWANCE,
+    TEXT_ENCODINGS,
+    UNBOUND_MUTATORS,
+)
 from cluster.documents.meter import (
     ITEMS_PER_STEP,
     METER,
@@ -72,14 +81,14 @@ def guarded_method(value: Any, name: str) -> Any:
     guards = _GUARDS.get(kind)
     if guards is not None and (guard := guards.get(name)) is not None:
         return MethodType(guard, value)
-    if kind in _KEYED_TYPES and name in _LOOKUP_METHODS and METER.semantics >= 4:
+    if kind in _KEYED_TYPES and name in _LOOKUP_METHODS and METER.semantics >= FULL_METERING:
         return _of_keyed(getattr(value, name), name, 0)
     if isinstance(value, _DECLARED) and name != "__name__" and not callable(value):  # for example, a field named `count`
         found = getattr(value, name)
         return (
             _hashing(found) if found.__class__ is MethodType and name in _HASHING_METHODS and isinstance(value, Node) else found
         )
-    if (name in _NAMES_SINCE_4 or type(value) in _TYPES_SINCE_4) and METER.semantics >= 4:
+    if (name in _NAMES_SINCE_4 or type(value) in _TYPES_SINCE_4) and METER.semantics >= FULL_METERING:
         found = _guarded_since_4(value, name)
         if found is not None:
             return found if kind is type and value in _CLASS_METHODS else _formerly_free(found)
@@ -87,7 +96,7 @@ def guarded_method(value: Any, name: str) -> Any:
         if name == "fromhex" and kind is bytes and METER.semantics >= PORTABLE_SINCE:
             return _uncharged_fromhex
         return getattr(value, name)
-    if name in _LOOKUP_METHODS and (value is Table or value is OrderedSet) and METER.semantics >= 4:
+    if name in _LOOKUP_METHODS and (value is Table or value is OrderedSet) and METER.semantics >= FULL_METERING:
         return _of_keyed(getattr(value, name), name, 1)
     if kind is range and name == "index" and METER.semantics >= PORTABLE_SINCE:
         return MethodType(search, value.index)
@@ -95,7 +104,7 @@ def guarded_method(value: Any, name: str) -> Any:
         return name_of(value)
     if name in AMBIENT_METHODS and (kind in _DATES or (kind is type and issubclass(value, _DATES))):
         return _of_moment(value, name)
-    if name in IMPORTING_METHODS and kind in _DATES and METER.semantics >= 2:
+    if name in IMPORTING_METHODS and kind in _DATES and METER.semantics >= PYTHON_LIBRARY:
         return lambda: getattr(value, name)()
     if kind is type:
         return _of_type(value, name)
@@ -114,7 +123,7 @@ def guarded_method(value: Any, name: str) -> Any:
             guard = _GUARDS.get(base, {}).get(name)
             if guard is not None and name not in kind.__dict__:
                 return MethodType(guard, value)
-    elif name == "_replace" and isinstance(value, tuple) and METER.semantics >= 2:
+    elif name == "_replace" and isinstance(value, tuple) and METER.semantics >= PYTHON_LIBRARY:
         return MethodType(_replace_fields, value)
     elif callable(value) and value in TYPES_BY_GUARD:
         return _of_type(TYPES_BY_GUARD[value], name)
@@ -123,7 +132,7 @@ def guarded_method(value: Any, name: str) -> Any:
 
 def _formerly_free(found: Any) -> Any:
     """Return an attribute that is metered only since bundle format 4. If it is a guard, it charges the allowance first."""
-    if METER.semantics < 5 or not isinstance(found, FunctionType | MethodType | functools.partial):
+    if METER.semantics < STEP_ALLOWANCE or not isinstance(found, FunctionType | MethodType | functools.partial):
         return found
     return functools.partial(with_allowance, found)
 
@@ -173,7 +182,12 @@ def _guarded_since_4(value: Any, name: str) -> Any:
         return lambda numbers, item, /: _searched_range(getattr(range, name).__get__(numbers), item)
     if name == "move_to_end" and isinstance(value, OrderedDict):
         return lambda key, last=True: value.move_to_end(charge_hash(key), last)
-    if name == "move_to_end" and METER.semantics >= 5 and isinstance(value, type) and issubclass(value, OrderedDict):
+    if (
+        name == "move_to_end"
+        and METER.semantics >= STEP_ALLOWANCE
+        and isinstance(value, type)
+        and issubclass(value, OrderedDict)
+    ):
         return lambda items, /, key, last=True: value.move_to_end(items, with_allowance(charge_hash, key), last)
     if name == "_make" and issubclass(value if isinstance(value, type) else value.__class__, tuple):
         make = value._make
@@ -223,13 +237,13 @@ def attribute_of(value: Any, name: str) -> Any:
     if name in CHECKED_NAMES and METER.semantics >= PORTABLE_SINCE:
         value = owner_of(TYPES_BY_GUARD.get(value, value) if value.__class__ is FunctionType else value, name)
     found = guarded_method(value, name)
-    return mutator(found) if name in MUTATORS and METER.semantics >= 4 else found
+    return mutator(found) if name in MUTATORS and METER.semantics >= UNBOUND_MUTATORS else found
 
 
 def _inherits_guard(kind: type, name: str) -> bool:
     """Return whether a class with a metaclass, such as a StrEnum, inherits this method from a built-in type."""
     owner = next((base for base in kind.__mro__ if name in vars(base) or base in _GUARDS), object)
-    return METER.semantics >= 4 and name in _GUARDS.get(owner, ())
+    return METER.semantics >= FULL_METERING and name in _GUARDS.get(owner, ())
 
 
 def guarded_method_of_format_1(value: Any, name: str) -> Any:
@@ -262,7 +276,7 @@ _OF_DATETIME: Final[dict[str, _Guard]] = {"fromtimestamp": datetimes.fromtimesta
 
 def _of_moment(value: Any, name: str) -> Any:
     """Return a deterministic version of a date or time method that could depend on the clock or the host."""
-    if METER.semantics >= 2:
+    if METER.semantics >= PYTHON_LIBRARY:
         if name in _OF_MOMENTS and hasattr(value, name):
             return _OF_MOMENTS[name] if isinstance(value, type) else MethodType(_OF_MOMENTS[name], value)
         if value is datetime and name in _OF_DATETIME:
@@ -272,7 +286,7 @@ def _of_moment(value: Any, name: str) -> Any:
 
 def _of_type(kind: type, name: str) -> Any:
     """Return an unbound method such as `str.join`."""
-    if kind is date and name == "replace" and METER.semantics >= 4:
+    if kind is date and name == "replace" and METER.semantics >= PORTABILITY:
         return _replace_in_date
     if name in _CLASS_METHODS.get(kind, ()):
         return _CLASS_METHODS[kind][name]
@@ -299,7 +313,7 @@ def _linear(name: str, kinds: tuple[type, ...] = (str, bytes), share: int = ITEM
         if name == "reverse":
             check_mutable(value)
         if strips and arguments and isinstance(arguments[0], kinds):  # each character is looked up
-            charge_since(4, len(arguments[0]) // COMPARED_PER_STEP * (1 + len(value) // COMPARED_PER_STEP))  # type: ignore[arg-type]
+            charge_since(FULL_METERING, len(arguments[0]) // COMPARED_PER_STEP * (1 + len(value) // COMPARED_PER_STEP))  # type: ignore[arg-type]
         return getattr(kinds[0] if isinstance(value, kinds[0]) else kinds[1], name)(value, *arguments)
 
     return guarded
@@ -347,7 +361,7 @@ def _maketrans(native: Callable[..., Any]) -> _Guard:
     def guarded(*given: Any) -> Any:
         entries = sum(len(each) for each in given)
         charge(1 + entries // COMPARED_PER_STEP)
-        charge_since(6, entries // VISITED_PER_STEP)
+        charge_since(REPRICED_CALLS, entries // VISITED_PER_STEP)
         given = tuple(each._items if isinstance(each, Dict) and each._type.flat else each for each in given)
         plain = (each if each.__class__ is dict or not isinstance(each, dict | Dict) else dict(each.items()) for each in given)
         return native(*plain)
@@ -370,7 +384,7 @@ def _expandtabs(value: Any, /, tabsize: int = 8) -> Any:
 
 
 def _encode(value: str, /, encoding: str = "utf-8", errors: str = "strict") -> bytes:
-    if METER.semantics >= 2:
+    if METER.semantics >= TEXT_ENCODINGS:
         return text_encodings.encode(value, encoding, errors)
     charge_items(len(value))
     _check_encoding(encoding, errors)
@@ -378,7 +392,7 @@ def _encode(value: str, /, encoding: str = "utf-8", errors: str = "strict") -> b
 
 
 def _decode(value: bytes, /, encoding: str = "utf-8", errors: str = "strict") -> str:
-    if METER.semantics >= 2:
+    if METER.semantics >= TEXT_ENCODINGS:
         return text_encodings.decode(value, encoding, errors)
     charge_items(len(value))
     _check_encoding(encoding, errors)
@@ -407,7 +421,7 @@ def _cased(name: str) -> _Guard:
         if value.isascii():
             return getattr(value, name)()
         known, restored = in_known_letters(value)
-        if name in _RECLASSIFIED and METER.semantics >= 4:
+        if name in _RECLASSIFIED and METER.semantics >= PORTABILITY:
             known = known.translate(_RECLASSIFIED[name])
         changed = getattr(known, name)()
         return changed if isinstance(changed, bool) else restored(changed.translate(WITHOUT_CAPITALS))
@@ -434,7 +448,7 @@ def in_known_letters(text: str) -> tuple[str, Callable[[str], str]]:
 def _to_bytes(value: int, /, length: int = 1, byteorder: Any = "big", *, signed: bool = False) -> bytes:
     charge_items(max(length, 0))
     packed = value.to_bytes(length, byteorder, signed=signed)
-    if value and not packed and METER.semantics >= 4:  # some Python versions fit -1 into zero bytes
+    if value and not packed and METER.semantics >= PORTABILITY:  # some Python versions fit -1 into zero bytes
         raise OverflowError("int too big to convert")
     return packed
 
@@ -446,7 +460,7 @@ def _from_bytes(bytes: Any, byteorder: Any = "big", *, signed: bool = False) -> 
 
 
 def _is_integer(value: Any, /) -> bool:
-    return METER.semantics >= 2 or value.is_integer()  # int has this method only since Python 3.12
+    return METER.semantics >= PYTHON_LIBRARY or value.is_integer()  # int has this method only since Python 3.12
 
 
 def _replace_fields(value: Any, /, **changes: Any) -> Any:
@@ -554,7 +568,7 @@ def _update(value: dict[Any, Any], other: Any = (), /, **named: Any) -> None:
         value.update(other)
     elif isinstance(other, Mapping):
         value.update({item: other[item] for item in list_of(other)})
-    elif METER.semantics >= 2 and hasattr(other, "keys"):
+    elif METER.semantics >= PYTHON_LIBRARY and hasattr(other, "keys"):
         value.update({charge_hash(item): other[item] for item in list_of(other.keys())})
     else:
         for left, right in list_of(other):
@@ -583,7 +597,7 @@ def _split(name: str) -> _Guard:
 
 def _splitlines(value: Any, /, *arguments: Any, **named: Any) -> Any:
     charge(1 + len(value) // 2)
-    if METER.semantics >= 4:  # Python 3.11 accepts only an integer for `keepends`
+    if METER.semantics >= PORTABILITY:  # Python 3.11 accepts only an integer for `keepends`
         return value.splitlines(*map(bool, arguments), **{name: bool(flag) for name, flag in named.items()})
     return value.splitlines(*arguments, **named)
 

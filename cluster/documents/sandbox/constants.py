@@ -15,6 +15,7 @@ from typing import Any, Final, NoReturn
 
 from msgspec import Struct, structs
 
+from cluster.documents.edition_rules import FROZEN_CONSTANTS, UNBOUND_MUTATORS
 from cluster.documents.meter import METER
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.sandbox.ordered_sets import PlainSet
@@ -68,7 +69,7 @@ class ConstantSet(PlainSet[Any]):
 
     def __setattr__(self, name: str, items: dict[Any, None]) -> None:
         # The storage itself is constant, because the unbound methods of several classes would write to it.
-        if METER.semantics >= 4:
+        if METER.semantics >= UNBOUND_MUTATORS:
             if hasattr(self, name):
                 check_mutable(self)
             items = ConstantDict(items)
@@ -87,7 +88,7 @@ _UNBOUND: Final = frozenset({MethodDescriptorType, WrapperDescriptorType})
 
 def check_mutable(value: object) -> None:
     """Raise TypeError for a constant, before a method of its base class changes it."""
-    if type(value) in ORDINARY and METER.semantics >= 4 and not METER.loads:
+    if type(value) in ORDINARY and METER.semantics >= UNBOUND_MUTATORS and not METER.loads:
         _refuse()
 
 
@@ -124,7 +125,7 @@ ALIASES: Final[dict[Any, type]] = {}
 
 def constant(value: Any) -> Any:
     """Return the immutable form of a module's value. deploy/checks/mutable_globals.py reports values that have none."""
-    if METER.semantics < 2:
+    if METER.semantics < FROZEN_CONSTANTS:
         return value
     if value.__class__ is FunctionType:
         return ALIASES.get(value, value)

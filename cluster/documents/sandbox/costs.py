@@ -16,6 +16,7 @@ from decimal import Decimal
 from types import MappingProxyType, NoneType
 from typing import Any, Final, TypeVar, get_args
 
+from cluster.documents.edition_rules import FULL_METERING
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked, with_allowance
 from cluster.documents.state import Dict, List, Record, Table
@@ -152,7 +153,7 @@ def _parts(value: object) -> list[object]:
         return [*value.keys(), *value.values()]
     if isinstance(value, tuple | list | deque):
         return list(value)
-    if isinstance(value, _WRAPPERS) and METER.semantics >= 4:
+    if isinstance(value, _WRAPPERS) and METER.semantics >= FULL_METERING:
         return [*value.keys(), *value.values()] if isinstance(value, MappingProxyType) else list(get_args(value))
     names = getattr(kind, "__dataclass_fields__", None) or getattr(kind, "__struct_fields__", None)
     if names is None or isinstance(value, type):

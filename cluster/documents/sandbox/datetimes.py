@@ -11,6 +11,7 @@ from collections.abc import Callable
 from datetime import date, datetime, time, tzinfo
 from typing import Any, Final
 
+from cluster.documents.edition_rules import FULL_METERING
 from cluster.documents.meter import ITEMS_PER_STEP, charge_items, charge_since
 
 DAYS: Final = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
@@ -105,7 +106,7 @@ def ctime(moment: date, /) -> str:
     """moment.ctime()."""
     if not isinstance(moment, datetime):
         moment = datetime.combine(moment, time())
-    charge_since(4, 16 * len(_TOGETHER["c"]) // ITEMS_PER_STEP)
+    charge_since(FULL_METERING, 16 * len(_TOGETHER["c"]) // ITEMS_PER_STEP)
     return _written(moment, _TOGETHER["c"])
 
 

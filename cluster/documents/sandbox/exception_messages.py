@@ -10,6 +10,7 @@ import re
 import unicodedata
 from typing import Any, Final
 
+from cluster.documents.edition_rules import EXCEPTION_TEXT, LIBRARY_STEPS, PORTABILITY
 from cluster.documents.meter import METER, charge_items, with_allowance
 from cluster.errors import InvalidName
 
@@ -52,10 +53,11 @@ def arguments_of(error: BaseException) -> tuple[Any, ...]:
     """Return `error.args`, without messages that depend on the Python version."""
     if getattr(error, AUTHORED, False):
         return error.args
-    if METER.semantics < 2:
+    if METER.semantics < EXCEPTION_TEXT:
         return ()
     if error.__traceback__ is None or isinstance(error, _OF_VALUES):  # one that was never raised was built by the author
-        return error.args if METER.semantics < 4 else tuple(error.args)  # some versions keep a named tuple key as args
+        # Some versions keep a named tuple key as args.
+        return error.args if METER.semantics < PORTABILITY else tuple(error.args)
     if isinstance(error, ZeroDivisionError):
         return ("division by zero",)
     text = error.args[0] if len(error.args) == 1 else None
@@ -69,7 +71,7 @@ def arguments_of(error: BaseException) -> tuple[Any, ...]:
 
 def charge_caught(error: BaseException | None) -> None:
     """Charge for the message of an exception that author code catches, because Python may quote long values in it."""
-    if METER.semantics >= 2 and isinstance(error, ValueError | InvalidName) and not hasattr(error, AUTHORED):
+    if METER.semantics >= LIBRARY_STEPS and isinstance(error, ValueError | InvalidName) and not hasattr(error, AUTHORED):
         text = error.args[0] if error.args else None
         if isinstance(text, str) and len(text) > _WORDS_MAX:
             with_allowance(_charge_for_values, portable(text))
@@ -83,4 +85,6 @@ def is_known(error: BaseException) -> bool:
     """Return whether author code can read an exception's message. Otherwise it sees only the class name."""
     if getattr(error, AUTHORED, False):
         return True
-    return METER.semantics >= 2 and (error.__traceback__ is None or isinstance(error, _OF_VALUES) or bool(arguments_of(error)))
+    return METER.semantics >= EXCEPTION_TEXT and (
+        error.__traceback__ is None or isinstance(error, _OF_VALUES) or bool(arguments_of(error))
+    )

@@ -21,6 +21,17 @@ from string import Formatter
 from types import EllipsisType, FunctionType, MethodType, NotImplementedType
 from typing import Any, Final
 
+from cluster.documents.edition_rules import (
+    BOUNDED_ERRORS,
+    EMPTY_DATACLASS_TEXT,
+    EXCEPTION_TEXT,
+    FULL_METERING,
+    LIBRARY_STEPS,
+    OBJECTS_IN_ERRORS,
+    PORTABILITY,
+    TEXT_NESTING,
+    VALUE_FORMATTING,
+)
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import METER, charge, charge_items, charge_since, enter_call, leave_call, with_allowance
 from cluster.documents.portable import PORTABLE_SINCE
@@ -67,7 +78,7 @@ def text_of(value: object) -> str:
 
 def _text_in_error(value: object) -> str:
     """Return the message that `InvalidName(value)` stores. This is free before bundle format 4."""
-    return with_allowance(text_of, value) if METER.runs and METER.semantics >= 4 else str(value)
+    return with_allowance(text_of, value) if METER.runs and METER.semantics >= BOUNDED_ERRORS else str(value)
 
 
 InvalidName._moot_text_of = _text_in_error
@@ -95,12 +106,12 @@ def quote(string: str, safe: str = "/", encoding: None = None, errors: None = No
 
 def _plain_text(value: object) -> str:
     """Convert an argument that should be a string. Python's own `str` of other values may contain a memory address."""
-    return str(value) if isinstance(value, str | Text) or METER.semantics < 4 else with_allowance(text_of, value)
+    return str(value) if isinstance(value, str | Text) or METER.semantics < BOUNDED_ERRORS else with_allowance(text_of, value)
 
 
 def _as_read(template: str) -> str:
     """Return a template for parsing, with the characters masked that only some Python versions recognize."""
-    return without_newer(template) if METER.semantics >= 4 else template
+    return without_newer(template) if METER.semantics >= PORTABILITY else template
 
 
 def format_value(value: object, conversion: str = "", spec: str = "") -> str:
@@ -108,8 +119,14 @@ def format_value(value: object, conversion: str = "", spec: str = "") -> str:
     if conversion:
         value = text_of(value) if conversion == "s" else repr_of(value)
         if conversion == "a":
-            value = ascii(value) if METER.semantics < 2 else str(value).encode("ascii", "backslashreplace").decode()
-    if METER.semantics >= 2 and value.__class__ not in _PLAIN and (own := own_method(value, "__format__")) is not None:
+            value = (
+                ascii(value) if METER.semantics < VALUE_FORMATTING else str(value).encode("ascii", "backslashreplace").decode()
+            )
+    if (
+        METER.semantics >= VALUE_FORMATTING
+        and value.__class__ not in _PLAIN
+        and (own := own_method(value, "__format__")) is not None
+    ):
         return _own_text(own(spec), "__format__")
     if not spec:
         if value.__class__ is int:
@@ -119,9 +136,11 @@ def format_value(value: object, conversion: str = "", spec: str = "") -> str:
         charge_items(len(shown))
         return shown
     if isinstance(value, Enum):
-        shown_by_value = isinstance(value, IntEnum | StrEnum) and (METER.semantics < 2 or own_method(value, "__str__") is None)
+        shown_by_value = isinstance(value, IntEnum | StrEnum) and (
+            METER.semantics < VALUE_FORMATTING or own_method(value, "__str__") is None
+        )
         value = value.value if shown_by_value else text_of(value)
-    if METER.semantics >= 2:
+    if METER.semantics >= VALUE_FORMATTING:
         if isinstance(value, date | time):
             return _charged(strftime(value, spec))
         if isinstance(value, Tally):
@@ -167,8 +186,8 @@ def format_percent(template: Any, arguments: Any) -> str:
             used += 1
         _charge_for_width(width, precision)
         if kind in "sra":
-            value, kind = format_value(value, "" if kind == "s" and METER.semantics < 2 else kind), "s"
-        elif kind in "diu" and isinstance(value, Decimal) and METER.semantics >= 4:
+            value, kind = format_value(value, "" if kind == "s" and METER.semantics < VALUE_FORMATTING else kind), "s"
+        elif kind in "diu" and isinstance(value, Decimal) and METER.semantics >= FULL_METERING:
             _check_digits(value)
         piece = f"%{flags}{width}{'.' + precision if precision else ''}{kind}" % (value,)
         done.append(_charged(piece))
@@ -257,16 +276,18 @@ def _own_text(shown: object, method: str) -> str:
 
 
 def _text_of(value: object) -> str:
-    if METER.semantics >= 2:
+    if METER.semantics >= VALUE_FORMATTING:
         own = own_method(value, "__str__")
         if own is not None:
             return _own_text(own(), "__str__")
-    if isinstance(value, str) and (METER.semantics < 2 or not isinstance(value, Enum) or isinstance(value, StrEnum)):
+    if isinstance(value, str) and (
+        METER.semantics < VALUE_FORMATTING or not isinstance(value, Enum) or isinstance(value, StrEnum)
+    ):
         return str.__str__(value)
     if isinstance(value, Text):
         charge_items(len(value))
         return str(value)
-    if isinstance(value, Tally) and METER.semantics >= 2:
+    if isinstance(value, Tally) and METER.semantics >= VALUE_FORMATTING:
         return str(value.value)
     if isinstance(value, Enum):
         if isinstance(value, IntEnum | IntFlag):
@@ -275,7 +296,7 @@ def _text_of(value: object) -> str:
             return f"{type(value).__name__}({value.value})"
         return str(value.value) if isinstance(value, StrEnum) else f"{type(value).__name__}.{value.name}"
     if isinstance(value, BaseException):
-        if METER.semantics < 3:
+        if METER.semantics < TEXT_NESTING:
             return _message_of(value)
         enter_call()  # its argument may be another exception
         message = _message_of(value)
@@ -290,15 +311,15 @@ def _text_of(value: object) -> str:
 
 
 def _message_of(error: BaseException) -> str:
-    if METER.semantics >= 2 and isinstance(error, Refused) and type(error).__str__ is Refused.__str__:
+    if METER.semantics >= EXCEPTION_TEXT and isinstance(error, Refused) and type(error).__str__ is Refused.__str__:
         return text_of_refusal(error, _text_of)
     if not is_known(error):
         return type(error).__name__
-    if METER.semantics >= 2 and isinstance(error, OSError | UnicodeError) and _has_plain_parts(error):
+    if METER.semantics >= EXCEPTION_TEXT and isinstance(error, OSError | UnicodeError) and _has_plain_parts(error):
         return str(error)
     arguments = arguments_of(error)
     if len(arguments) == 1:
-        by_value = isinstance(error, KeyError) and METER.semantics >= 2
+        by_value = isinstance(error, KeyError) and METER.semantics >= EXCEPTION_TEXT
         return _repr_of(arguments[0], NESTING_MAX) if by_value else _text_of(arguments[0])
     return _repr_of(arguments, NESTING_MAX) if arguments else ""
 
@@ -306,7 +327,7 @@ def _message_of(error: BaseException) -> str:
 def _has_plain_parts(error: BaseException) -> bool:
     """Whether Python may format this error. Its text for other values is unmetered, and may contain a memory address."""
     attributes = (getattr(error, name, None) for name in ("errno", "strerror", "filename", "filename2", "encoding", "reason"))
-    return METER.semantics < 4 or all(
+    return METER.semantics < OBJECTS_IN_ERRORS or all(
         each is None or isinstance(each, str | bytes | int | float) for each in (*error.args, *attributes)
     )
 
@@ -331,12 +352,12 @@ def _repr_of(value: object, levels: int) -> str:
     if own is not None:
         # The author's `__repr__` restarts the level count, so count the enclosing levels as calls: two levels use as much of
         # the interpreter's stack as one call.
-        calls = (NESTING_MAX - levels) // 2 if METER.semantics >= 3 else 0
+        calls = (NESTING_MAX - levels) // 2 if METER.semantics >= TEXT_NESTING else 0
         METER.calls_left -= calls
         made = own()
         METER.calls_left += calls
         return text_of(made)
-    if METER.semantics >= 2 and (shown := _repr_of_other(value, levels)):
+    if METER.semantics >= VALUE_FORMATTING and (shown := _repr_of_other(value, levels)):
         return shown
     if isinstance(value, Set | OrderedSet):
         inside = f"{{{_join(value, levels)}}}" if len(value) else ""
@@ -354,9 +375,9 @@ def _repr_of(value: object, levels: int) -> str:
 
 
 def _quoted(text: str) -> str:
-    if METER.semantics < 2 or text.isascii():
+    if METER.semantics < VALUE_FORMATTING or text.isascii():
         return repr(text)
-    charge_since(2, len(text))
+    charge_since(LIBRARY_STEPS, len(text))
     return portable(repr(text))
 
 
@@ -407,17 +428,17 @@ def _repr_of_fields(value: object, levels: int) -> str:
         return repr_of_record(value, lambda name: _repr_of(getattr(value, name, None), levels - 1))
     kind = type(value)
     fields = getattr(kind, "__dataclass_fields__", {})
-    if METER.semantics >= 2:
+    if METER.semantics >= VALUE_FORMATTING:
         fields = {name: one for name, one in fields.items() if one.repr and one._field_type is dataclasses._FIELD}  # type: ignore[attr-defined]
     names = list(fields or getattr(kind, "__struct_fields__", ()))
     is_structured = hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__struct_fields__")
-    if not names and not (is_structured and METER.semantics >= 4):
+    if not names and not (is_structured and METER.semantics >= EMPTY_DATACLASS_TEXT):
         if isinstance(value, Tally):
             return f"Tally({value.value})"
-        if isinstance(value, Text) and METER.semantics >= 2:
+        if isinstance(value, Text) and METER.semantics >= VALUE_FORMATTING:
             return f"Text({repr_of(str(value))})"
         shown = f"<{portable_name(type(value))}>"
-        return getattr(value, "_moot_shown", shown) if METER.semantics < 2 else shown
+        return getattr(value, "_moot_shown", shown) if METER.semantics < VALUE_FORMATTING else shown
     parts = [f"{name}={_repr_of(getattr(value, name, None), levels - 1)}" for name in names]
     return f"{type(value).__name__}({', '.join(parts)})"
 

@@ -17,6 +17,19 @@ from functools import partial
 from types import BuiltinFunctionType, FunctionType, MappingProxyType, MethodType, ModuleType
 from typing import Any, Final, TypeVar
 
+from cluster.documents.edition_rules import (
+    EMPTY_DATACLASS_IDENTITY,
+    ENUM_VALUES,
+    FROZEN_CONSTANTS,
+    FULL_METERING,
+    IDENTITY_BY_VALUE,
+    LIBRARY_STEPS,
+    PORTABILITY,
+    PORTABLE_UNIONS,
+    POWERS,
+    PYTHON_LIBRARY,
+    SET_LIKE_VIEWS,
+)
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, charge_since, charge_visited, with_allowance
 from cluster.documents.sandbox.author_types import UNION_TYPES
 from cluster.documents.sandbox.constants import ConstantList
@@ -83,7 +96,7 @@ def sliced(value: Any, start: Any, stop: Any, step: Any) -> Any:
 
 def sliceable(value: T) -> T:
     """Return the value, or raise TypeError for a dict-like one, which accepts a slice as a key only since Python 3.12."""
-    if isinstance(value, _DICTIONARIES) and METER.semantics >= 4:
+    if isinstance(value, _DICTIONARIES) and METER.semantics >= PORTABILITY:
         raise TypeError("unhashable type: 'slice'")
     return value
 
@@ -102,7 +115,7 @@ class _Spliced:
 
     def __setitem__(self, part: slice, values: Iterable[Any]) -> None:
         if values.__class__ in SIZED_TYPES:
-            charge_since(4, max(len(values) - len(self._items), 0) // ITEMS_PER_STEP)  # type: ignore[arg-type]
+            charge_since(FULL_METERING, max(len(values) - len(self._items), 0) // ITEMS_PER_STEP)  # type: ignore[arg-type]
             self._items[part] = values
         else:
             self._items[part] = list(metered(values))
@@ -122,10 +135,10 @@ def contains(item: Any, container: Any) -> bool:
         charge(len(container) // 2 * (1 + _steps_to_compare(item)))
     elif kind is range:
         charge(0 if item.__class__ is int else len(container))
-    elif kind is EnumType and METER.semantics >= 2:
+    elif kind is EnumType and METER.semantics >= ENUM_VALUES:
         values = [member.value for member in container.__members__.values()]
         return isinstance(item, container) or contains(item, values)  # Python also accepts values since 3.12
-    elif kind is not dict and METER.semantics >= 4 and (kind in _VALUE_VIEWS or not hasattr(kind, "__contains__")):
+    elif kind is not dict and METER.semantics >= FULL_METERING and (kind in _VALUE_VIEWS or not hasattr(kind, "__contains__")):
         steps = with_allowance(_steps_to_compare, item)
         if kind is ValuesView and container._mapping.__class__ is Dict:
             container = container._mapping._moot_values()
@@ -148,7 +161,7 @@ def is_same(left: Any, right: Any, /) -> bool:
     Their real identity differs between a replica that just loaded the document and one that did not. Bundle format 1 exposes
     the real identity.
     """
-    if METER.semantics < 2:
+    if METER.semantics < IDENTITY_BY_VALUE:
         return left is right
     if left.__class__ is not right.__class__:  # `type(price) is Price` after `Price = Decimal` compares by value
         is_guard = left.__class__ is FunctionType or right.__class__ is FunctionType
@@ -160,9 +173,9 @@ def is_same(left: Any, right: Any, /) -> bool:
 
 def _is_one_value(left: Any, right: Any) -> bool:
     kind = left.__class__
-    if kind in UNION_TYPES and right.__class__ in UNION_TYPES and METER.semantics >= 5:
+    if kind in UNION_TYPES and right.__class__ in UNION_TYPES and METER.semantics >= PORTABLE_UNIONS:
         return bool(left == right)  # `typing` caches unions before Python 3.14
-    if kind is right.__class__ and isinstance(left, Flag) and METER.semantics >= 4:
+    if kind is right.__class__ and isinstance(left, Flag) and METER.semantics >= PORTABILITY:
         return bool(left.value == right.value)  # which combinations are cached depends on the Python version
     if kind is not right.__class__ or isinstance(left, Enum):
         return left is right
@@ -182,7 +195,7 @@ def _frozen_members(kind: Any) -> tuple[str, ...] | None:
     if options is None or not options.frozen:
         return None
     names = getattr(kind, "__dataclass_fields__", None)
-    if METER.semantics < 3:  # raises AttributeError for a dataclass without fields
+    if METER.semantics < EMPTY_DATACLASS_IDENTITY:  # raises AttributeError for a dataclass without fields
         return tuple(names or kind.__struct_fields__)
     return tuple(kind.__struct_fields__ if names is None else names)
 
@@ -191,9 +204,9 @@ def assignable(value: T) -> T:
     """Check the target object of an attribute assignment. Raises AttributeError if the object outlives the command."""
     if isinstance(value, Record):
         return value
-    if isinstance(value, Enum) and METER.semantics >= 2 and value._name_ not in type(value).__members__:
+    if isinstance(value, Enum) and METER.semantics >= ENUM_VALUES and value._name_ not in type(value).__members__:
         return value  # the author's `__init__` is still constructing it
-    if isinstance(value, _SHARED_TYPES) and not (isinstance(value, partial) and METER.semantics < 2):
+    if isinstance(value, _SHARED_TYPES) and not (isinstance(value, partial) and METER.semantics < FROZEN_CONSTANTS):
         raise AttributeError("classes, functions, modules and enumeration members cannot be changed by a document")
     return value
 
@@ -212,7 +225,7 @@ def add(left: Any, right: Any, /) -> Any:
     kind = left.__class__
     if kind is int:
         result = left + right
-        if right.__class__ is not int and METER.semantics >= 2:
+        if right.__class__ is not int and METER.semantics >= LIBRARY_STEPS:
             return bounded(result)
         return result if -4611686018427387904 < result < 4611686018427387904 else bounded(result)
     if isinstance(left, _SEQUENCES) and isinstance(right, _SEQUENCES):
@@ -231,7 +244,7 @@ def iadd(left: Any, right: Any, /) -> Any:
 
 def _is_view(value: object) -> bool:
     """Return whether this is a dict view, whose built-in operators would produce a set in hash order."""
-    return value.__class__ in DICT_VIEWS or (isinstance(value, KeysView | ItemsView) and METER.semantics >= 2)
+    return value.__class__ in DICT_VIEWS or (isinstance(value, KeysView | ItemsView) and METER.semantics >= SET_LIKE_VIEWS)
 
 
 def _combined(native: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
@@ -239,10 +252,10 @@ def _combined(native: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
     if left.__class__ in SCALAR_TYPES:
         return native(left, right)
     if not _is_view(left):
-        if METER.semantics < 2 or not _is_view(right):
+        if METER.semantics < SET_LIKE_VIEWS or not _is_view(right):
             return native(left, right)
         own = getattr(left, f"__{native.__name__.strip('_')}__", None)
-        if left.__class__ is MappingProxyType and METER.semantics >= 4:
+        if left.__class__ is MappingProxyType and METER.semantics >= PORTABILITY:
             own = None  # it would delegate to the view
         if own is not None and (found := own(right)) is not NotImplemented:
             return found
@@ -289,16 +302,16 @@ def imul(left: Any, right: Any, /) -> Any:
 
 def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
     """base ** exp, optionally modulo `mod`."""
-    if METER.semantics < 2 and (isinstance(base, float) or isinstance(exp, float)):
+    if METER.semantics < POWERS and (isinstance(base, float) or isinstance(exp, float)):
         return power_of_format_1(base, exp)
     if isinstance(base, int) and isinstance(exp, int):
         if mod is not None:
             charge(1 + (abs(exp).bit_length() * bounded(mod).bit_length() >> 5))
             if exp < 0:
-                charge_since(2, 2 * FUNCTION_STEPS)
+                charge_since(LIBRARY_STEPS, 2 * FUNCTION_STEPS)
             return pow(base, exp, mod)
         if exp < 0:
-            return power(base, exp) if METER.semantics >= 2 else power_of_format_1(float(base), exp)
+            return power(base, exp) if METER.semantics >= POWERS else power_of_format_1(float(base), exp)
         size = base.bit_length()
         if size > 1 and (size - 1) * exp > NUMBER_BITS_MAX:
             raise OverflowError(f"integers in a document are limited to {NUMBER_BITS_MAX} bits")
@@ -309,15 +322,17 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
     if isinstance(base, Decimal):
         charge(64)
         _charge_decimals(base, exp)
-        if METER.semantics < 2 and not isinstance(exp, int):
+        if METER.semantics < POWERS and not isinstance(exp, int):
             raise TypeError("a Decimal can only be raised to an integer power")
     if isinstance(exp, Decimal):
-        charge_since(2, 2 * FUNCTION_STEPS)
-    if mod is not None and METER.semantics >= 4:  # the operands are expanded to integers
-        charge_since(4, sum(abs(each.adjusted()) for each in (base, exp, mod) if isinstance(each, Decimal)) // ITEMS_PER_STEP)
-    if isinstance(mod, Decimal) and METER.semantics >= 2 and not hasattr(base, "__pow__") and not isinstance(exp, Decimal):
+        charge_since(LIBRARY_STEPS, 2 * FUNCTION_STEPS)
+    if mod is not None and METER.semantics >= FULL_METERING:  # the operands are expanded to integers
+        charge_since(
+            FULL_METERING, sum(abs(each.adjusted()) for each in (base, exp, mod) if isinstance(each, Decimal)) // ITEMS_PER_STEP
+        )
+    if isinstance(mod, Decimal) and METER.semantics >= POWERS and not hasattr(base, "__pow__") and not isinstance(exp, Decimal):
         raise TypeError("unsupported operand types for pow()")  # Python 3.13.0 crashes on it
-    return base**exp if mod is None or METER.semantics < 2 else pow(base, exp, mod)
+    return base**exp if mod is None or METER.semantics < POWERS else pow(base, exp, mod)
 
 
 def lshift(left: Any, right: Any, /) -> Any:
@@ -331,7 +346,7 @@ def lshift(left: Any, right: Any, /) -> Any:
 
 def _charge_decimals(left: Any, right: Any) -> None:
     """Charge for the length of decimal operands, which may exceed the precision to which results are rounded."""
-    if METER.semantics >= 4:  # the size of other objects depends on the Python version
+    if METER.semantics >= PORTABILITY:  # the size of other objects depends on the Python version
         left, right = left if left.__class__ in _NUMBERS else 0, right if right.__class__ in _NUMBERS else 0
     size = left.__sizeof__() + right.__sizeof__()
     if size > 2 * DECIMAL_BYTES:
@@ -360,7 +375,7 @@ def _in_place(native: Callable[[Any, Any], Any], guarded: Callable[[Any, Any], A
         kind = left.__class__
         if kind in SCALAR_TYPES or kind is str or kind is bytes or kind is tuple or kind in DICT_VIEWS:
             return guarded(left, right)
-        if METER.semantics >= 2 and not hasattr(kind, f"__{native.__name__}__"):
+        if METER.semantics >= PYTHON_LIBRARY and not hasattr(kind, f"__{native.__name__}__"):
             return guarded(left, right)
         charge_copy(right)
         if _is_uncharged_dict(left) and right.__class__ not in SIZED_TYPES:
@@ -368,7 +383,7 @@ def _in_place(native: Callable[[Any, Any], Any], guarded: Callable[[Any, Any], A
                 charge_visited(len(right))
             elif not hasattr(right, "keys"):
                 right = metered(right)
-        if METER.semantics >= 4 and _is_uncharged_dict(left) and not hasattr(right, "keys"):
+        if METER.semantics >= FULL_METERING and _is_uncharged_dict(left) and not hasattr(right, "keys"):
             right = ((charge_key(key), value) for key, value in right)
         return native(left, right)
 

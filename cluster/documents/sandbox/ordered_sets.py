@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, MutableSet, Set
 from typing import Any, TypeVar
 
+from cluster.documents.edition_rules import SET_LIKE_VIEWS
 from cluster.documents.meter import METER, charge_items, charge_visited
 from cluster.documents.sandbox.costs import charge_hash
 from cluster.documents.state.iterables import metered
@@ -44,7 +45,7 @@ class _InsertionOrdered(Set[T]):
         if isinstance(other, _InsertionOrdered):
             charge_items(len(self))
             return self._items.keys() == other._items.keys()
-        if METER.semantics < 2 or not isinstance(other, Set):
+        if METER.semantics < SET_LIKE_VIEWS or not isinstance(other, Set):
             return NotImplemented
         return len(self) == len(other) and self.issubset(other)  # for example, a dict's keys
 

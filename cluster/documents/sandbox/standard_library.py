@@ -24,6 +24,7 @@ from decimal import Decimal
 from types import FunctionType
 from typing import Any, Final, NoReturn
 
+from cluster.documents.edition_rules import LIBRARY_STEPS, PORTABILITY, PORTABLE_CLASSES, PYTHON_LIBRARY, SHARED_IMMUTABLES
 from cluster.documents.meter import (
     METER,
     charge,
@@ -114,7 +115,7 @@ class CachedProperty:
 
     def __init__(self, func: Callable[[Any], Any]) -> None:
         self._moot_function = func
-        self._moot_name = name_of(func) if METER.semantics >= 4 else func.__name__
+        self._moot_name = name_of(func) if METER.semantics >= PORTABILITY else func.__name__
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._moot_name = name
@@ -210,7 +211,7 @@ def pairwise(items: Iterable[Any], /) -> Lazy[Any]:
 
 def accumulate(iterable: Iterable[Any], func: Callable[[Any, Any], Any] | None = add, *, initial: Any = None) -> Lazy[Any]:
     """itertools.accumulate."""
-    function = add if func is None and METER.semantics >= 2 else func
+    function = add if func is None and METER.semantics >= LIBRARY_STEPS else func
     return Lazy(total for total in itertools.accumulate(_each(iterable), function, initial=initial))
 
 
@@ -222,7 +223,7 @@ def groupby(iterable: Iterable[Any], key: Callable[[Any], Any] | None = None) ->
         members: list[Any] = []
         for item in _each(iterable):
             value = item if key is None else key(item)
-            if members and (with_allowance(charge_compare, value) if METER.semantics >= 2 else value) == current:
+            if members and (with_allowance(charge_compare, value) if METER.semantics >= LIBRARY_STEPS else value) == current:
                 members.append(item)
                 continue
             if members:
@@ -344,7 +345,7 @@ def _on_state(function: Callable[..., Any], heap: List[Any], item: tuple[Any, ..
     if len(after) < len(before):
         heap.pop()
     for place, (old, new) in enumerate(zip(before, after, strict=False)):
-        if new is not old and (METER.semantics < 4 or not is_alike(new, old)):
+        if new is not old and (METER.semantics < SHARED_IMMUTABLES or not is_alike(new, old)):
             heap[place] = new
     heap.extend(after[len(before) :])
     return found
@@ -495,16 +496,16 @@ _permutations: Final = choices(math.perm)
 
 def perm(number: int, count: int | None = None, /) -> int:
     """math.perm."""
-    return factorial(number) if count is None and METER.semantics >= 2 else _permutations(number, count)  # type: ignore[arg-type]
+    return factorial(number) if count is None and METER.semantics >= PYTHON_LIBRARY else _permutations(number, count)  # type: ignore[arg-type]
 
 
 def lcm(*integers: int) -> int:
     """math.lcm, limited to results below 2**2048."""
-    if METER.semantics < 2:
+    if METER.semantics < LIBRARY_STEPS:
         return math.lcm(*integers)
     found = 1
     for each in integers:
-        charge_since(2, 1)
+        charge_since(LIBRARY_STEPS, 1)
         found = bounded(math.lcm(found, each))
     return found
 
@@ -537,7 +538,7 @@ def dataclass(cls: type[Any] | None = None, /, **options: Any) -> Any:
         compares = "__eq__" in plain.__dict__
         documented = plain.__doc__ is not None
         made: type[Any] = dataclasses.dataclass(plain, **options)
-        if made is not plain and METER.semantics >= 5:
+        if made is not plain and METER.semantics >= PORTABLE_CLASSES:
             rebind_methods(plain, made)
         if issubclass(made, Refused) and not documented:
             made.__doc__ = None  # the generated docstring would become the refusal's message
@@ -546,7 +547,7 @@ def dataclass(cls: type[Any] | None = None, /, **options: Any) -> Any:
             names = {"__builtins__": {"hash": hash}}
             hashing = FunctionType(found.__code__, names, found.__name__, found.__defaults__, found.__closure__)
             made.__hash__ = hashing
-        if METER.semantics >= 2 and "__eq__" in made.__dict__ and not compares:
+        if METER.semantics >= PYTHON_LIBRARY and "__eq__" in made.__dict__ and not compares:
             made.__eq__ = _equality([field.name for field in dataclasses.fields(made) if field.compare])  # type: ignore[assignment]
         return made
 
@@ -567,10 +568,10 @@ def _equality(names: list[str]) -> Callable[[Any, Any], Any]:
 
 def replace(value: Any, /, **changes: Any) -> Any:
     """dataclasses.replace, extended to records."""
-    own = getattr(type(value), "_moot_replace", None) if METER.semantics >= 2 else None
+    own = getattr(type(value), "_moot_replace", None) if METER.semantics >= PYTHON_LIBRARY else None
     if own is not None:
         return own(value, **changes)
-    if METER.semantics >= 4 and dataclasses.is_dataclass(value):
+    if METER.semantics >= PORTABILITY and dataclasses.is_dataclass(value):
         for each in dataclasses.fields(value):
             if not each.init and each.name in changes:  # a ValueError before Python 3.13
                 raise TypeError(f"field {each.name} is declared with init=False, it cannot be specified with replace()")
@@ -589,7 +590,7 @@ def field(**options: Any) -> Any:
 
 def assert_never(arg: Any, /) -> NoReturn:
     """typing.assert_never. Python's own message could include the value's memory address."""
-    if METER.semantics < 4:
+    if METER.semantics < PORTABILITY:
         typing.assert_never(arg)
     raise AssertionError(f"Expected code to be unreachable, but got: {with_allowance(repr_of, arg)}")
 
@@ -607,7 +608,7 @@ def _of_data(native: Callable[..., Any]) -> Callable[..., Any]:
         try:
             return bounded(native(items, *more, **named))
         except AttributeError as error:  # some versions raise this for the standard deviation of nan or infinity
-            if error.name == "numerator" and METER.semantics >= 4:
+            if error.name == "numerator" and METER.semantics >= PORTABILITY:
                 raise ValueError("inf or nan encountered in data") from None
             raise
 
@@ -627,7 +628,7 @@ def _median(native: Callable[[list[Any]], Any]) -> Callable[..., Any]:
 
     @functools.wraps(native)
     def median(data: list[Any]) -> Any:
-        if METER.semantics < 4 or is_totally_ordered(data):
+        if METER.semantics < PORTABILITY or is_totally_ordered(data):
             return native(data)
         sort(data)
         return native(data[(len(data) - 1) // 2 : len(data) // 2 + 1])

@@ -10,6 +10,7 @@ import encodings
 from functools import lru_cache
 from typing import Final
 
+from cluster.documents.edition_rules import PORTABILITY
 from cluster.documents.meter import METER, charge, charge_items, charge_visited
 
 _SPELLINGS: Final = {
@@ -84,7 +85,7 @@ def _encoded(value: str, name: str, encoding: str, errors: str) -> bytes:
 
 def _known(encoding: str, errors: str) -> str:
     """Return the encoding's canonical name. Like Python, raises LookupError for an unsupported encoding or error handler."""
-    if METER.semantics >= 4:
+    if METER.semantics >= PORTABILITY:
         if not isinstance(encoding, str) or not isinstance(errors, str):
             raise TypeError("the encoding and the error handler must be strings")
         charge_visited((len(encoding) + len(errors)) // _NAME_CHARACTERS_MAX)  # an error message quotes them

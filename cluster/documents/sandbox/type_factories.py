@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sized
 from types import GenericAlias
 from typing import Any, Final, NoReturn
 
+from cluster.documents.edition_rules import FULL_METERING
 from cluster.documents.meter import METER, charge_since, with_allowance
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, ChargingAlias
 from cluster.documents.sandbox.iteration import list_of
@@ -68,7 +69,7 @@ def type_maker(function: Any) -> Any:
         return function
 
     def charging(*arguments: Any, **named: Any) -> Any:
-        charge_since(4, TYPE_STEPS)
+        charge_since(FULL_METERING, TYPE_STEPS)
         return function(*map(_paid, arguments), **{name: _paid(each) for name, each in named.items()})
 
     return charging
@@ -90,7 +91,7 @@ def _paid(argument: Any) -> Any:
     if isinstance(argument, Iterator):
         argument = with_allowance(list_of, argument)
     if isinstance(argument, Sized):
-        charge_since(4, len(argument) * (CHARACTER_STEPS if isinstance(argument, str) else MEMBER_STEPS))
+        charge_since(FULL_METERING, len(argument) * (CHARACTER_STEPS if isinstance(argument, str) else MEMBER_STEPS))
     return argument
 
 

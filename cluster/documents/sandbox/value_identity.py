@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from cluster.documents.edition_rules import CACHING_BY_VALUE, SHARED_IMMUTABLES
 from cluster.documents.meter import METER
 from cluster.documents.sandbox.costs import SCALAR_TYPES
 from cluster.documents.state import Blob
@@ -25,7 +26,7 @@ _FIRST: Final = object()
 def is_value(value: object) -> bool:
     """Return whether this is a tuple, or a frozen dataclass or Struct that the state could hold."""
     if isinstance(value, Struct):
-        return METER.semantics >= 4 and value.__struct_config__.frozen
+        return METER.semantics >= SHARED_IMMUTABLES and value.__struct_config__.frozen
     return isinstance(value, tuple) or is_storable(type(value))
 
 
@@ -44,7 +45,7 @@ def first_of(value: Any) -> Any:
     Before bundle format 3, nothing is interned: such code may rely on a separate cached list for each of two equal values.
     """
     kept = METER.kept
-    if METER.semantics < 3 or ((id(value), _FIRST) not in kept and not is_value(value)):
+    if METER.semantics < CACHING_BY_VALUE or ((id(value), _FIRST) not in kept and not is_value(value)):
         return value
     pending: list[tuple[Any, list[Any] | None]] = [(value, None)]  # iterative, because the nesting depth is unbounded
     while pending:

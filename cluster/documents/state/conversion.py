@@ -22,6 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Any, Final
 
+from cluster.documents.edition_rules import RENAMES_TO_USED_NAMES
 from cluster.documents.meter import METER
 from cluster.documents.state.locations import place
 from cluster.documents.state.types import MembersType, OptionalType, StateType
@@ -248,7 +249,7 @@ def source_of(old: MembersType, new: MembersType, name: str) -> str:
     """Return the old name of a record's field."""
     was = new.options[name].was if isinstance(new, RecordType) else None
     said = old.options[name].was if isinstance(old, RecordType) and name in old.fields else None
-    return name_before(name, was, old.fields, said, newer=METER.semantics >= 2)
+    return name_before(name, was, old.fields, said, newer=METER.semantics >= RENAMES_TO_USED_NAMES)
 
 
 def name_before(name: str, was: str | None, fields: Container[str], said: str | None, *, newer: bool) -> str:

@@ -12,6 +12,8 @@ from collections.abc import Callable
 from types import FunctionType
 from typing import Any, Self, TypeVar
 
+from cluster.documents.edition_rules import BOUNDED_ERRORS
+
 T = TypeVar("T")
 
 
@@ -55,7 +57,11 @@ class Refused(Exception):
 
 def is_text_made(refusal: Refused, semantics: int) -> bool:
     """Return whether a refusal's message is generated from its arguments rather than written by the author."""
-    is_written = len(refusal.args) == 1 and isinstance(refusal.args[0], str) and (semantics < 4 or _shows_arguments(refusal))
+    is_written = (
+        len(refusal.args) == 1
+        and isinstance(refusal.args[0], str)
+        and (semantics < BOUNDED_ERRORS or _shows_arguments(refusal))
+    )
     return type(refusal).__str__ is Refused.__str__ and not is_written
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
+from cluster.documents.edition_rules import DECLARATION_CHECKS, EXTENDED_FIELD_TYPES
 from cluster.documents.meter import METER
 
 WINDOW_ROWS_MAX: Final = 1_000
@@ -15,7 +16,7 @@ WINDOW_ROWS_MAX: Final = 1_000
 
 def check_option(name: str, value: object, fits: bool, form: str) -> None:
     """Raise a TypeError that shows the expected `form` unless the option is valid. Bundle format 1 is not checked."""
-    if not fits and METER.semantics >= 2:
+    if not fits and METER.semantics >= DECLARATION_CHECKS:
         raise TypeError(f"{name}={getattr(value, '__name__', None) or repr(value)} is invalid: write {form}")
 
 
@@ -87,7 +88,7 @@ def default_in(value: Any) -> Any:
 
     `dataclasses.field(default_factory=list)` is accepted too: one call suffices, because each document and record gets a copy.
     """
-    if not isinstance(value, dataclasses.Field) or METER.semantics < 2:
+    if not isinstance(value, dataclasses.Field) or METER.semantics < EXTENDED_FIELD_TYPES:
         return value
     if not (value.init and value.repr and value.compare):
         raise TypeError("dataclasses.field can only set a default here: write `= []`, or omit its other options")

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, TypeVar
 
+from cluster.documents.edition_rules import FULL_METERING
 from cluster.documents.meter import METER, charge_since, check_affordable
 
 T = TypeVar("T")
@@ -18,7 +19,7 @@ _NATIVE_MODULES: Final = frozenset({"builtins", "collections", "_collections"})
 
 def metered(items: Iterable[T]) -> Iterable[T]:
     """Return the items, charging one step each unless their iterator already charges. They are free before bundle format 4."""
-    if METER.semantics < 4:
+    if METER.semantics < FULL_METERING:
         return items
     iterator = iter(items)
     return _charging(iterator, 1) if iterator.__class__.__module__ in _NATIVE_MODULES else iterator
@@ -29,7 +30,7 @@ def is_among(wanted: object, items: Iterable[object], steps: int) -> bool:
     iterator = iter(items)
     if iterator.__class__.__module__ in _NATIVE_MODULES:
         return wanted in _charging(iterator, 1 + steps)
-    return wanted in (each for each in iterator if not charge_since(4, steps))  # type: ignore[func-returns-value]
+    return wanted in (each for each in iterator if not charge_since(FULL_METERING, steps))  # type: ignore[func-returns-value]
 
 
 def _charging(iterator: Iterator[T], steps: int) -> Iterator[T]:
@@ -46,14 +47,14 @@ def _charging(iterator: Iterator[T], steps: int) -> Iterator[T]:
         elif not allowance and meter.steps_left >= steps:
             meter.steps_left -= steps
         else:
-            charge_since(4, steps)
+            charge_since(FULL_METERING, steps)
         yield item
 
 
 def affordable_list(items: Iterable[T]) -> list[T]:
     """Collect the items for a caller that charges for them afterwards. Raises Exhausted once they exceed the budget."""
     kind = items.__class__
-    if kind is list or kind is tuple or METER.semantics < 4:
+    if kind is list or kind is tuple or METER.semantics < FULL_METERING:
         return list(items)
     taken = []
     for item in items:

@@ -11,6 +11,7 @@ from itertools import chain
 from types import GenericAlias, UnionType
 from typing import Any, Final, TypeVar
 
+from cluster.documents.edition_rules import FULL_METERING
 from cluster.documents.meter import METER, charge_since
 
 T = TypeVar("T")
@@ -31,14 +32,14 @@ def charge_key(key: T) -> T:
 
 def charge_parts(value: object, parts_of: Callable[[Any], Iterable[object]]) -> None:
     """Charge one step for each part of a value beyond `FREE_PARTS`, at any depth. This is free before bundle format 4."""
-    if METER.semantics < 4 or not METER.runs:
+    if METER.semantics < FULL_METERING or not METER.runs:
         return
     level, free = [value], FREE_PARTS
     for _ in range(LEVELS_MAX):
         below = []
         for part in chain.from_iterable(map(parts_of, level)):
             if (free := free - 1) < 0:
-                charge_since(4, 1)
+                charge_since(FULL_METERING, 1)
             if type(part) not in FLAT_TYPES:
                 below.append(part)
         if not (level := below):

@@ -21,6 +21,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from cluster.documents.edition_rules import COPY_STEPS, STORED_OBJECTS
 from cluster.documents.meter import METER, charge, charge_since
 from cluster.documents.state.errors import StaleHandle, StoredTwice
 from cluster.documents.state.journal import Journal, Path, Shared, Write
@@ -38,7 +39,7 @@ _WRITTEN_PER_STEP: Final = 1 << WRITTEN_SHIFT
 def charge_written(size: int) -> None:
     """Charge for writing a value of this size. Writes are free in bundle format 1."""
     if size >= _WRITTEN_PER_STEP:
-        charge_since(2, size >> WRITTEN_SHIFT)
+        charge_since(COPY_STEPS, size >> WRITTEN_SHIFT)
 
 
 def depth_of(node: Node) -> int:
@@ -52,7 +53,7 @@ def depth_of(node: Node) -> int:
 
 def taken(kind: StateType, value: Any, parent: Node) -> Any:
     """Validate a mutable value for storing under `parent`, and return the object to store. Raises TypeError or ValueError."""
-    if METER.semantics < 2:
+    if METER.semantics < STORED_OBJECTS:
         return kind.admit(value, 0 if parent._moot_is_root else depth_of(parent) + 1)
     new = kind.take(value)
     if new is None or new._moot_is_new():
@@ -73,7 +74,7 @@ def _check_below(value: Node, above: list[Node]) -> None:
         raise ValueError(f"a {type(value).__name__} cannot contain itself")
     parts = value._moot_parts()
     if parts:
-        charge_since(2, 1 + len(parts) // 8)
+        charge_since(COPY_STEPS, 1 + len(parts) // 8)
         above = [value, *above]
         for _, part in parts:
             _check_below(part, above)
@@ -199,7 +200,7 @@ def log(
         log_all(journal, node, added, removed, [(operation, path, kind, plain, old)])
         return
     if added >= _WRITTEN_PER_STEP:
-        charge_since(2, added >> WRITTEN_SHIFT)  # `charge_written`, inlined
+        charge_since(COPY_STEPS, added >> WRITTEN_SHIFT)  # `charge_written`, inlined
     while (parent := node._parent) is not None:
         if parent._moot_is_root:
             journal.size += added - removed
@@ -207,7 +208,7 @@ def log(
             return
         path = (parent._locate(node, node._slot),) + path  # type: ignore[assignment]  # noqa: RUF005
         node = parent
-    if METER.semantics < 2:
+    if METER.semantics < STORED_OBJECTS:
         raise StaleHandle("the value is no longer in the document")
 
 
@@ -234,7 +235,7 @@ def _only_path(node: Node) -> list[Path]:
             return [(node._slot,) + path]  # noqa: RUF005
         path = (parent._locate(node, node._slot),) + path  # noqa: RUF005
         node = parent
-    if METER.semantics < 2:
+    if METER.semantics < STORED_OBJECTS:
         raise StaleHandle("the value is no longer in the document")
     return []
 

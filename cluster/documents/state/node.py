@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, TypeVar
 
+from cluster.documents.edition_rules import STORED_OBJECTS, VALIDATION_STEPS
 from cluster.documents.meter import ITEMS_PER_STEP, METER, TrackedContainer, charge_since, charge_visited
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.journal import Journal, Lifetime
@@ -161,13 +162,13 @@ set_slot: Callable[[Node, Any], None] = vars(Node)["_slot"].__set__
 
 def stored(value: Node) -> None:
     """Mark a detached value as copied into the state. In bundle format 1, later writes to it are silently lost."""
-    if METER.semantics >= 2 and not METER.sends and value._lifetime is None and value._moot_reached() is None:
+    if METER.semantics >= STORED_OBJECTS and not METER.sends and value._lifetime is None and value._moot_reached() is None:
         set_lifetime(value, STORED)
 
 
 def stored_plain(value: list[Any] | dict[Any, Any], kept: Node) -> None:
     """Record the node that the state keeps for an author's plain list or dict. See `check_stored`."""
-    if METER.semantics >= 2 and METER.runs and not METER.sends:
+    if METER.semantics >= STORED_OBJECTS and METER.runs and not METER.sends:
         METER.stored.setdefault(id(value), TrackedContainer(value, value.copy(), kept))
 
 
@@ -212,4 +213,4 @@ def check_immutable(depth: int, parts: int) -> None:
     """
     if depth > 1 or parts >= ITEMS_PER_STEP:
         check_depth(depth)
-        charge_since(3, 1 + parts // ITEMS_PER_STEP)
+        charge_since(VALIDATION_STEPS, 1 + parts // ITEMS_PER_STEP)

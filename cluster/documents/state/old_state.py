@@ -17,6 +17,7 @@ from collections.abc import Mapping, Set
 from dataclasses import replace
 from typing import Any
 
+from cluster.documents.edition_rules import MERGED_ENUM_KEYS
 from cluster.documents.state.conversion import PARTS, members, renumbered
 from cluster.documents.state.root import FieldSpec
 from cluster.documents.state.types import MembersType, OptionalType, StateType
@@ -169,7 +170,7 @@ class OldStateTypes:
         """Return whether two old keys may collide as new keys. Before bundle format 3, only the last such entry is kept."""
         new = self._renewed(key)
         if isinstance(new, _RenewedEnum):
-            return self._semantics >= 3 and len(set(new.members.values())) < len(new.members)
+            return self._semantics >= MERGED_ENUM_KEYS and len(set(new.members.values())) < len(new.members)
         if isinstance(key, FixedTupleType):
             return any(map(self._loses_keys, key.items))
         return isinstance(key, TupleType) and self._loses_keys(key.item)

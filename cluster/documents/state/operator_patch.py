@@ -18,6 +18,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from cluster.documents.edition_rules import REPAIR_EQUALITY
 from cluster.documents.meter import METER
 from cluster.documents.state.node import Node
 from cluster.documents.state.patches.patch import Patch, same, steps_of
@@ -202,7 +203,7 @@ def _index(step: str, size: int) -> int:
 def _test(holder: Any, step: str, value: Any) -> None:
     """Apply `test`. The error omits the actual value, because more users may be able to read the error than the state."""
     found = _type_at(holder, step).to_json(_inside(holder, step))
-    if not (_equal if METER.semantics >= 2 else same)(found, value):
+    if not (_equal if METER.semantics >= REPAIR_EQUALITY else same)(found, value):
         raise ValueError("the `test` operation failed: the current value is different")
 
 

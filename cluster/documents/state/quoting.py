@@ -13,6 +13,7 @@ from itertools import chain, islice
 from types import MappingProxyType, MethodType
 from typing import Any, Final, get_args
 
+from cluster.documents.edition_rules import BOUNDED_ERRORS
 from cluster.documents.meter import METER
 from cluster.documents.state.large_values import FLAT_TYPES, LEVELS_MAX, TYPE_EXPRESSIONS, charge_parts
 
@@ -28,7 +29,7 @@ def abridged(value: object) -> object:
 
 def is_quotable(value: object) -> bool:
     """Whether a value is small enough for `repr`. Always true before bundle format 4, since a `__repr__` costs steps."""
-    if METER.semantics < 4:
+    if METER.semantics < BOUNDED_ERRORS:
         return True
     level, left = [value], PARTS_MAX
     for _ in range(LEVELS_MAX):

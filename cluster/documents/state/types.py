@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.documents.edition_rules import DETAILED_ERRORS, FIRST_FORMAT
 from cluster.documents.meter import METER
 from cluster.documents.state.node import Node, check_depth
 
@@ -44,9 +45,9 @@ _INSTEAD: Final = {
 def expected(what: str, value: object, instead: str = "") -> TypeError:
     """Return the error for a value of the wrong type. `instead` suggests how the author can fix it."""
     given = type(value).__name__
-    if given == what and METER.semantics >= 2:
+    if given == what and METER.semantics >= DETAILED_ERRORS:
         given = "the old version of the class, which had different fields: create a new instance"
-    if not (METER.runs and METER.semantics >= 2):  # clients and bundle format 1 get the original message
+    if not (METER.runs and METER.semantics >= DETAILED_ERRORS):  # clients and bundle format 1 get the original message
         return TypeError(f"expected {what}, got {given}")
     instead = instead or _INSTEAD.get((what, given), "")
     if what.startswith("list[") and isinstance(value, Iterable) and not isinstance(value, str | bytes):
@@ -192,7 +193,7 @@ class KeyType(StateType):
 
     __slots__ = ()
     is_key = True
-    key_since = 1
+    key_since = FIRST_FORMAT
 
     def wire_key(self, plain: Any) -> str:
         """Return the JSON member name of a key, given its plain form. Distinct keys have distinct names."""

@@ -24,6 +24,15 @@ from cluster.documents.declaration.aggregates import Aggregate
 from cluster.documents.declaration.links import Link, is_stale_ok
 from cluster.documents.declaration.presence import Presence
 from cluster.documents.declaration.sent_tables import table_warning
+from cluster.documents.edition_rules import (
+    CONDITION_LOOKUPS,
+    EXTENDED_MANIFESTS,
+    GUEST_ACCESS,
+    REQUIRED_AFTER_OPTIONAL,
+    SAFE_INTEGERS,
+    SELF_DELETION,
+    TABLE_RESULTS,
+)
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.handlers.identities import Identity
 from cluster.documents.http.requests import Request, Response
@@ -149,9 +158,15 @@ class DocumentClasses:
         """Reject members that are newer than the bundle's format, because older nodes accept that format and would fail on
         them.
         """
-        newer = [member for member in declared.SINCE_FORMAT_3 if self._semantics < 3 and getattr(self._manifest, member)]
-        newer += [member for member in declared.SINCE_FORMAT_4 if self._semantics < 4 and getattr(self._manifest, member)]
-        if self._semantics < 4 and self._manifest.delete_after is not None:
+        newer = [
+            member
+            for member in declared.SINCE_FORMAT_3
+            if self._semantics < EXTENDED_MANIFESTS and getattr(self._manifest, member)
+        ]
+        newer += [
+            member for member in declared.SINCE_FORMAT_4 if self._semantics < GUEST_ACCESS and getattr(self._manifest, member)
+        ]
+        if self._semantics < SELF_DELETION and self._manifest.delete_after is not None:
             newer.append("delete_after")
         self.findings += [((member,), "this member requires a newer bundle format") for member in newer]
 
@@ -249,7 +264,7 @@ class DocumentClasses:
 
     def _entries(self) -> dict[str, Collection[str]] | None:
         """See `parse_condition`."""
-        if self._semantics < 3:
+        if self._semantics < CONDITION_LOOKUPS:
             return None
         held = {name: _entry_of(kind) for name, kind in self._types.items()}
         return {
@@ -549,7 +564,7 @@ class DocumentClasses:
         is_program = isinstance(self.declared.guest, Program)
         if is_program and entry.reads:
             raise ValueError("a JavaScript program reads the state on demand: omit `reads`")
-        if entry.safe_integers and self._semantics < 4:
+        if entry.safe_integers and self._semantics < SAFE_INTEGERS:
             raise ValueError("`safe_integers` requires a newer bundle format")
         reads = tuple(map(Read.parse, entry.reads))
         for asked in reads:
@@ -566,7 +581,7 @@ class DocumentClasses:
             answers, answered = Response, RESPONSE
         else:
             answers = self._type(result)
-            sent = do == "message" or self._semantics >= 3
+            sent = do == "message" or self._semantics >= TABLE_RESULTS
             answered = None if answers is None else state_type(answers, owner=Document, sent=sent)
         made = (ProgramFunction if is_program else GuestFunction)(self.declared, do, name, reads, parameters, answered)
         if isinstance(entry, declared.Route):
@@ -584,7 +599,11 @@ class DocumentClasses:
         parameters: list[Parameter] = []
         taken: list[Taken] = []
         generic_maybe: Any = Maybe
-        reserved = ("self", "ctx", *(("document", *_RESERVED.get(do, ())) if self._semantics >= 3 else ("who", "before")))
+        reserved = (
+            "self",
+            "ctx",
+            *(("document", *_RESERVED.get(do, ())) if self._semantics >= EXTENDED_MANIFESTS else ("who", "before")),
+        )
         for arg, given in args.items():
             check_member(arg, self._semantics)
             if arg in reserved:
@@ -598,7 +617,8 @@ class DocumentClasses:
                 annotation = generic_maybe[annotation]
             taken.append(Argument(arg, _PLAIN, annotation=annotation, default=Taken.empty if default is ABSENT else default))
         optional = [one.default is not Taken.empty for one in taken]
-        if self._semantics >= 4 and optional != sorted(optional):  # Python allows this order only for keyword-only parameters
+        # Python allows this order only for keyword-only parameters.
+        if self._semantics >= REQUIRED_AFTER_OPTIONAL and optional != sorted(optional):
             taken = [Argument(one.name, Taken.KEYWORD_ONLY, annotation=one.annotation, default=one.default) for one in taken]
         return tuple(parameters), taken
 

@@ -7,6 +7,8 @@ import unicodedata
 from inspect import Parameter
 from typing import Any, Final
 
+from cluster.documents.edition_rules import EXTENDED_MANIFESTS
+
 WORDS: Final = frozenset(word for word in keyword.kwlist if word.islower())
 """The Python keywords that are nevertheless allowed as names of fields, functions and arguments."""
 
@@ -25,7 +27,7 @@ def check_member(name: str, semantics: int) -> None:
 
     semantics: the bundle's format.
     """
-    if name not in WORDS or semantics < 3:
+    if name not in WORDS or semantics < EXTENDED_MANIFESTS:
         check_name(name)
 
 

@@ -13,6 +13,7 @@ from typing import Any, ClassVar, Final
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Document
 from cluster.documents.declaration.links import Linked
+from cluster.documents.edition_rules import TABLE_SIZE_READS
 from cluster.documents.handlers.context import Command
 from cluster.documents.local_time.zones import Zones
 from cluster.documents.meter import ITEMS_PER_STEP, METER
@@ -71,7 +72,7 @@ class ProgramFunction(GuestFunction):
 
     def _read(self, document: Document, name: str, key: str) -> bytes:
         """Return the JSON of a field, one of its rows or entries, or a link's value. Raises Unreadable or Exhausted."""
-        if name == SIZE and METER.semantics >= 4 and isinstance(self.declared.fields.get(key), TableType):
+        if name == SIZE and METER.semantics >= TABLE_SIZE_READS and isinstance(self.declared.fields.get(key), TableType):
             return _size(document, key)
         kind = self.declared.fields.get(name)
         if kind is None:

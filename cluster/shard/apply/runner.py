@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
+from cluster.documents.edition_rules import CACHING_BY_VALUE
 from cluster.documents.handlers.author_errors import error_id_at
 from cluster.documents.runtime import ADDED_CHANNEL, Code, Invocation, Limits, Outcome, Settings
 from cluster.errors import ApplyHalted, ClusterError, DocumentFrozen, Overloaded, PermissionDenied
@@ -53,8 +54,6 @@ _BEFORE_THE_GATE = frozenset((Verdict.GAP, Verdict.REUSED, Verdict.INVALID, Verd
 _OUT_OF_STEPS = b'{"limit":"steps"}'
 _CUT = failure_of(Overloaded("earlier commands of the document used too many steps", retry_after_ms=50, bound="steps_max"))
 """The reply to the messages behind such commands. They would probably do the same, and apply cannot yield between them."""
-_EXACT_STEPS_SINCE_FORMAT = 3
-"""In older code, a command can cost different steps on different replicas."""
 _NO_PROGRAM = Settings()
 """Placeholder settings for a document without code. No command runs under them."""
 
@@ -306,7 +305,7 @@ def _counts_steps(live: LiveDocument, command: LogCommand, rules: Rules) -> bool
     """
     if not rules.limits_steps or not _can_be_cut(command, rules):
         return False
-    return live.program is not None and live.program.semantics >= _EXACT_STEPS_SINCE_FORMAT
+    return live.program is not None and live.program.semantics >= CACHING_BY_VALUE
 
 
 def _reject_stale(live: LiveDocument, pin: Pin, offset: int, task: Task) -> bool:

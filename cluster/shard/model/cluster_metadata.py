@@ -12,6 +12,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple
 
+from cluster.documents.edition_rules import FIRST_FORMAT
 from cluster.foundation.access import NO_ACCESS, Access, Authority, ClaimSelection, Login
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.shard.map.map import MapState
@@ -104,7 +105,7 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
         They do not support `access` and the later fields, or newer bundle formats.
         """
         restored = self.held_alarms != NOTHING_HELD
-        return self.access != NO_ACCESS or self.bundle_format > 1 or restored or bool(self.balances or self.settings)
+        return self.access != NO_ACCESS or self.bundle_format > FIRST_FORMAT or restored or bool(self.balances or self.settings)
 
     @property
     def semantics(self) -> int:

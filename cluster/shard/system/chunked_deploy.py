@@ -13,13 +13,12 @@ from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from cluster.documents.edition_rules import CHUNKED_BUNDLES
 from cluster.shard.system.spaces import ANY, Number, PlanRequest
 
 PART_BYTES_MAX: Final = 512 * 1024
 PARTS_MAX: Final = 64
 """The number of most recent undeployed parts that are retained, which is enough for several concurrent deployments."""
-PARTS_FORMAT_MIN: Final = 2
-"""The oldest bundle format that can be sent in parts. Older nodes support neither this format nor these commands."""
 
 Hash = Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
 
@@ -44,7 +43,7 @@ class DeployParts(Struct, forbid_unknown_fields=True, frozen=True):
     parts: Annotated[tuple[Hash, ...], Meta(min_length=1, max_length=PARTS_MAX)]
     plan: PlanRequest = PlanRequest()
     code: str = ""
-    format: int = PARTS_FORMAT_MIN
+    format: int = CHUNKED_BUNDLES
     version: Number = 0
     expected: Number = ANY
     replaces: bool | UnsetType = UNSET

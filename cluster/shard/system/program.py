@@ -20,6 +20,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from cluster.documents.deploy.bundle import BUNDLE_BYTES_MAX, format_of
+from cluster.documents.edition_rules import CHUNKED_BUNDLES, FIRST_FORMAT
 from cluster.documents.execution.answers import AnswerRedactor
 from cluster.documents.runtime import (
     CONSTRUCT_CHANNEL,
@@ -65,7 +66,7 @@ from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import Bundles
 from cluster.shard.model.entries import RULES
 from cluster.shard.system import access, balances, deletions, held_alarms, hosts, nodes, recoveries, settings, spaces
-from cluster.shard.system.chunked_deploy import PART_BYTES_MAX, PARTS_FORMAT_MIN, PARTS_MAX, DeployParts, Part
+from cluster.shard.system.chunked_deploy import PART_BYTES_MAX, PARTS_MAX, DeployParts, Part
 from cluster.shard.system.spaces import SPACES_MAX, Deploy, Retry, Rollback
 
 SYSTEM_CODE = b"\0" * 31 + b"\1"
@@ -285,7 +286,7 @@ class SystemProgram:
         """Reassemble a bundle from its parts. Raises InvalidBundle."""
         parts = [self._bundles.get(bytes.fromhex(part)) for part in request.parts]
         whole = b"".join(part for part in parts if part is not None)
-        if None in parts or format_of(whole) < PARTS_FORMAT_MIN:
+        if None in parts or format_of(whole) < CHUNKED_BUNDLES:
             raise InvalidBundle("some parts of the code are not here; deploy it again")
         return whole
 
@@ -331,7 +332,7 @@ def _bundle_of(request: Deploy) -> bytes:
         bundle = base64.b64decode(request.bundle, validate=True)
     except ValueError as error:  # binascii.Error, or non-ASCII text
         raise InvalidPayload("the bundle is not base64") from error
-    most = OLD_BUNDLE_BYTES_MAX if format_of(bundle) < PARTS_FORMAT_MIN else BUNDLE_BYTES_MAX
+    most = OLD_BUNDLE_BYTES_MAX if format_of(bundle) < CHUNKED_BUNDLES else BUNDLE_BYTES_MAX
     if not 1 <= len(bundle) <= most:
         raise InvalidBundle(f"a bundle has 1 to {most} bytes, not {len(bundle)}")
     return bundle
@@ -442,7 +443,7 @@ class SystemInstance(Instance):
         name = bundle_hash(part)
         self.new_bundles.append((name, part))
         if name not in now.parts:
-            parts, rules = (*now.parts, name)[-PARTS_MAX:], max(now.bundle_format, PARTS_FORMAT_MIN)
+            parts, rules = (*now.parts, name)[-PARTS_MAX:], max(now.bundle_format, CHUNKED_BUNDLES)
             self.metadata = replace(now, version=version, parts=parts, bundle_format=rules)
         return {"version": self.metadata.version, "part": name.hex()}
 
@@ -461,7 +462,8 @@ class SystemInstance(Instance):
         before = next((space for space in now.spaces if space.name == request.space), None)
         if before is None and len(now.spaces) >= SPACES_MAX:
             raise ValueError(f"a cluster has at most {SPACES_MAX} spaces")
-        rises = rules < 2  # 0.1.0 nodes may apply this deployment, and they require the version to increase
+        # 0.1.0 nodes may apply this deployment, and they require the version to increase.
+        rises = rules <= FIRST_FORMAT
         after = spaces.deploy(request, code_hash, before, str(invocation.sender), invocation.now_ms, rises=rises)
         if after is not before:
             self._put(after, version)

@@ -25,7 +25,7 @@ from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.checks.newer_syntax import newer_syntax
 from cluster.documents.deploy.checks.registries import run_when_loading
 from cluster.documents.deploy.checks.undefined_names import imported_modules, unbound
-from cluster.documents.handlers.identities import IDENTIFY_SINCE
+from cluster.documents.edition_rules import EXTENDED_SYNTAX, FIRST_FORMAT, IDENTITY_CLAIMS, MEMBER_LIMIT, PUBLIC_PAGES
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.sandbox.author_builtins import BUILTIN_NAMES
 from cluster.documents.sandbox.date_formats import unread
@@ -75,7 +75,7 @@ class Linter(Visitor):
         self._private = private
         self._decorators = decorators
         self._semantics = semantics
-        self._new = semantics >= 2
+        self._new = semantics >= EXTENDED_SYNTAX
         self._constants: frozenset[str] = frozenset()  # the module's lists, dicts and sets
         self._definitions: frozenset[str] = frozenset()  # its classes and functions
         self._bound: frozenset[str] = frozenset()
@@ -139,7 +139,7 @@ class Linter(Visitor):
 
     def _import_of(self, name: str) -> str:
         """Return a suggestion for importing a name, or an empty string."""
-        if name == "Identity" and self._semantics < IDENTIFY_SINCE:
+        if name == "Identity" and self._semantics < IDENTITY_CLAIMS:
             return "for @on.identify, pin edition 0.7 or later and import it from moot"
         if allowed_modules.names(name, self._semantics) is not None:
             return f"write `import {name}`"
@@ -312,7 +312,9 @@ class Linter(Visitor):
             if not enumeration and (name in GUARDED_TYPES or name == "property" or name in self._foreign or not name):
                 self.refuse(base, "base-class", f"a subclass of {ast.unparse(base)} would bypass metering", "use composition")
         for option in node.keywords:
-            newer = ("space", "source", "page", "guests", "delete_after")[: {1: 0, 2: 2, 3: 3}.get(self._semantics)]
+            newer = ("space", "source", "page", "guests", "delete_after")[
+                : {FIRST_FORMAT: 0, EXTENDED_SYNTAX: 2, PUBLIC_PAGES: 3}.get(self._semantics)
+            ]
             if option.arg not in ("version", "on_missing", "total", "frozen", "kw_only", *newer):
                 self.refuse(node, "base-class", f"class option {option.arg} is not available", "remove it")
         for part in [*node.decorator_list, *node.bases, *node.keywords]:
@@ -326,7 +328,7 @@ class Linter(Visitor):
     def _check_members(self, node: ast.ClassDef) -> None:
         """Reject a class so large that reading it would stall a node."""
         count = sum(isinstance(inner, ast.AnnAssign | ast.FunctionDef) for inner in node.body)
-        if count > MEMBERS_MAX and self._semantics >= 3:
+        if count > MEMBERS_MAX and self._semantics >= MEMBER_LIMIT:
             reason = f"{node.name} has {count:,} fields and functions, but at most {MEMBERS_MAX:,} are allowed"
             self.refuse(node, "annotation", reason, "keep many values of one type in a list, a dict or a Table")
 
@@ -549,7 +551,9 @@ class Linter(Visitor):
 def parse(path: str, source: bytes, semantics: int = SEMANTICS) -> tuple[ast.Module | None, list[Finding]]:
     """Parse one file as the oldest supported Python would. Returns the tree, or None if parsing failed, and the findings."""
     try:
-        tree = parsed(source, path) if semantics >= 2 else ast.parse(source, filename=path, feature_version=(3, 11))
+        tree = (
+            parsed(source, path) if semantics >= EXTENDED_SYNTAX else ast.parse(source, filename=path, feature_version=(3, 11))
+        )
         deepest, count = _extent(tree)
     except (SyntaxError, ValueError, RecursionError, MemoryError) as error:
         line = getattr(error, "lineno", None) or 1
@@ -587,10 +591,10 @@ def private_names(trees: Iterable[ast.Module], semantics: int = SEMANTICS) -> fr
             if isinstance(node, ast.ClassDef):
                 found.update(*map(declared_by, node.body))
                 fields.update(name for part in node.body if (name := assigned(part)))
-        if semantics >= 2:
+        if semantics >= EXTENDED_SYNTAX:
             found |= set_on_self(tree)
     names = frozenset(name for name in found if name.startswith("_") and not name.startswith("_moot") and not is_special(name))
-    if semantics < 2:
+    if semantics < EXTENDED_SYNTAX:
         return names - lint_rules.FRAMEWORK_PRIVATE
     return (
         names - (lint_rules.FRAMEWORK_PRIVATE & fields) | lint_rules.NAMED_TUPLE | (found & {"__format__", "encode", "decode"})

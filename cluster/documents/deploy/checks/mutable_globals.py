@@ -24,6 +24,7 @@ import msgspec
 
 from cluster.documents.api.document import Document
 from cluster.documents.declaration.class_reader import is_constant as declares_constant
+from cluster.documents.edition_rules import FROZEN_CONSTANTS, FROZEN_DEFAULTS, MIXIN_FIELDS
 from cluster.documents.meter import METER
 from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.sandbox.constants import ConstantDict, ConstantList, ConstantSet, is_frozen, seal
@@ -80,7 +81,7 @@ def changeable(module: types.ModuleType) -> Iterator[str]:
 
 
 def _changeable_in(cls: type) -> Iterator[str]:
-    indirect = _changeable_indirectly(cls) if METER.semantics >= 4 else ()
+    indirect = _changeable_indirectly(cls) if METER.semantics >= FROZEN_DEFAULTS else ()
     yield from dict.fromkeys([*_changeable_attributes(cls), *indirect])
 
 
@@ -102,7 +103,7 @@ def class_variables(cls: type) -> list[str]:
 
 def has_state_fields(cls: type) -> bool:
     """Whether the annotations of a class declare state fields, whose defaults are copied."""
-    return issubclass(cls, Document | Record) or (METER.semantics >= 2 and _is_mixed_in(cls))
+    return issubclass(cls, Document | Record) or (METER.semantics >= MIXIN_FIELDS and _is_mixed_in(cls))
 
 
 def defaults_in(cls: type) -> list[tuple[str, Any]]:
@@ -130,11 +131,11 @@ def _changeable_attributes(cls: type) -> Iterator[str]:
             continue
         if name.startswith(("_moot", "_abc")) or (issubclass(cls, Enum) and (name.startswith("_") or name in cls.__members__)):
             continue
-        if name == "_field_defaults" and issubclass(cls, tuple) and METER.semantics >= 2:
+        if name == "_field_defaults" and issubclass(cls, tuple) and METER.semantics >= FROZEN_CONSTANTS:
             continue
         if name in declared:
             continue
-        kept = issubclass(cls, Document | Record | Refused) and (METER.semantics < 2 or is_authored(value))
+        kept = issubclass(cls, Document | Record | Refused) and (METER.semantics < FROZEN_CONSTANTS or is_authored(value))
         generated = is_special(name) and not kept  # by @dataclass
         if not generated and not is_constant(value):
             yield name
@@ -150,7 +151,8 @@ def is_constant(value: Any, levels: int = LEVELS_MAX) -> bool:
     """Whether a value is deeply immutable. As a side effect, seals author objects that have no attributes."""
     if levels == 0:
         return False
-    if METER.semantics >= 4 and isinstance(value, type) and issubclass(value, tuple):  # `namedtuple` needs no class statement
+    # `namedtuple` needs no class statement.
+    if METER.semantics >= FROZEN_DEFAULTS and isinstance(value, type) and issubclass(value, tuple):
         return all(is_constant(default, levels - 1) for _, default in defaults_in(value))
     if type(value) in SCALAR_TYPES or isinstance(value, _CONSTANT):
         return True
@@ -167,7 +169,7 @@ def is_constant(value: Any, levels: int = LEVELS_MAX) -> bool:
         return _is_copied(value.original, levels - 1)
     if is_frozen(value):
         return all(is_constant(item, levels - 1) for item in attributes_in(value).values())
-    if METER.semantics >= 2 and _is_bare(value):
+    if METER.semantics >= FROZEN_CONSTANTS and _is_bare(value):
         if hasattr(value, "__dict__"):
             seal(value)
         return True
@@ -224,7 +226,7 @@ def _held(value: Any) -> list[Any] | None:
     """Return the values that a function, method or function wrapper holds, or None if `value` is none of these."""
     if isinstance(value, types.FunctionType):
         cells = [content_of(cell) for cell in value.__closure__ or ()]
-        if not is_authored(value) and (METER.semantics >= 2 or value.__globals__ is vars(dataclasses)):
+        if not is_authored(value) and (METER.semantics >= FROZEN_CONSTANTS or value.__globals__ is vars(dataclasses)):
             return cells  # defaults in standard library and Moot functions are sentinels
         return [*cells, *(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values()]
     if isinstance(value, types.BuiltinFunctionType | types.MethodType):

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from cluster.documents.edition_rules import PORTABILITY
 from cluster.documents.portable.unicode_versions import JOINERS, has_newer
 
 _NAMED_ESCAPE: Final = re.compile(r"\\(?:N\{([^}]*)\}|.)", re.DOTALL)
@@ -21,7 +22,7 @@ def newer_syntax(source: bytes, semantics: int) -> Iterator[tuple[int, str, str]
     if line := newer_f_string(source):
         reason = "this f-string is not valid in Python 3.11"
         yield line, reason, "use different quotes inside it, and no backslash or comment"
-    if semantics >= 4 and (not source.isascii() or b"\\N{" in source):
+    if semantics >= PORTABILITY and (not source.isascii() or b"\\N{" in source):
         yield from _newer_characters(source)
 
 

@@ -13,7 +13,8 @@ from typing import Final
 from cluster.documents.deploy.bundle import Bundle, document_path
 from cluster.documents.deploy.editions import how_to_pin
 from cluster.documents.deploy.project import source_in_typescript
-from cluster.documents.deploy.project_files import WHOLE_SINCE, is_authors, is_servable
+from cluster.documents.deploy.project_files import is_authors, is_servable
+from cluster.documents.edition_rules import ALL_SERVABLE_FILES
 from cluster.documents.http.hashed_names import VITE_MANIFEST
 from cluster.documents.http.static_files import STATIC, is_static
 
@@ -36,9 +37,9 @@ def omission_warnings(path: Path, bundle: Bundle, *, edition_only: bool = False)
         return []  # a single Python file has no static files
     files = {folder / name.split("/", 2)[2] for name, _ in bundle.files if is_static(name)}
     folders = {parent for file in files for parent in file.parents}
-    is_whole = bundle.is_pinned and bundle.format >= WHOLE_SINCE
+    is_whole = bundle.is_pinned and bundle.format >= ALL_SERVABLE_FILES
     may_add = not is_whole and bool(files or not bundle.manifest)  # a manifest without a page has no static files
-    advice = f". To deploy it, {how_to_pin(WHOLE_SINCE, is_typescript=is_built)}"
+    advice = f". To deploy it, {how_to_pin(ALL_SERVABLE_FILES, is_typescript=is_built)}"
     return [
         f'{omitted} is not deployed (see "Static files" in docs/authoring/web.md)' + advice * (may_add and _needs_pin(omitted))
         for omitted in _omitted(folder, files, folders, is_built=is_built)

@@ -28,6 +28,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, get_type_hints
 
 from cluster.documents.api.document import Mark, marked
+from cluster.documents.edition_rules import FLOW_VARIABLES, HELD_ANSWERS
 from cluster.documents.handlers.alarms import FLOWS_FIELD, needed_by
 from cluster.documents.handlers.author_errors import author_line, error_id_of
 from cluster.documents.handlers.context import Command, Maybe
@@ -108,7 +109,7 @@ def flow_fields(semantics: int) -> dict[str, FieldSpec]:
     return {
         FLOWS_FIELD: field_spec(FLOWS_FIELD, dict[str, Flow], owner=Flow),
         WAITS_FIELD: field_spec(WAITS_FIELD, dict[str, str], owner=Flow),
-    } | (answer_fields() if semantics >= 4 else {})
+    } | (answer_fields() if semantics >= HELD_ANSWERS else {})
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,7 +215,7 @@ class DocumentFlows:
         self._document = document
         self._declaration = declaration
         self._pending = pending
-        self.answers = HeldAnswers(document, pending) if declaration.semantics >= 4 else None
+        self.answers = HeldAnswers(document, pending) if declaration.semantics >= HELD_ANSWERS else None
         self._running: dict[str, Running] = {}
 
     @property
@@ -334,7 +335,9 @@ class DocumentFlows:
             for place, value in running.results.items():
                 # Results are restored separately, so they cannot refer to objects in the variables.
                 own = (
-                    VariableEncoder(self._document, self._declaration.classes) if self._declaration.semantics >= 4 else packing
+                    VariableEncoder(self._document, self._declaration.classes)
+                    if self._declaration.semantics >= FLOW_VARIABLES
+                    else packing
                 )
                 results[place] = own.packed({"": value})
                 packing.classes |= own.classes
@@ -356,7 +359,7 @@ class DocumentFlows:
 
     def _packed(self, running: Running) -> tuple[bytes, VariableEncoder]:
         """Serialize the variables of a flow. Raises TypeError or ValueError."""
-        if self._declaration.semantics < 4:
+        if self._declaration.semantics < FLOW_VARIABLES:
             packing = VariableEncoder(self._document, self._declaration.classes)
             return packing.packed(running.keeps), packing
         sharing, waiting = running.sharing, [each for each in running.below if each.id in self._flows]
@@ -384,7 +387,7 @@ class DocumentFlows:
     def resume(self, ctx: Command, value: Any) -> None:
         """Resume the flow that awaits the operation `ctx.cause`, which has completed with `value`."""
         charge(4)
-        if self._declaration.semantics >= 4 and (id := self._waits.get(ctx.cause, "")):
+        if self._declaration.semantics >= HELD_ANSWERS and (id := self._waits.get(ctx.cause, "")):
             if is_ask(ctx.cause) and value.present:
                 self._check_in_time(id, ctx.cause)
             elif not self._flows[id].came or self._flows[id].how in _ALL:
@@ -398,7 +401,11 @@ class DocumentFlows:
     def again(self, ctx: Command) -> None:
         """Retry a failed segment when its retry alarm fires."""
         charge(4)
-        if self._declaration.semantics >= 4 and (id := self._waits.get(ctx.cause, "")) and not holds_answer(self._flows[id]):
+        if (
+            self._declaration.semantics >= HELD_ANSWERS
+            and (id := self._waits.get(ctx.cause, ""))
+            and not holds_answer(self._flows[id])
+        ):
             self._catch_up(ctx, rivals(self._flows, id, ctx.cause))
         id = self._waits.pop(ctx.cause, "")
         if id:
@@ -407,7 +414,7 @@ class DocumentFlows:
     def _retry(self, ctx: Command, id: str) -> None:
         """Resume a flow with its retained input."""
         flow = self._flows[id]
-        overtakes = self._declaration.semantics >= 4 and has_priority(self._flows, id)
+        overtakes = self._declaration.semantics >= HELD_ANSWERS and has_priority(self._flows, id)
         came, flow.came = flow.came, ()
         for at in range(0, len(came), 4):
             cause, handler, payload, ctx._moot_refused = came[at : at + 4]
@@ -485,7 +492,9 @@ class DocumentFlows:
             return True
         below = self._continued_by(ctx).get(cause) or Sharing()  # a finished child returns the objects that it borrowed
         packing = VariableEncoder(self._document, self._declaration.classes, borrowed=below.borrowed)
-        result = packing.packed({"": value} | below.hidden(), below.marks() if self._declaration.semantics >= 4 else None)
+        result = packing.packed(
+            {"": value} | below.hidden(), below.marks() if self._declaration.semantics >= FLOW_VARIABLES else None
+        )
         flow.results.put(flow.waits.index(cause), result)  # type: ignore[attr-defined]
         if new := packing.classes.keys() - set(flow.classes):
             flow.classes = (*flow.classes, *sorted(new))
@@ -496,19 +505,19 @@ class DocumentFlows:
         ctx, results = running.ctx, flow.results
         charge_items(len(flow.variables))
         ended: dict[int, dict[str, Any]] = {}
-        if flow.how in _ALL and (running.error is None or self._declaration.semantics >= 4):
+        if flow.how in _ALL and (running.error is None or self._declaration.semantics >= FLOW_VARIABLES):
             ended = {place: self._restored(results[place]) for place in range(len(flow.waits)) if place in results}
         if running.error is None and flow.how == "first":
             running.value = (flow.waits.index(cause), running.value)
         elif running.error is None and flow.how in _ALL:
             running.value = _together(flow.how, [each[""] for each in ended.values()])
         step = running.flow.steps[flow.at.partition(".")[2]]
-        if self._declaration.semantics < 4:
+        if self._declaration.semantics < FLOW_VARIABLES:
             variables = self._restored(flow.variables)
         if cause:
             retry = [retry_of(running.id)] if flow.came else []
             self._drop(ctx, [*retry, *(id for place, id in enumerate(flow.waits) if id != cause and place not in results)])
-        if self._declaration.semantics >= 4:  # restore only after the cancelled children returned their loans
+        if self._declaration.semantics >= FLOW_VARIABLES:  # restore only after the cancelled children returned their loans
             variables = self._shared_variables(running, flow, ended)
         running.variables = tuple([variables.get(name, UNSET) for name in step.kept])
         if running.cancelled:
@@ -561,7 +570,7 @@ class DocumentFlows:
 
     def _consume_answers(self, ctx: Command, id: str) -> None:
         """Let a flow and its descendants consume their retained answers before cancellation. They may finish as a result."""
-        if self._declaration.semantics >= 4:
+        if self._declaration.semantics >= HELD_ANSWERS:
             self._catch_up(ctx, holders(self._flows, [id]))
 
     def _cancel(self, ctx: Command, id: str, *, heard: bool) -> None:
@@ -610,7 +619,7 @@ class DocumentFlows:
         """Stop awaiting these operations, and cancel them."""
         for id in ids:
             self._waits.pop(id, "")
-            if self._declaration.semantics >= 4 and id in self._flows and id not in self._running:
+            if self._declaration.semantics >= HELD_ANSWERS and id in self._flows and id not in self._running:
                 self._flows[id].above = ""  # the parent no longer receives its result
                 self._consume_answers(ctx, id)
             if id in self._flows or id in self._running:
@@ -633,7 +642,7 @@ class DocumentFlows:
         retry = retry_of(id)
         if not flow.came or (flow.how in _ALL and cause != retry):
             flow.came += (cause, run.channel, run.payload.decode(), refused)
-        elif cause != retry and self._declaration.semantics >= 4:
+        elif cause != retry and self._declaration.semantics >= HELD_ANSWERS:
             return False  # another branch won the race
         if self.answers is not None:
             self.answers.hold(cause)

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 import msgspec
 
 from cluster.documents import canonical_json
+from cluster.documents.edition_rules import FLOW_VARIABLES
 from cluster.documents.handlers.context import Maybe
 from cluster.documents.handlers.flows.shared_values import COPIED, LENT
 from cluster.documents.handlers.flows.types import describe, empty_container
@@ -221,13 +222,13 @@ class VariableEncoder:
         if tag:
             return self._typed(value, [tag, [self._of(each, depth) for each in value]])
         packed = [_RECORD, self._author_class(value, kind), _json_of(value)]
-        if METER.semantics >= 4:
+        if METER.semantics >= FLOW_VARIABLES:
             elsewhere = self._register_parts(value, len(self._shared) - 1, ())
             packed += [[[self._of(step, depth) for step in path], self._of(part, depth)] for path, part in elsewhere]
         return packed
 
     def _typed(self, container: Any, packed: list[Any]) -> list[Any]:
-        kind = getattr(container, "_type", None) if isinstance(container, Node) and METER.semantics >= 4 else None
+        kind = getattr(container, "_type", None) if isinstance(container, Node) and METER.semantics >= FLOW_VARIABLES else None
         return packed if kind is None else [_TYPED, describe(kind), packed]
 
     def _register_parts(self, node: Node, number: int, path: tuple[Any, ...]) -> list[tuple[tuple[Any, ...], Node]]:
@@ -253,7 +254,7 @@ class VariableEncoder:
 
     def _converted(self, value: Any, depth: int) -> list[Any]:
         """Return the name and value of each field of an immutable object that a JSON round trip would change."""
-        if METER.semantics < 4:
+        if METER.semantics < FLOW_VARIABLES:
             return []
         kind = state_type(type(value), owner=type(value))
         admitted = kind.admit(value)
@@ -280,7 +281,7 @@ class VariableEncoder:
             if above is None or above._locate(node, node._slot) is None:
                 return None
             in_list = in_list or isinstance(above, List)
-            if in_list and METER.semantics < 4:
+            if in_list and METER.semantics < FLOW_VARIABLES:
                 raise TypeError(_IN_LIST)
             if not in_list:  # use the stored key: until a reload, the slot may be 1.00 where the key is 1.0
                 found.append(self._of(above._moot_present(node._slot) if isinstance(above, Dict) else node._slot, 0))

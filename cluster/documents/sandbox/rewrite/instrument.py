@@ -24,6 +24,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, TypeVar
 
 from cluster.documents.canonical_json import encodable
+from cluster.documents.edition_rules import (
+    EXCEPT_STEPS,
+    FULL_METERING,
+    INSTRUMENTED_TYPES,
+    PORTABILITY,
+    STARS_IN_TARGETS,
+    UNBOUND_MUTATORS,
+)
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.portable.attributes import CHECKED_NAMES, UNLISTED_NAMES
@@ -107,7 +115,12 @@ S = TypeVar("S", bound=ast.AST)
 
 def replaced_methods(semantics: int) -> frozenset[str]:
     """Return the attribute names that author code reads through `builtin_methods.guarded_method`."""
-    return LOOKED_UP_METHODS | IMPORTING_METHODS | CHANGED_METHODS | (METHODS_SINCE_4 if semantics >= 4 else frozenset())
+    return (
+        LOOKED_UP_METHODS
+        | IMPORTING_METHODS
+        | CHANGED_METHODS
+        | (METHODS_SINCE_4 if semantics >= FULL_METERING else frozenset())
+    )
 
 
 def instrument(
@@ -243,7 +256,10 @@ def _tick(steps: int) -> list[ast.stmt]:
 
 def _is_starred(target: ast.expr, semantics: int) -> bool:
     """Whether a target collects items with `*`. Before bundle format 4, the star in `best[max(*keys)]` counts too."""
-    return any(isinstance(inner, ast.Starred) and (semantics < 4 or isinstance(inner.ctx, ast.Store)) for inner in walk(target))
+    return any(
+        isinstance(inner, ast.Starred) and (semantics < STARS_IN_TARGETS or isinstance(inner.ctx, ast.Store))
+        for inner in walk(target)
+    )
 
 
 def _spread(target: ast.expr, items: ast.expr, semantics: int) -> ast.expr:
@@ -316,7 +332,7 @@ class _Instrumentation(ast.NodeTransformer):
     def _normalize_docstring(self, node: ast.Module | ast.ClassDef | ast.FunctionDef) -> None:
         """Normalize a docstring: since Python 3.13, the compiler expands its tabs and rejects a lone surrogate."""
         match node.body:
-            case [ast.Expr(ast.Constant(str(text)) as docstring), *_] if self._semantics >= 4:
+            case [ast.Expr(ast.Constant(str(text)) as docstring), *_] if self._semantics >= PORTABILITY:
                 docstring.value = encodable(text.expandtabs())
 
     def visit_ClassDef(self, node: ast.ClassDef) -> ast.AST:
@@ -329,7 +345,7 @@ class _Instrumentation(ast.NodeTransformer):
         if node.name in self._mixins:  # otherwise a document could have undeclared attributes
             node.body.append(assign("__slots__", ast.Tuple([], ast.Load())))
         node.decorator_list = [self._expression(item) for item in node.decorator_list]
-        if node.bases and self._semantics >= 4:
+        if node.bases and self._semantics >= FULL_METERING:
             node.decorator_list.append(ast.copy_location(load("@defined_class"), node))
         for option in node.keywords:
             option.value = self._expression(option.value)
@@ -442,7 +458,7 @@ class _Instrumentation(ast.NodeTransformer):
 
     def visit_ExceptHandler(self, node: ast.ExceptHandler) -> ast.AST:
         assert node.type is not None, "refused before: an except without classes"
-        classes = self._expression(node.type) if self._semantics >= 3 else node.type
+        classes = self._expression(node.type) if self._semantics >= EXCEPT_STEPS else node.type
         node.type = ast.BoolOp(op=ast.Or(), values=[call("pass_fault"), classes])
         node.body = [*place_at(node, [ast.Expr(call("caught")), _calls_left(load("@d"))]), *self._block(node.body)]
         return node
@@ -496,13 +512,13 @@ class _Instrumentation(ast.NodeTransformer):
         node.subject = self._expression(node.subject)
         if stars or rests:
             node.subject = call("charge_copy", node.subject)
-        if (any(stars) or rests) and self._semantics >= 4:
+        if (any(stars) or rests) and self._semantics >= FULL_METERING:
             node.subject = call("charge_rest", node.subject)
         for case in node.cases:
             for inner in walk(case.pattern):
                 if isinstance(inner, ast.MatchClass) and isinstance(inner.cls, ast.Name) and inner.cls.id in PATTERN_TYPES:
                     inner.cls = ast.copy_location(load(f"@{inner.cls.id} pattern"), inner.cls)
-                if isinstance(inner, ast.MatchClass) and self._semantics >= 4:
+                if isinstance(inner, ast.MatchClass) and self._semantics >= UNBOUND_MUTATORS:
                     inner.kwd_patterns = list(map(_not_unbound, inner.kwd_attrs, inner.kwd_patterns))
             if self._checked_names:
                 case.pattern = _ListedAttributes().visit(case.pattern)
@@ -566,7 +582,11 @@ class _Instrumentation(ast.NodeTransformer):
         return self._mutator(node.attr, node)
 
     def _mutator(self, name: str, method: ast.expr) -> ast.expr:
-        return ast.copy_location(call("mutator", method), method) if name in MUTATORS and self._semantics >= 4 else method
+        return (
+            ast.copy_location(call("mutator", method), method)
+            if name in MUTATORS and self._semantics >= UNBOUND_MUTATORS
+            else method
+        )
 
     def visit_Call(self, node: ast.Call) -> ast.AST:
         function = node.func
@@ -586,14 +606,14 @@ class _Instrumentation(ast.NodeTransformer):
                 function.value = call("charge_shift", function.value)
             if node.args and not isinstance(node.args[0], ast.Constant):
                 node.args[0] = call("charge_hash", node.args[0])
-            if len(node.args) > 1 and not isinstance(node.args[1], ast.Constant) and self._semantics >= 4:
+            if len(node.args) > 1 and not isinstance(node.args[1], ast.Constant) and self._semantics >= FULL_METERING:
                 node.func = ast.copy_location(call("keyed_method", function.value, ast.Constant(function.attr)), function)
             if node.args:
                 node.func = self._mutator(function.attr, node.func)
             return node
         name = function.id if isinstance(function, ast.Name) else getattr(function, "attr", "")
         node.func = self._expression(function)
-        if name in TYPE_MAKERS and self._semantics >= 4:
+        if name in TYPE_MAKERS and self._semantics >= FULL_METERING:
             node.func = call("type_maker", node.func)
             return ast.copy_location(call("defined_class", node), node)
         return node
@@ -618,7 +638,7 @@ class _Instrumentation(ast.NodeTransformer):
 
     def _type(self, node: ast.expr) -> ast.expr:
         """Instrument the code inside a type expression, such as the call in `list[f()]`. Names keep denoting the real types."""
-        if self._semantics < 4:
+        if self._semantics < INSTRUMENTED_TYPES:
             return node
         match node:
             case ast.Subscript():
@@ -702,7 +722,7 @@ class _Instrumentation(ast.NodeTransformer):
 
     def visit_Subscript(self, node: ast.Subscript) -> ast.AST:
         if _is_type(node):
-            is_value = isinstance(node.ctx, ast.Load) and self._semantics >= 4
+            is_value = isinstance(node.ctx, ast.Load) and self._semantics >= INSTRUMENTED_TYPES
             return ast.copy_location(call("generic", self._type(node)), node) if is_value else self._type(node)
         value = self._expression(node.value)
         if isinstance(node.slice, ast.Slice):
@@ -711,7 +731,7 @@ class _Instrumentation(ast.NodeTransformer):
             if isinstance(node.ctx, ast.Load):
                 return ast.copy_location(call("sliced", value, *bounds), node)
             node.value = call("charge_copy", call("sliceable", value))
-            if isinstance(node.ctx, ast.Store) and self._semantics >= 4:
+            if isinstance(node.ctx, ast.Store) and self._semantics >= FULL_METERING:
                 node.value = call("spliced", node.value)
             self.generic_visit(node.slice)
             return node

@@ -10,6 +10,7 @@ import collections
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
+from cluster.documents.edition_rules import FULL_METERING, PORTABILITY
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, charge_since, charge_visited, with_allowance
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import is_totally_ordered, sort
@@ -56,7 +57,7 @@ class Counter(collections.Counter[Any]):
         """Return the items and their counts, most common first."""
         charge(len(self) * len(self).bit_length() // 16)
         charge_traversal(list(self.values()), time_steps=2 * len(self).bit_length())
-        if METER.semantics < 4 or is_totally_ordered(self.values()):
+        if METER.semantics < PORTABILITY or is_totally_ordered(self.values()):
             return super().most_common(n)
         items = list(self.items())
         sort(items, lambda item: item[1], reverse=True)
@@ -194,8 +195,8 @@ class Deque(collections.deque[Any]):
         return super().__mul__(count)
 
     def __rmul__(self, count: int) -> Any:
-        if METER.semantics >= 4 and isinstance(count, int):
-            charge_since(4, len(self) * max(count, 0) // ITEMS_PER_STEP)
+        if METER.semantics >= FULL_METERING and isinstance(count, int):
+            charge_since(FULL_METERING, len(self) * max(count, 0) // ITEMS_PER_STEP)
         return super().__rmul__(count)
 
     def __imul__(self, count: int) -> Any:
@@ -212,7 +213,7 @@ def _linear(name: str) -> Callable[..., Any]:
         if arguments and name not in ("rotate", "insert", "__add__", "__iadd__"):
             charge(len(self) // 2 * (1 + charge_traversal(arguments[0])))
             return search(native.__get__(self), *arguments)
-        if name == "__iadd__" and METER.semantics >= 4:
+        if name == "__iadd__" and METER.semantics >= FULL_METERING:
             return native(self, with_allowance(list_of, *arguments))
         if name == "__add__" and isinstance(arguments[0], Deque):
             charge_visited(len(arguments[0]))

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from msgspec import Struct, structs
 
+from cluster.documents.edition_rules import EXTENDED_COPIES, OBJECT_COPY_STEPS
 from cluster.documents.meter import METER, charge, charge_items, charge_since, with_allowance
 from cluster.documents.sandbox.author_types import PREFIX, ordinary
 from cluster.documents.sandbox.costs import SCALAR_TYPES, charge_hash, charge_traversal
@@ -94,7 +95,7 @@ def _copied(value: Any, of_part: Callable[[Any], Any]) -> Any:
 
 def _charge_parts(count: int) -> None:
     """Charge for copying an object with `count` children. This is free before bundle format 3."""
-    charge_since(3, OBJECT_STEPS + count // 2)
+    charge_since(OBJECT_COPY_STEPS, OBJECT_STEPS + count // 2)
 
 
 def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int]) -> _Copying:
@@ -104,7 +105,7 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
     costs: receives the steps charged for an immutable value, including the immutable values inside it.
     """
     kind = value.__class__
-    if kind in SCALAR_TYPES or isinstance(value, _SHARED) or (kind is Blob and METER.semantics >= 4):
+    if kind in SCALAR_TYPES or isinstance(value, _SHARED) or (kind is Blob and METER.semantics >= EXTENDED_COPIES):
         return value
     steps_before = METER.steps_charged
     _charge_parts(len(value) if isinstance(value, _CONTAINERS) else 0)
@@ -116,7 +117,7 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
             steps += costs.get(id(part), 0)
         costs[id(value)] = steps
         return kind._make(parts) if hasattr(kind, "_make") else tuple(parts)
-    if isinstance(value, Record) or (isinstance(value, OrderedSet) and METER.semantics >= 4):
+    if isinstance(value, Record) or (isinstance(value, OrderedSet) and METER.semantics >= EXTENDED_COPIES):
         charge(1)
         return value._clone(0)
     made: Any
@@ -131,7 +132,7 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
         made = {} if ordinary(kind) is dict else value.copy()
         known[id(value)] = (value, made)
         for key, part in list_of(value.items()):
-            made[with_allowance(charge_hash, key) if METER.semantics >= 3 else key] = yield part
+            made[with_allowance(charge_hash, key) if METER.semantics >= OBJECT_COPY_STEPS else key] = yield part
     elif isinstance(value, deque):
         made = value.copy()
         known[id(value)] = (value, made)
@@ -146,7 +147,7 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
             names = attributes_of(value)
         _charge_parts(2 * len(names))
         steps = METER.steps_charged - steps_before
-        is_struct = isinstance(value, Struct) and METER.semantics >= 4
+        is_struct = isinstance(value, Struct) and METER.semantics >= EXTENDED_COPIES
         made = value.__copy__() if is_struct else object.__new__(kind)
         assign: Callable[[Any, str, Any], None] = structs.force_setattr if is_struct else object.__setattr__
         known[id(value)] = (value, made)

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from datetime import time
 from typing import Any, Final
 
+from cluster.documents.edition_rules import DETAILED_ERRORS, EXTENDED_FIELD_TYPES, TABLE_RESULTS
 from cluster.documents.meter import METER
 from cluster.documents.state.load_registry import note_metadata
 from cluster.documents.state.types import KeyType, NoneType, OptionalType, Schema, StateType, as_key
@@ -80,7 +81,7 @@ def state_type(
         row_type = _of(row, owner)
         if not isinstance(row_type, RecordType):
             raise TypeError(f"{row_type.name}: the rows of a Table must be Records")
-        return _one(SentTableType, row_type) if sent and METER.semantics >= 3 else TableType(row_type, key, index)
+        return _one(SentTableType, row_type) if sent and METER.semantics >= TABLE_RESULTS else TableType(row_type, key, index)
     if key is not None or index:
         raise TypeError("only a Table can have a key or an index")
     return _of(resolved, owner, sent)
@@ -126,11 +127,11 @@ def _of(annotation: Any, owner: type, sent: bool = False) -> StateType:
             return record_type_of(resolved)
         if issubclass(resolved, enum.Enum):
             return _one(EnumType, resolved)
-        if is_named_tuple(resolved) and METER.semantics >= 2:
+        if is_named_tuple(resolved) and METER.semantics >= EXTENDED_FIELD_TYPES:
             return named_tuple_type(resolved, _of)
         if is_frozen(resolved):
             return frozen_type(resolved, _of)
-    return _generic(resolved, owner, sent and METER.semantics >= 2)
+    return _generic(resolved, owner, sent and METER.semantics >= EXTENDED_FIELD_TYPES)
 
 
 def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
@@ -146,7 +147,7 @@ def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
         item = _of(args[0], owner, sent)
         check_items(f"tuple[{item.name}, ...]", [item], sent=sent)
         return _one(TupleType, item)
-    if origin is tuple and METER.semantics >= 2:
+    if origin is tuple and METER.semantics >= EXTENDED_FIELD_TYPES:
         items = {str(place): _of(one, owner, sent) for place, one in enumerate(args)}
         name = f"tuple[{', '.join(one.name for one in items.values())}]"
         check_items(name, items.values(), sent=sent)
@@ -163,7 +164,7 @@ def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
     kind = origin or resolved
     instead = _INSTEAD.get(kind) if isinstance(kind, abc.Hashable) else None
     instead = instead or _INSTEAD_OF_NAMED.get(getattr(kind, "__name__", ""))
-    if instead is None and isinstance(kind, type) and METER.semantics >= 2:
+    if instead is None and isinstance(kind, type) and METER.semantics >= DETAILED_ERRORS:
         instead = "derive it from Record, or make it a frozen dataclass"
         if issubclass(kind, Record) or is_frozen(kind):
             instead = "generic classes are not supported: define a class with concrete types"
@@ -218,11 +219,11 @@ def unresolved(error: Exception) -> tuple[str, str]:
 
 def _named_otherwise(annotation: Any) -> Any:
     """Resolve an alias such as `Price = Decimal` (see sandbox/author_types.py) or `Price = NewType("Price", int)`."""
-    while isinstance(annotation, typing.NewType) and METER.semantics >= 2:
+    while isinstance(annotation, typing.NewType) and METER.semantics >= EXTENDED_FIELD_TYPES:
         annotation = annotation.__supertype__
     if isinstance(annotation, type):
         return getattr(annotation, "_moot_kind", annotation)
-    return _without_guards(annotation) if METER.semantics >= 2 else annotation
+    return _without_guards(annotation) if METER.semantics >= EXTENDED_FIELD_TYPES else annotation
 
 
 def _without_guards(annotation: Any) -> Any:

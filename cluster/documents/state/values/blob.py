@@ -29,6 +29,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
+from cluster.documents.edition_rules import NORMALIZED_MEDIA_TYPES
 from cluster.documents.meter import METER, charge_items, charge_visited
 from cluster.documents.state.node import Node
 from cluster.documents.state.types import Schema, StateType, expected
@@ -65,7 +66,7 @@ def check_media_type(text: object) -> str:
 
 def _accepted_media_type(text: object) -> str:
     """Like `check_media_type`, but normalize other spellings, except for code that predates bundle format 4."""
-    if METER.semantics >= 4 and type(text) is str and not is_storable(text):
+    if METER.semantics >= NORMALIZED_MEDIA_TYPES and type(text) is str and not is_storable(text):
         charge_visited(len(text))
         return normalized(text)
     return check_media_type(text)

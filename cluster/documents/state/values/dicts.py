@@ -13,6 +13,14 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, MutableMapp
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
+from cluster.documents.edition_rules import (
+    FULL_METERING,
+    NEW_ENTRY_STEPS,
+    PRINCIPALS_EQUAL_STRINGS,
+    REPRICED_CALLS,
+    STATE_OPERATORS,
+    STORED_OBJECTS,
+)
 from cluster.documents.meter import METER, charge_copied, charge_since, charge_visited
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
@@ -95,7 +103,7 @@ class Keyed(Node):
             return kind.admit(key)
         except (TypeError, ValueError):
             with suppress(TypeError):  # the key may be unhashable
-                if METER.semantics >= 2 and charge_key(key) in self._items:
+                if METER.semantics >= PRINCIPALS_EQUAL_STRINGS and charge_key(key) in self._items:
                     return self._moot_present(key)
             raise
 
@@ -111,7 +119,7 @@ class Keyed(Node):
             self._next += 1
         if journal is not None:
             journal.undo.append((self._undo_insert, key))
-            if METER.semantics >= 6:  # `charge`, inlined
+            if METER.semantics >= NEW_ENTRY_STEPS:  # `charge`, inlined
                 METER.steps_left = steps_left = METER.steps_left - INSERT_STEPS
                 if steps_left < 0:
                     METER.exhausted()
@@ -248,7 +256,7 @@ class Dict(Keyed, MutableMapping[K, V]):
         return _plain_dict(other) | self.copy() if _merges(other) else NotImplemented
 
     def __ior__(self, other: Any) -> Dict[K, V]:
-        if METER.semantics < 2:
+        if METER.semantics < STATE_OPERATORS:
             return NotImplemented
         self.update(other)
         return self
@@ -302,7 +310,7 @@ class Dict(Keyed, MutableMapping[K, V]):
 
     def update(self, other: Any = (), /, **named: V) -> None:
         """Set the entries of a mapping, or pairs of a key and a value."""
-        if METER.semantics >= 4:
+        if METER.semantics >= FULL_METERING:
             if isinstance(other, Mapping):
                 other = other.items()
             elif hasattr(other, "keys"):
@@ -341,7 +349,7 @@ class Dict(Keyed, MutableMapping[K, V]):
             return default
         value = self._items[wanted]
         if not self._type.value.leaf:
-            value = clone(value) if METER.semantics < 2 else hand_out(value, self._lifetime)
+            value = clone(value) if METER.semantics < STORED_OBJECTS else hand_out(value, self._lifetime)
         self.__delitem__(key)  # faster than the statement
         return value
 
@@ -380,15 +388,15 @@ class Dict(Keyed, MutableMapping[K, V]):
 
 
 def _charged(pairs: Iterable[Any]) -> Iterator[Any]:
-    steps = PUT_STEPS if METER.semantics >= 6 else _FORMER_PUT_STEPS
+    steps = PUT_STEPS if METER.semantics >= REPRICED_CALLS else _FORMER_PUT_STEPS
     for pair in pairs:
-        charge_since(4, steps)
+        charge_since(FULL_METERING, steps)
         yield pair
 
 
 def _merges(other: object) -> bool:
     """Return whether `|` accepts the operand. Bundle format 1 does not support the operator."""
-    return METER.semantics >= 2 and isinstance(other, dict | Dict)
+    return METER.semantics >= STATE_OPERATORS and isinstance(other, dict | Dict)
 
 
 def _plain_dict(other: Any) -> dict[Any, Any]:

@@ -22,6 +22,7 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.documents.edition_rules import DECLARATION_CHECKS, EXACT_ASSIGNMENT
 from cluster.documents.meter import METER, uncounted
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.state.node import check_immutable
@@ -57,7 +58,7 @@ class FrozenType(MembersType):
     def __init__(self, of: type) -> None:
         super().__init__(of.__name__)
         self.of = of
-        self.exact = METER.semantics < 2  # provisional until the fields are known: one may refer to this class
+        self.exact = METER.semantics < EXACT_ASSIGNMENT  # provisional until the fields are known: one may refer to this class
 
     def admit(self, value: Any, depth: int = 0) -> Any:
         check_immutable(depth, len(self.fields))
@@ -145,7 +146,7 @@ def frozen_type(cls: type, resolve: Callable[[Any, type], StateType]) -> FrozenT
     except BaseException:
         delattr(cls, _TYPE)
         raise
-    if METER.semantics >= 2:
+    if METER.semantics >= EXACT_ASSIGNMENT:
         compared = not dataclasses.is_dataclass(cls) or all(field.compare for field in dataclasses.fields(cls))
         found.exact = compared and all(kind.exact for kind in found.fields.values())
     return found
@@ -177,7 +178,7 @@ def _check_class(cls: type) -> None:
         frozen, compared = bool(options.frozen), bool(options.eq)
     if not frozen:
         raise TypeError(f"{cls.__name__} is mutable: declare it frozen=True, or derive it from Record")
-    if not compared and METER.semantics >= 2:  # object identity differs between replicas
+    if not compared and METER.semantics >= DECLARATION_CHECKS:  # object identity differs between replicas
         raise TypeError(f"{cls.__name__} has eq=False: remove it, so that values are compared by their fields")
     for base in cls.__mro__[:-1]:
         if base.__module__ == msgspec.Struct.__module__:

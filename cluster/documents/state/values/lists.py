@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, MutableSequence
 from typing import Any, SupportsIndex, TypeVar, overload
 
+from cluster.documents.edition_rules import FULL_METERING, IN_PLACE_REPETITION, LIVE_LIST_LOOPS, STATE_OPERATORS, STORED_OBJECTS
 from cluster.documents.meter import METER, charge_copied, charge_visited, check_affordable, with_allowance
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
@@ -110,7 +111,7 @@ class List(Node, MutableSequence[T]):
     __rmul__ = __mul__
 
     def __imul__(self, times: int) -> List[T]:
-        if METER.semantics < 4 or not isinstance(times, int):
+        if METER.semantics < IN_PLACE_REPETITION or not isinstance(times, int):
             return NotImplemented
         if times > 0:
             with_allowance(self.extend, self * (times - 1))
@@ -131,13 +132,13 @@ class List(Node, MutableSequence[T]):
         return bool(self._items < (other._items if isinstance(other, List) else other))
 
     def __le__(self, other: List[T] | list[T]) -> bool:
-        return self == other or self < other if METER.semantics >= 2 else NotImplemented
+        return self == other or self < other if METER.semantics >= STATE_OPERATORS else NotImplemented
 
     def __gt__(self, other: List[T] | list[T]) -> bool:
-        return not self <= other if METER.semantics >= 2 else NotImplemented
+        return not self <= other if METER.semantics >= STATE_OPERATORS else NotImplemented
 
     def __ge__(self, other: List[T] | list[T]) -> bool:
-        return not self < other if METER.semantics >= 2 else NotImplemented
+        return not self < other if METER.semantics >= STATE_OPERATORS else NotImplemented
 
     def __repr__(self) -> str:
         return repr(self._items)
@@ -213,7 +214,7 @@ class List(Node, MutableSequence[T]):
             raise IndexError("pop from empty list")
         at = self._position(index)
         item = self._items[at]
-        popped: T = clone(item) if METER.semantics < 2 else hand_out(item, self._lifetime)
+        popped: T = clone(item) if METER.semantics < STORED_OBJECTS else hand_out(item, self._lifetime)
         self._moot_remove(at)
         return popped
 
@@ -359,7 +360,7 @@ class List(Node, MutableSequence[T]):
                 journal, self, item_type.sizes(new), item_type.sizes(old), REPLACE, (), self._type, plain, self._moot_snapshot()
             )
             journal.undo.append((self._undo_assign, old, old.copy()))
-        if METER.semantics >= 4:
+        if METER.semantics >= LIVE_LIST_LOOPS:
             old[:] = new  # a running loop sees the change, as in CPython
         else:
             self._items = new
@@ -401,14 +402,14 @@ class List(Node, MutableSequence[T]):
 
 def _copied(other: Any) -> list[Any]:
     """Return the other operand of `+` as a list."""
-    if METER.semantics >= 4:
+    if METER.semantics >= FULL_METERING:
         charge_copied(len(other))
     return list(other)
 
 
 def _adds(other: object) -> bool:
     """Return whether `+` accepts the operand. Bundle format 1 accepts any iterable."""
-    return isinstance(other, list | List) or METER.semantics < 2
+    return isinstance(other, list | List) or METER.semantics < STATE_OPERATORS
 
 
 class ListType(StateType):

@@ -19,6 +19,17 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, ClassVar, Final, dataclass_transform
 
+from cluster.documents.edition_rules import (
+    DECLARATION_CHECKS,
+    DETAILED_ERRORS,
+    DIAMOND_INHERITANCE,
+    EMPTY_CONTAINERS,
+    EMPTY_TABLES,
+    LIST_IN_TWO_FIELDS,
+    PRIVACY_CHECKS,
+    RECORD_HOOKS,
+    REDACTED_RECORD_STRINGS,
+)
 from cluster.documents.meter import METER, uncounted
 from cluster.documents.state.fields import ABSENT, FieldOptions, default_in
 from cluster.documents.state.journal import REPLACE, Journal
@@ -55,7 +66,11 @@ class Record(Node):
         for base in reversed(cls.__mro__[1:]):
             if issubclass(base, Record):
                 # With diamond inheritance, a field that one base only inherits must not override another base's declaration.
-                declared |= {name: each for name, each in base._declared.items() if each[2] is base or METER.semantics < 4}
+                declared |= {
+                    name: each
+                    for name, each in base._declared.items()
+                    if each[2] is base or METER.semantics < DIAMOND_INHERITANCE
+                }
         declared.update(_declarations(cls))
         cls._declared = declared
         note_record(cls)
@@ -102,14 +117,14 @@ class Record(Node):
         field_type = record_type.fields.get(name)
         if field_type is None:
             own: Any = getattr(type(self), name, None)
-            if METER.semantics >= 2 and hasattr(type(own), "__set__"):  # a property
+            if METER.semantics >= RECORD_HOOKS and hasattr(type(own), "__set__"):  # a property
                 own.__set__(self, value)
                 return
             raise AttributeError(f"{record_type.name} declares no field {name!r}")
         try:
             journal = self._writing()
         except AttributeError:
-            if METER.semantics < 2:
+            if METER.semantics < DETAILED_ERRORS:
                 raise
             raise AttributeError(f"{record_type.name}: call super().__init__() before you set {name!r}") from None
         if field_type.leaf:
@@ -168,7 +183,7 @@ class Record(Node):
         for name, part in self._moot_parts():
             if part._slot == name or id(part) in journal.shared:
                 continue
-            if METER.semantics >= 3 and not {name, part._slot} <= self._moot_constant:
+            if METER.semantics >= LIST_IN_TWO_FIELDS and not {name, part._slot} <= self._moot_constant:
                 twice = True
                 continue
             with uncounted():
@@ -207,7 +222,7 @@ def repr_of_record(record: Record, repr_of_field: Callable[[str], str]) -> str:
     In a document with bundle format 4, `...` replaces the non-public fields, because redaction cannot find them in a string.
     """
     names = list(record.__dict__)
-    if METER.runs and METER.semantics >= 4:
+    if METER.runs and METER.semantics >= REDACTED_RECORD_STRINGS:
         kind = record_type_of(type(record))
         names = [name for name in names if kind.visibility_of(name, viewing=False) == "public"]
     parts = [f"{name}={repr_of_field(name)}" for name in names] + ["..."] * (len(names) < len(record.__dict__))
@@ -328,7 +343,7 @@ class RecordType(MembersType):
     def __init__(self, record: type[Record]) -> None:
         super().__init__(record.__name__)
         self.record = record
-        self.finishes = METER.semantics >= 2 and hasattr(record, "__post_init__")
+        self.finishes = METER.semantics >= RECORD_HOOKS and hasattr(record, "__post_init__")
         self.options: dict[str, FieldOptions] = {}
         self.masked: dict[str, type] = {}
         self.narrowed: dict[str, Any] = {}
@@ -378,7 +393,12 @@ class RecordType(MembersType):
         if len(given) == len(self.fields):
             return tuple(map(given.__getitem__, self.fields))
         for name, field_type in self.fields.items():
-            if name not in given and name not in self.defaults and hasattr(field_type, "empty") and METER.semantics >= 2:
+            if (
+                name not in given
+                and name not in self.defaults
+                and hasattr(field_type, "empty")
+                and METER.semantics >= EMPTY_CONTAINERS
+            ):
                 raise TypeError(
                     f"{self.name}: {name!r} is missing: give it, or declare that it begins empty, such as `= field.public()`"
                 )
@@ -483,9 +503,14 @@ def record_type_of(cls: type[Record]) -> RecordType:
             record_type.fields[name] = field_type
             record_type.options[name] = options
             default = options.default
-            if default is ABSENT and options is not _REQUIRED and hasattr(field_type, "empty") and METER.semantics >= 2:
+            if (
+                default is ABSENT
+                and options is not _REQUIRED
+                and hasattr(field_type, "empty")
+                and METER.semantics >= EMPTY_CONTAINERS
+            ):
                 empty = field_type.empty()
-                is_table = isinstance(empty, Node) and empty._moot_is_table and METER.semantics >= 4
+                is_table = isinstance(empty, Node) and empty._moot_is_table and METER.semantics >= EMPTY_TABLES
                 default = () if is_table else field_type.to_json(empty)  # a table cannot be built from its JSON form
             if default is not ABSENT:
                 record_type.defaults[name] = tuple(default) if type(default) is list and not field_type.leaf else default
@@ -523,9 +548,10 @@ def _declarations(cls: type[Record]) -> dict[str, Declaration]:
         given = FieldOptions(default=value, visibility="public") if value is not ABSENT else _REQUIRED
         options = value if isinstance(value, FieldOptions) else given
         found[name] = (annotation, options, cls)
-    typed = inspect.get_annotations(cls) if METER.semantics >= 4 else found  # deploy/privacy_check.py rejects a ClassVar
+    # deploy/privacy_check.py rejects a ClassVar.
+    typed = inspect.get_annotations(cls) if METER.semantics >= PRIVACY_CHECKS else found
     for name, value in vars(cls).items():
-        if isinstance(value, FieldOptions) and name not in typed and METER.semantics >= 2:
+        if isinstance(value, FieldOptions) and name not in typed and METER.semantics >= DECLARATION_CHECKS:
             raise TypeError(f"{cls.__name__}.{name} has no type: write `{name}: TYPE = field...`")
     return found
 

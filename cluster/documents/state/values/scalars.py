@@ -13,6 +13,13 @@ from collections.abc import Callable
 from datetime import UTC, date, datetime, timedelta
 from typing import Any, ClassVar, Final
 
+from cluster.documents.edition_rules import (
+    ENUM_VALUES,
+    EXACT_ASSIGNMENT,
+    EXTENDED_FIELD_TYPES,
+    FIRST_FORMAT,
+    SUB_MILLISECOND_TIMES,
+)
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked
 from cluster.documents.portable.iso_8601 import datetime_from
 from cluster.documents.state.types import KeyType, Schema, StateType, Use, check_encodable, expected
@@ -64,7 +71,7 @@ class ScalarType(StateType):
     __slots__ = ()
     python_type: ClassVar[type]
     example: ClassVar[Any]
-    since = 1
+    since = FIRST_FORMAT
     read_as: tuple[type, ...] = ()
     upgrades_to: tuple[type, ...] = ()
     altered: Callable[[Any], Any] | None = None
@@ -282,7 +289,7 @@ class DecimalType(ScalarType, KeyType):
     __slots__ = ()
     python_type, example = decimal.Decimal, "12.50"
     uses = Use.SUM | Use.RANK | Use.INDEX
-    key_since = 2
+    key_since = EXTENDED_FIELD_TYPES
     fixed_size = True
     exact = False
 
@@ -348,7 +355,7 @@ class UuidType(ScalarType, KeyType):
     __slots__ = ()
     python_type, example = uuid.UUID, "0190a1b2-c3d4-8e5f-8a6b-7c8d9e0f1a2b"
     uses = Use.GROUP
-    key_since = 2
+    key_since = EXTENDED_FIELD_TYPES
     read_as = upgrades_to = (str,)
     fixed_size = True
 
@@ -411,7 +418,7 @@ class DatetimeType(ScalarType, KeyType):
     __slots__ = ()
     python_type, example = datetime, "2026-01-31T12:00:00.000Z"
     uses = Use.RANK | Use.INDEX
-    key_since = 2
+    key_since = EXTENDED_FIELD_TYPES
     read_as = (str,)
     fixed_size = True
 
@@ -421,7 +428,7 @@ class DatetimeType(ScalarType, KeyType):
         if value.tzinfo is None:
             raise ValueError("the datetime has no time zone: use ctx.now or tzinfo=UTC")
         finer = value.microsecond % 1000
-        if finer and METER.semantics < 2:
+        if finer and METER.semantics < SUB_MILLISECOND_TIMES:
             raise ValueError("a datetime must be in whole milliseconds: round off the microseconds")
         if value.tzinfo is UTC and type(value) is datetime and not value.fold and not finer:
             return value
@@ -492,7 +499,7 @@ class DateType(ScalarType, KeyType):
     __slots__ = ()
     python_type, example = date, "2030-01-31"
     uses = Use.RANK | Use.INDEX | Use.GROUP
-    since = 2
+    since = EXTENDED_FIELD_TYPES
     read_as = upgrades_to = (str,)
     plain_is_json = True
     fixed_size = True
@@ -539,7 +546,7 @@ class TimedeltaType(ScalarType, KeyType):
     __slots__ = ()
     python_type, example = timedelta, "PT90S"
     uses = Use.RANK | Use.INDEX
-    key_since = 2
+    key_since = EXTENDED_FIELD_TYPES
     read_as = (str,)
     fixed_size = True
 
@@ -689,7 +696,7 @@ class EnumType(KeyType):
             )
         plain_types = {str if isinstance(value, str) else int if type(value) is int else object for value in values}
         self.by_name = len(plain_types) != 1 or object in plain_types
-        if self.by_name and METER.semantics < 2:
+        if self.by_name and METER.semantics < ENUM_VALUES:
             raise TypeError(f"the values of {of.__name__} must all be str or all be int")
         self._text = self.by_name or plain_types == {str}
         self.members = {self.to_plain(member): member for member in of}
@@ -752,8 +759,8 @@ class LiteralType(KeyType):
             if type(option) is not bool:
                 (StrType("str") if type(option) is str else IntType("int")).from_plain(option)
         self.options = {(type(option), option): option for option in options}
-        self.is_key = METER.semantics >= 2 and all(type(option) is str for option in options)
-        self.exact = METER.semantics < 2 or len(set(options)) == len(self.options)
+        self.is_key = METER.semantics >= EXTENDED_FIELD_TYPES and all(type(option) is str for option in options)
+        self.exact = METER.semantics < EXACT_ASSIGNMENT or len(set(options)) == len(self.options)
 
     def admit(self, value: Any, depth: int = 0) -> str | int | bool:
         if isinstance(value, str | int) and (type(value), value) in self.options:

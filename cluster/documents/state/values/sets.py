@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, MutableSet, Sized
 from collections.abc import Set as AbstractSet
 from typing import Any, Generic, TypeVar
 
+from cluster.documents.edition_rules import EXTENDED_FIELD_TYPES, FULL_METERING
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_copied, check_affordable
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE
@@ -32,11 +33,15 @@ def refuse_builtin_set(values: object) -> None:
 def _paid(values: Iterable[T], *, changes: bool = False) -> Iterable[T]:
     """Charge for values that are about to be scanned or, with `changes`, added or discarded one at a time."""
     if not isinstance(values, Sized):
-        return values if METER.semantics < 4 else map(charge_key, metered(values))
+        return values if METER.semantics < FULL_METERING else map(charge_key, metered(values))
     charge_copied(len(values) * (ITEMS_PER_STEP if changes else 2))
     kind: type = type(values)
     is_flat = kind in (list, tuple) and FLAT_TYPES.issuperset(map(type, values))
-    return values if is_flat or METER.semantics < 4 or isinstance(values, OrderedSet | range | str) else map(charge_key, values)
+    return (
+        values
+        if is_flat or METER.semantics < FULL_METERING or isinstance(values, OrderedSet | range | str)
+        else map(charge_key, values)
+    )
 
 
 def _listed(values: Iterable[T]) -> list[T]:
@@ -220,7 +225,7 @@ class OrderedSetType(StateType):
 
     def __init__(self, item: StateType) -> None:
         super().__init__(f"OrderedSet[{item.name}]")
-        if not item.leaf or not (item.exact or METER.semantics >= 2):
+        if not item.leaf or not (item.exact or METER.semantics >= EXTENDED_FIELD_TYPES):
             raise TypeError(
                 f"{self.name}: the values of a set must be immutable: use tuple[T, ...] instead of a list, or a Table"
             )

@@ -18,6 +18,19 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final, Generic, NoReturn, TypeVar, overload
 
+from cluster.documents.edition_rules import (
+    CHEAPER_TABLE_VALUES,
+    DETAILED_ERRORS,
+    ENUM_VALUES,
+    EXTENDED_FIELD_TYPES,
+    FULL_METERING,
+    INDEX_LOOKUP_STEPS,
+    PRINCIPALS_EQUAL_STRINGS,
+    STATE_OPERATORS,
+    STORED_OBJECTS,
+    STRING_ROW_IDS,
+    TABLES_FROM_BEFORE,
+)
 from cluster.documents.meter import (
     ITEMS_PER_STEP,
     METER,
@@ -55,7 +68,7 @@ LOOKED_UP = 4
 """The steps charged for one index lookup."""
 LISTED_PER_STEP: Final = 12
 """The rows that `values` lists for one step."""
-_FORMERLY_LISTED_PER_STEP: Final = {4: VISITED_PER_STEP, 5: 32}
+_FORMERLY_LISTED_PER_STEP: Final = {FULL_METERING: VISITED_PER_STEP, CHEAPER_TABLE_VALUES: 32}
 """The same number in earlier runtime versions."""
 INSTEAD: Final = {
     **dict.fromkeys(("append", "add", "insert"), "write put(row)"),
@@ -153,7 +166,7 @@ class Table(Keyed, Generic[R]):
         """All row names."""
         self._check_live()
         self._charge(len(self._items))
-        if self._key_field is None and METER.semantics >= 2:
+        if self._key_field is None and METER.semantics >= STRING_ROW_IDS:
             return list(map(self._type.name_type.wire_key, self._items))
         return list(self._items)
 
@@ -165,7 +178,7 @@ class Table(Keyed, Generic[R]):
     def values(self) -> list[R]:
         """All rows."""
         check_newer()
-        charge_since(4, len(self) // _FORMERLY_LISTED_PER_STEP.get(METER.semantics, LISTED_PER_STEP))
+        charge_since(FULL_METERING, len(self) // _FORMERLY_LISTED_PER_STEP.get(METER.semantics, LISTED_PER_STEP))
         rows, lifetime = list(self._items.values()), self._lifetime
         if lifetime is not None:
             for row in rows:
@@ -183,7 +196,7 @@ class Table(Keyed, Generic[R]):
         name = self._moot_name_of(row)
         if name is None:
             raise StaleHandle("the row is no longer in its table")
-        shown = self._locate(row, name) if self._key_field is None and METER.semantics >= 2 else name
+        shown = self._locate(row, name) if self._key_field is None and METER.semantics >= STRING_ROW_IDS else name
         return shown  # type: ignore[return-value]  # it is here; a key has the type of its field
 
     def _moot_name_of(self, row: Record) -> Any:
@@ -264,7 +277,7 @@ class Table(Keyed, Generic[R]):
     def _moot_by_one_index(self, equals: dict[str, Any]) -> Collection[Any] | None:
         """Return the names of the matching rows, unordered, or None if a single index lookup cannot serve the query."""
         indexes, lifetime = self._indexes, self._lifetime
-        if METER.semantics < 3 or len(equals) != 1 or indexes is None or lifetime is None:
+        if METER.semantics < INDEX_LOOKUP_STEPS or len(equals) != 1 or indexes is None or lifetime is None:
             return None
         (field,) = equals
         if field not in indexes.fields:
@@ -287,7 +300,7 @@ class Table(Keyed, Generic[R]):
                 equals[name] = in_utc(equals[name])
             kind = self._type.row.fields[name]
             unlike = isinstance(kind, EnumType) and not issubclass(kind.of, str | int) and type(equals[name]) in (str, int)
-            if unlike and METER.semantics >= 2:
+            if unlike and METER.semantics >= ENUM_VALUES:
                 raise TypeError(f"{name} is a {kind.name} and never equals a raw value: pass the enum member")
 
     def _matching(self, equals: dict[str, Any]) -> list[Any]:
@@ -352,12 +365,12 @@ class Table(Keyed, Generic[R]):
         if present is row:
             return row
         if present is not None:
-            if METER.semantics < 2 or row._moot_reached() in (None, STORED):
+            if METER.semantics < STORED_OBJECTS or row._moot_reached() in (None, STORED):
                 self._overwrite(present, row, journal)
                 stored(row)
                 return present  # type: ignore[no-any-return]
             self.remove(present)  # the row comes from elsewhere in the state and must keep its identity
-        is_loose = row_type.is_simple and row._parent is None and METER.semantics >= 2
+        is_loose = row_type.is_simple and row._parent is None and METER.semantics >= STORED_OBJECTS
         if is_loose and journal is not None and ((lifetime := row._lifetime) is None or lifetime is journal.lifetime):
             new: Any = row  # `taken` and `place`, inlined for this case
             set_parent(row, self)
@@ -428,7 +441,7 @@ class Table(Keyed, Generic[R]):
             if not isinstance(row, Record):
                 raise KeyError(row)
             slot = None if row._parent is not None and row._parent._moot_is_list else row._slot
-            if slot is None and METER.semantics >= 2:
+            if slot is None and METER.semantics >= DETAILED_ERRORS:
                 raise KeyError(f"this {type(row).__name__} is in no table: name the row")
             raise KeyError(slot)
         if journal is not None:
@@ -443,7 +456,7 @@ class Table(Keyed, Generic[R]):
         raise TypeError("a Table does not support item assignment: use put(row)")
 
     def __delitem__(self, name: Any) -> None:
-        if METER.semantics < 2:
+        if METER.semantics < STATE_OPERATORS:
             raise TypeError("a Table does not support `del`: use `remove`")
         self.remove(name)
 
@@ -467,7 +480,7 @@ class Table(Keyed, Generic[R]):
             if name not in self:
                 return default
         row = self.__getitem__(name)  # faster than a subscript
-        popped = clone(row) if METER.semantics < 2 else row
+        popped = clone(row) if METER.semantics < STORED_OBJECTS else row
         self.remove(row)
         return popped
 
@@ -490,7 +503,7 @@ class Table(Keyed, Generic[R]):
             self._indexes.forget()
 
     def _clone(self, depth: int = 0) -> Node:
-        if METER.semantics >= 3:
+        if METER.semantics >= TABLES_FROM_BEFORE:
             raise TypeError(
                 "defaults and results are copied, but a Table cannot be copied: replace the record's Table with a list"
             )
@@ -507,10 +520,16 @@ class Table(Keyed, Generic[R]):
     def _moot_named(self, name: Any) -> tuple[Any, Any]:
         """Return (name, row) for a key or for an id in its view form, or (None, None) if there is no such row."""
         row = self._items.get(in_utc(name) if isinstance(name, MAY_BE_LOCAL) else name)
-        if row is None and self._key_field is None and METER.semantics >= 2 and isinstance(name, str) and _ROW_ID.match(name):
+        if (
+            row is None
+            and self._key_field is None
+            and METER.semantics >= STRING_ROW_IDS
+            and isinstance(name, str)
+            and _ROW_ID.match(name)
+        ):
             name = int(name, 16)
             row = self._items.get(name)
-        if row is not None and self._key_field is not None and METER.semantics >= 2:
+        if row is not None and self._key_field is not None and METER.semantics >= PRINCIPALS_EQUAL_STRINGS:
             name = row.__dict__[self._key_field]  # the key may be an equal value, such as a Principal's string
         return (None, None) if row is None else (name, row)
 
@@ -530,7 +549,7 @@ class _Lacking:
         name = self._name
         if table is None:
             raise AttributeError(f"type object 'Table' has no attribute {name!r}", name=name, obj=owner)
-        instead = f": {INSTEAD[name]}" if METER.semantics >= 2 else ""
+        instead = f": {INSTEAD[name]}" if METER.semantics >= DETAILED_ERRORS else ""
         raise AttributeError(f"'Table' object has no attribute {name!r}{instead}", name=name, obj=table)
 
 
@@ -577,7 +596,7 @@ class TableType(StateType):
             indexed = row.fields.get(field)
             if indexed is None:
                 raise TypeError(f"{self.name}: the index {field!r} is not declared")
-            if not (indexed.leaf and (indexed.exact or METER.semantics >= 2)):
+            if not (indexed.leaf and (indexed.exact or METER.semantics >= EXTENDED_FIELD_TYPES)):
                 raise TypeError(f"{self.name}: the index {field!r} is {indexed.name}, not {INDEXED}")
         self.name_type: KeyType = RowIdType("row id")
         if key_field is not None:
@@ -591,7 +610,7 @@ class TableType(StateType):
         return self._made([self.row.admit(row) for row in self._rows_of(value)])
 
     def take(self, value: Any) -> Table[Any]:
-        if METER.semantics >= 3 and isinstance(value, Table) and of_another_document(value):
+        if METER.semantics >= TABLES_FROM_BEFORE and isinstance(value, Table) and of_another_document(value):
             return self.admit(value)
         rows = self._rows_of(value)
         check_affordable(len(rows) // ITEMS_PER_STEP)

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from cluster.documents.edition_rules import STATE_OPERATORS
 from cluster.documents.meter import METER
 from cluster.documents.state.journal import REPLACE
 from cluster.documents.state.locations import log
@@ -64,7 +65,7 @@ class Tally(Node):
         return new
 
     def __iadd__(self, amount: int) -> Tally:
-        if METER.semantics < 2:
+        if METER.semantics < STATE_OPERATORS:
             return NotImplemented
         self.add(amount)
         return self
@@ -73,15 +74,15 @@ class Tally(Node):
         return self.__iadd__(-amount)
 
     def __add__(self, other: int) -> int:
-        return self.value + other if METER.semantics >= 2 else NotImplemented
+        return self.value + other if METER.semantics >= STATE_OPERATORS else NotImplemented
 
     __radd__ = __add__
 
     def __sub__(self, other: int) -> int:
-        return self.value - other if METER.semantics >= 2 else NotImplemented
+        return self.value - other if METER.semantics >= STATE_OPERATORS else NotImplemented
 
     def __rsub__(self, other: int) -> int:
-        return other - self.value if METER.semantics >= 2 else NotImplemented
+        return other - self.value if METER.semantics >= STATE_OPERATORS else NotImplemented
 
     def _put(self, value: int) -> None:
         self._value = value

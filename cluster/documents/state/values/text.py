@@ -20,6 +20,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
+from cluster.documents.edition_rules import COPY_STEPS, FULL_METERING, STATE_OPERATORS
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked, charge_since
 from cluster.documents.state.errors import StaleEdit, StaleHandle
 from cluster.documents.state.iterables import affordable_list
@@ -84,7 +85,7 @@ class Text(Node):
         if self._lifetime is not None and self._lifetime.journal is not None:
             super()._charge(amount)
         else:  # detached, or reached through an ancestor
-            charge_since(2, amount)
+            charge_since(COPY_STEPS, amount)
 
     def _content(self) -> str:
         if self._joined is None:
@@ -155,7 +156,7 @@ class Text(Node):
             raise StaleHandle("edit requires a Text that is stored in a document")
         later, length = self._later(base, journal)
         if not later:  # otherwise the charge per pair covers the splices
-            charge_since(4, PAIR_CHARGE * len(own))
+            charge_since(FULL_METERING, PAIR_CHARGE * len(own))
         for at, delete, insert in own:
             _check_offsets(at, delete)
             _check(insert)
@@ -173,7 +174,7 @@ class Text(Node):
         self.splice(self._length, 0, text)
 
     def __iadd__(self, text: str) -> Text:
-        if METER.semantics < 2 or not isinstance(text, str):
+        if METER.semantics < STATE_OPERATORS or not isinstance(text, str):
             return NotImplemented
         self.append(text)
         return self

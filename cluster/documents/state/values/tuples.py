@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.documents.edition_rules import EXTENDED_FIELD_TYPES, SHARED_IMMUTABLES
 from cluster.documents.meter import METER, uncounted
 from cluster.documents.state.node import check_depth, check_immutable
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, located
@@ -42,7 +43,7 @@ class _ArrayType(KeyType):
     def __init__(self, name: str, items: Sequence[StateType]) -> None:
         super().__init__(name)
         self.exact = all(item.exact for item in items)
-        self.is_key = METER.semantics >= 2 and all(item.is_key for item in items)
+        self.is_key = METER.semantics >= EXTENDED_FIELD_TYPES and all(item.is_key for item in items)
 
     def make(self, items: Sequence[Any]) -> Any:
         """Build the tuple from validated items."""
@@ -153,7 +154,7 @@ class FixedTupleType(_ArrayType):
         if len(value) != len(self.items):
             raise ValueError(f"{self.name} has {len(self.items)} values, not {len(value)}")
         items = self._each(value, lambda kind, item: kind.admit(item, depth + 1))
-        if self.of.__eq__ is not tuple.__eq__ and METER.semantics >= 4:  # type: ignore[comparison-overlap]
+        if self.of.__eq__ is not tuple.__eq__ and METER.semantics >= SHARED_IMMUTABLES:  # type: ignore[comparison-overlap]
             # Python skips the author's `__eq__` for identical objects, so each location gets its own copy, as after a load.
             return self.make(items)
         return self._admitted(value, items)

@@ -12,13 +12,14 @@ from typing import Any, Final
 
 import zstandard
 
+from cluster.documents.edition_rules import JAVASCRIPT_SOURCE
 from cluster.documents.wasm.engine.core_module import CoreModule, compiled_module, core_engine, open_globals
 from cluster.documents.wasm.engine.instance_cache import InstanceCache, address_of
 from cluster.documents.wasm.engine.program_instance import OnRead, ProgramInstance, Reads
 from cluster.documents.wasm.engine.settings import Trapped, wasmtime
 from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP, CallOutcome, Program, ReadState, UnfitModule
 
-INTERPRETERS: Final = {3: "quickjs-4d8bbc2d"}
+INTERPRETERS: Final = {JAVASCRIPT_SOURCE: "quickjs-4d8bbc2d"}
 """The interpreters, by the first bundle format that uses each.
 
 They are named by hash because replay must always cost the same.

@@ -1,0 +1,375 @@
+"""The table of editions: each rule's name, the first bundle format that has it, and what it says.
+
+Code asks for a rule by name: `if METER.semantics >= MAYBE_TRUTH`. The rules are plain integers, so that this takes no more
+instructions than a comparison with a literal. `make pages` copies the table to docs/internals/formats.md, and links are
+relative to that page.
+
+Invariant: the format of a released rule never changes, because replay depends on it.
+"""
+
+from typing import Final
+
+# Edition 0.1
+
+FIRST_FORMAT: Final = 1
+"""Code behaves as in release 0.1.0, except where a later rule applies."""
+
+# Edition 0.2
+
+SET_LIKE_VIEWS: Final = 2
+"""Sets compare and combine with the keys and items of dictionaries."""
+STATE_ISINSTANCE: Final = 2
+"""`isinstance` and `case` treat values of the state as instances of the types that they replace."""
+IDENTITY_BY_VALUE: Final = 2
+"""`is` treats equal values as identical."""
+MAYBE_TRUTH: Final = 2
+"""A `Maybe` has the truth value of its content."""
+ENUM_VALUES: Final = 2
+"""Enums may have any values and an `__init__`, `in` finds a value, and `where` rejects a string for a member."""
+PRINCIPALS_EQUAL_STRINGS: Final = 2
+"""A principal equals its string, also as a key."""
+VALUE_FORMATTING: Final = 2
+"""Enums, dates, ranges, classes, principals and tallies have revised string forms and formatting."""
+EXCEPTION_TEXT: Final = 2
+"""Handlers can read the text and arguments of more exceptions."""
+TEXT_ENCODINGS: Final = 2
+"""`encode` and `decode` support the common file encodings."""
+HTTP_HEADERS: Final = 2
+"""HTTP header names ignore case, and the headers of a response are validated."""
+QUERY_PARAMETERS: Final = 2
+"""HTTP handlers may have optional parameters that are not in the path."""
+GATEWAY_PATHS: Final = 2
+"""The gateway reserves the paths for watches, page tokens, tally increments and aggregates."""
+RECORD_HOOKS: Final = 2
+"""Records run their `__post_init__` and property setters."""
+SUB_MILLISECOND_TIMES: Final = 2
+"""The state accepts times with fractions of a millisecond."""
+STORED_OBJECTS: Final = 2
+"""The state stores an object instead of a copy, and tracks its later mutation."""
+EXACT_ASSIGNMENT: Final = 2
+"""Assigning an equal but distinguishable value changes the state."""
+STRING_ROW_IDS: Final = 2
+"""The IDs of rows in a table without a key are strings."""
+RANDOM_ROWS: Final = 2
+"""Random choices from a table or set pick its rows or items, and shuffling one fails."""
+MIXIN_FIELDS: Final = 2
+"""A mixin can declare fields."""
+EMPTY_CONTAINERS: Final = 2
+"""The containers of a record are initially empty."""
+EXTENDED_FIELD_TYPES: Final = 2
+"""Fields, keys and indexes accept more types, such as tuples and `NewType`, and fields accept `dataclasses.field`."""
+STATE_OPERATORS: Final = 2
+"""Stored dicts, lists, tables, tallies and texts support more of Python's operators."""
+RENAMES_TO_USED_NAMES: Final = 2
+"""An upgrade can rename a field to a name that is in use."""
+RECORD_UPGRADES: Final = 2
+"""Upgrades convert more types, and run hooks for records."""
+REPAIR_EQUALITY: Final = 2
+"""A `test` operation in a repair compares values by equality."""
+CATCHABLE_REFUSALS: Final = 2
+"""A refusal that the handler catches does not refuse the command."""
+REFUSAL_PAYLOADS: Final = 2
+"""The payloads of refusals are checked at deployment, and those of denials identify their cause."""
+POWERS: Final = 2
+"""Powers of floats and decimals accept more operands, and `pow` applies its modulus to them."""
+STACKED_DECORATORS: Final = 2
+"""Every one of a function's stacked decorators takes effect."""
+PYTHON_PARAMETER_NAMES: Final = 2
+"""Python's functions have the parameter names that they have in Python."""
+PYTHON_LIBRARY: Final = 2
+"""More builtins, methods, operators and library functions behave as in Python."""
+EXTENDED_IMPORTS: Final = 2
+"""Code can import more modules and names."""
+EXTENDED_API: Final = 2
+"""The context and tables have more members, such as `ctx.send`, `ctx.key` and `Table.values`."""
+EXTENDED_SYNTAX: Final = 2
+"""The linter accepts more of Python, and detects more mistakes (see its `_new`)."""
+FROZEN_CONSTANTS: Final = 2
+"""Constants are frozen, so modules and classes may have more kinds of them."""
+DECLARATION_CHECKS: Final = 2
+"""A deployment checks for more declarations that would fail or have no effect."""
+REDACTION_BY_TYPE: Final = 2
+"""Redaction does not identify the records in a stored answer by the names of their fields."""
+ENTRY_CLASS_SEARCH: Final = 2
+"""The document class may be in any module of the bundle, and its bases are not candidates."""
+DETAILED_ERRORS: Final = 2
+"""More error messages name their cause or a remedy."""
+COPY_STEPS: Final = 2
+"""Copying and writing values cost steps."""
+LIBRARY_STEPS: Final = 2
+"""More arithmetic, library functions and exceptions cost steps."""
+CHUNKED_BUNDLES: Final = 2
+"""A bundle may be larger, and is then deployed in parts."""
+
+# Edition 0.3
+
+MOOT_PACKAGE: Final = 3
+"""Code can import the package `moot`, and the name `Cancelled`."""
+PUBLIC_PAGES: Final = 3
+"""A class accepts `page=`."""
+PUBLIC_LISTINGS: Final = 3
+"""`listing = anyone` declares a listing policy."""
+PUBLIC_AGGREGATE_FIELDS: Final = 3
+"""An aggregate needs `disclose=True` to use a field that is not public."""
+FLOWS: Final = 3
+"""An `async` handler is a flow."""
+PAST_DEADLINES: Final = 3
+"""A deadline in the past expires immediately."""
+REFUSED_ASKS: Final = 3
+"""A worker can end an ask without an answer."""
+ASK_SIZE_LIMIT: Final = 3
+"""Open asks have a size limit."""
+FILE_UPLOADS: Final = 3
+"""A message can take uploaded files as parameters."""
+JAVASCRIPT_SOURCE: Final = 3
+"""A bundle can contain a JavaScript source module."""
+EXTENDED_MANIFESTS: Final = 3
+"""A manifest can declare routes, sends, presence, links, record upgrades and aggregates, and has other reserved names."""
+CONDITION_LOOKUPS: Final = 3
+"""The conditions in a manifest can count and look up."""
+TABLE_RESULTS: Final = 3
+"""Results and answers can be tables."""
+NESTED_JSON: Final = 3
+"""HTTP requests may have nested JSON and unknown fields."""
+MULTIPART_FORMS: Final = 3
+"""HTTP handlers read forms with files."""
+ROUTES_BY_SHAPE: Final = 3
+"""The names in `{name}` segments do not affect route selection."""
+TRAILING_JSON_MEMBERS: Final = 3
+"""An HTTP body with a member after its value is invalid."""
+LIST_IN_TWO_FIELDS: Final = 3
+"""One list in two fields of a new record counts as stored twice."""
+TABLES_FROM_BEFORE: Final = 3
+"""A hook that stores a table from `before` stores a copy."""
+MERGED_ENUM_KEYS: Final = 3
+"""An upgrade accounts for keys of `before` that map to one enum member."""
+MEMBER_LIMIT: Final = 3
+"""A class has at most 1,000 fields and functions."""
+GATE_BEFORE_PARSING: Final = 3
+"""The gate runs before another document's message is parsed."""
+RESCHEDULED_ALARM_ORDER: Final = 3
+"""A rescheduled alarm fires after others with the same time."""
+TEXT_NESTING: Final = 3
+"""Nesting depth counts in the text of exceptions and of contained objects with `__repr__`."""
+EMPTY_DATACLASS_IDENTITY: Final = 3
+"""`is` compares frozen dataclasses without fields."""
+CACHING_BY_VALUE: Final = 3
+"""Equal frozen values share their cached properties, so a command costs the same steps on every replica."""
+UNKNOWN_RESULT_FIELDS: Final = 3
+"""The result of a message may have unknown fields."""
+PARSING_STEPS: Final = 3
+"""Parsing a message costs steps."""
+INDEX_LOOKUP_STEPS: Final = 3
+"""`find` and `count` on an index have a constant cost."""
+SHADOWED_MODULES: Final = 3
+"""A module that a package shadows is ignored, and does not affect steps."""
+VALIDATION_STEPS: Final = 3
+"""Validating tuples, frozen values and long strings costs steps."""
+OBJECT_COPY_STEPS: Final = 3
+"""Copying objects costs steps."""
+EXCEPT_STEPS: Final = 3
+"""Evaluating the classes in `except` costs steps."""
+
+# Edition 0.4
+
+GUEST_ACCESS: Final = 4
+"""A class accepts `guests=` and `@on.adopt`.
+
+Code in older formats denies the commands of guests from log version 4 on.
+"""
+PORTABILITY: Final = 4
+"""Code has the same results and steps on all [Python versions](#python-versions)."""
+SELF_DELETION: Final = 4
+"""`ctx.delete`, and `delete_after=` on a class, delete a document."""
+SIGNED_WEBHOOKS: Final = 4
+"""Routes under `/-webhook/` are signed webhooks, which use the hidden field `-deliveries`."""
+LARGE_JSON_FLOATS: Final = 4
+"""A typed HTTP body may contain large floats."""
+HELD_ANSWERS: Final = 4
+"""A flow that fails or is cancelled does not lose an answer that it holds.
+
+This adds the hidden field `-answers`, and undo asks.
+"""
+FLOW_VARIABLES: Final = 4
+"""The variables of a flow can share an object, be typed containers, or hold values that the state would convert."""
+SHARED_IMMUTABLES: Final = 4
+"""Steps and writes do not depend on whether one immutable value is in several places."""
+DIAMOND_INHERITANCE: Final = 4
+"""Record fields follow the method resolution order under diamond inheritance."""
+EMPTY_TABLES: Final = 4
+"""The tables of a record are initially empty."""
+FULL_METERING: Final = 4
+"""Previously free operations cost [steps](#step-costs)."""
+IMMUTABLE_CLASSES: Final = 4
+"""A handler cannot modify a class, or call `simulate`."""
+DOTTED_IMPORTS: Final = 4
+"""`import collections.abc` and `import urllib.parse` bind the name of the package."""
+POLICY_RESOLUTION: Final = 4
+"""An override replaces a policy, also in commands, and policies and their markers are validated."""
+EVENT_POLICIES: Final = 4
+"""An event cannot be addressed by another object's policy, or by an unsuitable one."""
+PRIVACY_CHECKS: Final = 4
+"""A deployment rejects declarations that would expose hidden data."""
+STRICT_HEURISTICS: Final = 4
+"""Heuristic checks of policies, overrides and `who` reject code, and a flow must not modify its copy of an object."""
+REDACTED_RECORD_STRINGS: Final = 4
+"""The string of a record omits its hidden fields."""
+REDACTED_OUTCOMES: Final = 4
+"""Answers and refusals omit hidden sums, texts and fields, even if the handler assigns `ctx.sender`."""
+DROPPED_LINK_VALUES: Final = 4
+"""A link drops its value when its key changes."""
+FULL_MULTIPART: Final = 4
+"""Multipart forms have their full syntax."""
+NORMALIZED_MEDIA_TYPES: Final = 4
+"""`Blob` normalizes the media type that it is passed."""
+TABLE_SIZE_READS: Final = 4
+"""JavaScript can count rows with `mootRead("#", table)`."""
+SAFE_INTEGERS: Final = 4
+"""A manifest can reject `int` arguments beyond 2^53 - 1."""
+REQUIRED_AFTER_OPTIONAL: Final = 4
+"""In all manifests, a required argument may follow an optional one."""
+LOCAL_TIME: Final = 4
+"""Code can use `zoneinfo`, cron alarms, and zones in flow variables.
+
+The zones are in the bundle's file `time-zones.msgpack`, and cron alarms are stored with the interval -1.
+"""
+FROZEN_DEFAULTS: Final = 4
+"""Field defaults, and class variables of records and documents, are frozen, copied per command, or else rejected.
+
+So are the defaults of special methods.
+"""
+UNBOUND_MUTATORS: Final = 4
+"""Unbound methods such as `list.append` reject constants."""
+INSTRUMENTED_TYPES: Final = 4
+"""Code inside a type expression, as in `list[f()]`, is instrumented."""
+BOUNDED_ERRORS: Final = 4
+"""Errors meter the values that they quote, and reports of failed commands omit huge or deeply nested ones."""
+OBJECTS_IN_ERRORS: Final = 4
+"""A failed `index` quotes no containers or objects.
+
+The text of a `PermissionError` or `UnicodeError` that holds an object also changes.
+"""
+IN_PLACE_REPETITION: Final = 4
+"""`*=` changes a state list in place."""
+EXTENDED_COPIES: Final = 4
+"""Code can copy an `OrderedSet`, Struct or `Blob`."""
+STARS_IN_TARGETS: Final = 4
+"""An assignment target may contain a starred argument."""
+EMPTY_DATACLASS_TEXT: Final = 4
+"""A dataclass or Struct without fields has the same text as in Python."""
+LIVE_LIST_LOOPS: Final = 4
+"""A loop over a state list sees `clear`, `sort`, `reverse` and changes to extended slices."""
+CONTEXT_ALIAS: Final = 4
+"""`Context` is an alias of `Command`."""
+
+# Edition 0.5
+
+HEURISTICS_NEED_PIN: Final = 5
+"""Without a pin, the checks of `STRICT_HEURISTICS` only warn, and a flow may modify its copy of an object."""
+OVERDUE_SCHEDULES: Final = 5
+"""A schedule that replaces an overdue one starts at its due time."""
+CRON_MACROS: Final = 5
+"""Cron accepts macros, `*/60` and `*/24`, which are stored in their standard form."""
+FILES_IN_ANSWERS: Final = 5
+"""The answer to an `@on.answer` handler may refer to uploaded files."""
+ADOPTION_BY_GUEST: Final = 5
+"""An adoption passes the gate if its sender or its guest does."""
+PORTABLE_CLASSES: Final = 5
+"""On every Python, a `functools.partial` in an Enum's body is a member, and `super()` works with `dataclass(slots=True)`."""
+PORTABLE_UNIONS: Final = 5
+"""Unions of types are not callable, and `is` compares them by value."""
+JSON_COERCION: Final = 5
+"""`Request.json` converts values like the parameters of messages, and reads the field `payload` of a form.
+
+See `cluster/documents/state/json_coercion.py`.
+"""
+NESTED_MULTIPART: Final = 5
+"""Forms may have `multipart/mixed` parts."""
+LARGE_WEBHOOKS: Final = 5
+"""A webhook's body may have 1 MiB."""
+INDEX_LIMITS: Final = 5
+"""An indexed export may have 64 KiB, and a command that exceeds the export's limits fails."""
+STEP_ALLOWANCE: Final = 5
+"""A separate [allowance](#step-costs) pays for work that an earlier format did for free."""
+CHEAPER_TABLE_VALUES: Final = 5
+"""`values()` of a table costs one step per 32 rows instead of 4."""
+LENT_BLOBS: Final = 5
+"""A WebAssembly or JavaScript response may refer to the blobs that its call received."""
+READ_ONLY_TABLES: Final = 5
+"""In TypeScript, a table in `before` or from a link is a read-only table instead of its JSON."""
+STRICT_SOURCE_MAPS: Final = 5
+"""With a pin, unknown options in the manifest's source map are errors."""
+ALL_SERVABLE_FILES: Final = 5
+"""With a pin, a deployment includes every servable file."""
+
+# Edition 0.6
+
+UNPINNED_RULES: Final = 6
+"""Code without a pin has the rules of format 5, with two exceptions (`Bundle.conflict_semantics`).
+
+An adoption passes the gate only if its sender does, and no command fails because of an indexed export. Later formats change
+nothing for such code, so it stays in format 6 (`UNPINNED_FORMAT`).
+"""
+MUTUAL_PRESENCE: Final = 6
+"""With a pin, only the viewers that a field's policy admits appear in its presence.
+
+The `awareness` field of the Yjs base classes follows this rule in every format, because presence is never replayed.
+"""
+ASK_GATING: Final = 6
+"""With or without a pin (`Bundle.gates_asks`), a command runs the gate for the recipients of its new asks.
+
+The hidden field `-gated` lists the asks of those that it admits, whose answers must [pass the
+gate](../authoring/asking.md#asks-and-the-gate). Without a pin, it omits recipients of an authority whose strangers the gate
+admits too.
+"""
+SEARCH_INDEXES: Final = 6
+"""With a pin, an index accepts `words`, `tags` and `disclose`.
+
+Document code never splits text into terms, so replay does not depend on how. During an upgrade from 0.6, each leader applies
+its own rules. If they split a query differently, its page tokens fail with `INVALID_REQUEST`.
+"""
+STRICT_BASES: Final = 6
+"""With a pin, a class must not shadow a member of its base, and a Yjs document must declare `may_read` or `mayRead`."""
+REVISED_BASES: Final = 6
+"""Unless an earlier edition is pinned, a chat never repeats a tool that has run, and a Yjs document compacts when idle."""
+AWAITED_LINKS: Final = 6
+"""With a pin, a deployment does not warn that handlers fail while the source of a link is unreachable."""
+IMPLIED_PROJECTS: Final = 6
+"""Unless an earlier edition is pinned, a project need not name its classes and their page access."""
+NEW_ENTRY_STEPS: Final = 6
+"""With a pin, a new entry in a stored table, dict or set takes 2 more steps from the budget."""
+REPRICED_CALLS: Final = 6
+"""With a pin, three prices rise, and use the allowance first.
+
+They are `values()` of a table (one step per 12 rows instead of 32), `update` and `|=` of a stored dict (8 per entry instead of
+2), and `maketrans` (one more per 4 entries).
+"""
+
+# Edition 0.7
+
+CLIENT_INDEX_LIMITS: Final = 7
+"""With a pin, the limits of an indexed export fail only a client's write.
+
+That is a message, HTTP request, tally increment, adoption or explicit creation.
+"""
+SCOPED_INDEXES: Final = 7
+"""With a pin, an index accepts the options `scope` and `allow`, also in manifests.
+
+Nodes and routers of release 0.6 cannot load such code, and leaders answer only queries under the latest code. Subscriptions
+gain the field `caller` in peer version 7. An older leader rejects it, so the query fails.
+"""
+STALE_LINKS: Final = 7
+"""With a pin, a link accepts the option `stale_ok`, also in manifests.
+
+Nodes of release 0.6 cannot load code that has it, so earlier formats reject it with any value.
+"""
+IDENTITY_CLAIMS: Final = 7
+"""With a pin, code can use `@on.identify`, `Identity` and the manifest's `identify`.
+
+The command is a message on the channel `-identify`, with the payload `{"email", "expires_ms", "groups", "issued_ms"}`. Earlier
+gateways, routers and leaders reject that name. A refusal, a failure and expired claims have the outcome of a denial by the
+gate. The hidden field `-identities` holds digests of the latest accepted claims of up to 10,000 users. While the gate admits
+such a user, the same or older claims succeed without running the handler.
+"""
+STRICT_PROJECT_KEYS: Final = 7
+"""With a pin, a key that has no effect in a project's configuration is an error."""
