@@ -26,7 +26,7 @@ from chaos.live.processes import LiveCluster, NotReached, until
 from cluster.errors import ClusterError
 from cluster.foundation.command_errors import CommandFailed
 from cluster.tools.local.examples import example
-from cluster.tools.local.local_cluster import exited
+from cluster.tools.local.local_cluster import describe_exit
 
 FEW: Final = 3
 """Groups in the baseline."""
@@ -125,7 +125,7 @@ async def _poll(
         if not trouble:
             say(what)
             return
-        if dead := exited(live.local):
+        if dead := describe_exit(live.local):
             raise CommandFailed(dead)
         if time.monotonic() >= deadline:
             raise NotReached(f"{what}: not within {timeout_s:.0f} s: {trouble}; {live.last_words()}")

@@ -26,7 +26,7 @@ from cluster.documents.runtime import Settings as Limits
 from cluster.errors import BudgetExceeded, ClusterError
 from cluster.foundation.session.client_events import Settings
 from cluster.foundation.session.operations import Kind
-from cluster.tools.local.local_cluster import exited
+from cluster.tools.local.local_cluster import describe_exit
 
 GAUGE_SPACE: Final = "gauge"
 PAUSE_S: Final = 0.1
@@ -48,8 +48,8 @@ async def bench_runaways(folder: Path, say: ProgressCallback, *, cells: Sequence
             try:
                 rows.append(await _measure(live, cell, seconds))
             except ClusterError as error:
-                raise RunFailed(f"{cell}: {exited(live.local) or error}") from error
-            if dead := exited(live.local):
+                raise RunFailed(f"{cell}: {describe_exit(live.local) or error}") from error
+            if dead := describe_exit(live.local):
                 raise RunFailed(f"{cell} ended a node: {dead}")
         shutil.rmtree(folder / "cluster")
     longest = {f"longest_{key}": max(row[key] for row in rows) for key in ("wait_ms", "wait_budgets")}

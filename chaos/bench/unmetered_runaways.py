@@ -19,7 +19,7 @@ from chaos.live.processes import LiveCluster
 from cluster.client import Client
 from cluster.errors import BudgetExceeded, PermissionDenied
 from cluster.tools.local.examples import example
-from cluster.tools.local.local_cluster import exited
+from cluster.tools.local.local_cluster import describe_exit
 from cluster.tools.status.status import overview_data
 
 SPACE: Final = "bug"
@@ -92,7 +92,7 @@ async def run_away(live: LiveCluster, cases: Sequence[Case], say: ProgressCallba
             finally:
                 ended.cancel()
             rows.append({**case._asdict(), "ended": ended.result(), "wait_ms": round(wait_s * 1000)})
-            if dead := exited(live.local):
+            if dead := describe_exit(live.local):
                 raise RunFailed(f"{case.key} ended a node: {dead}")
     if halted := (await overview_data([live.place(node) for node in live.nodes]))["halted"]:
         raise RunFailed(f"shard {halted[0]['shard']} has halted on {halted[0]['node_id']}: {halted[0]['cause']}")

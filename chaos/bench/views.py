@@ -155,7 +155,7 @@ class Bench:
         self._command("change", {"n": number + 1, "size": self.size})
         turn = ReadyBuilder()
         began = time.perf_counter_ns()
-        self.fanout.changed(self.live)
+        self.fanout.note_change(self.live)
         self.fanout.flush(turn)
         self.push_us.append((time.perf_counter_ns() - began) / 1000)
         deltas = turn.deltas[STREAM]

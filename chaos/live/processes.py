@@ -23,8 +23,8 @@ from cluster.errors import ClusterError, CodeMissing
 from cluster.foundation.command_errors import CommandFailed
 from cluster.foundation.config import SHARDS_DEFAULT
 from cluster.foundation.session.client_events import Settings
-from cluster.tools.local.connections import way_of_local
-from cluster.tools.local.local_cluster import NODES_MAX, LocalCluster, LocalNode, exited, last_words
+from cluster.tools.local.connections import access_to_local
+from cluster.tools.local.local_cluster import NODES_MAX, LocalCluster, LocalNode, describe_exit, last_words
 from cluster.tools.local.routers import wait_for_router
 from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.status.readiness import is_healthy
@@ -149,7 +149,7 @@ class LiveCluster:
         self.local = LocalCluster.create(
             folder, nodes, shards=shards, settings=settings, nodes_max=nodes_max, tied=True, http=http, secure=secure
         )
-        self._way = way_of_local(self.local)
+        self._way = access_to_local(self.local)
         self.faults: list[Fault] = []
         for node, zone in zip(self.local.nodes, zones, strict=False):
             self.local.configure(node, labels={"zone": zone})
@@ -192,7 +192,7 @@ class LiveCluster:
         """The process of a node. Raises CommandFailed if it is not running."""
         process = self.local.process(node)
         if process is None:
-            raise CommandFailed(exited(self.local) or f"{node.node_id} is not running")
+            raise CommandFailed(describe_exit(self.local) or f"{node.node_id} is not running")
         return process
 
     def running(self) -> list[LocalNode]:
@@ -274,7 +274,7 @@ class LiveCluster:
         """
 
         def look() -> None:
-            if dead := exited(self.local):
+            if dead := describe_exit(self.local):
                 raise CommandFailed(dead)
 
         try:

@@ -45,7 +45,7 @@ def gap_forgotten(patch: Patch) -> None:
                 replica.archive.archived = replace(archived, through=max(archived.through, part.first - 1))
         original(archiver, shipped, now_ms)
 
-    original = patch.set(Archiver, "_arrived", arrived)
+    original = patch.set(Archiver, "_on_log_stored", arrived)
 
 
 @mutant(

@@ -179,7 +179,7 @@ def ack_of_unverified_tail(patch: Patch) -> None:
     def accepted(state: State, index: LogIndex) -> AppendEntriesReply:
         return AppendEntriesReply(state.term, state.log.last_index, False, state.commit_index, state.term)
 
-    patch.set(follower, "accepted", accepted)
+    patch.set(follower, "build_acknowledgment", accepted)
 
 
 # retries
@@ -197,7 +197,7 @@ def snapshot_must_be_the_one_offered(patch: Patch) -> None:
             return
         original(state, progress, reply, now_ms)
 
-    original = patch.set(replication, "_accepted", accepted)
+    original = patch.set(replication, "_handle_acceptance", accepted)
 
 
 @mutant("a leader counts the entries that it has sent to a follower as acknowledged", CONFLICTS)

@@ -244,7 +244,7 @@ def set_aside_without_some_documents(patch: Patch) -> None:
         copied: Batch = real(family, pairs, prefix)
         return copied
 
-    real = patch.set(shard_copy, "_moved", moved)
+    real = patch.set(shard_copy, "_move_to_prefix", moved)
 
 
 @mutant("a retired copy keeps its checkpoints and history, but not its log", focused("move"), checker="copies")

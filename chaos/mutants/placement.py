@@ -43,7 +43,7 @@ def _four_nodes(seed: int) -> Scenario:
     checker="failure domains",
 )
 def placement_keeps_four_voters(patch: Patch) -> None:
-    patch.set(repair, "_exposed", lambda draft, shard, report, voters: None)
+    patch.set(repair, "_repair_exposure", lambda draft, shard, report, voters: None)
 
 
 @mutant(

@@ -26,7 +26,7 @@ FLOODED: Final = 0.1
 FILES: Final = 256
 AT_ONCE: Final = 16
 """The number of connections that the kernel accepts before the node can reject any."""
-ENGINE_FILES: Final = descriptor_reserve.kept(FILES) - AT_ONCE
+ENGINE_FILES: Final = descriptor_reserve.reserve_size(FILES) - AT_ONCE
 """The maximum number of files that the engine has open."""
 EVERY_MS: Final = 2.0
 LASTS_MS: Final = 1_000.0

@@ -173,7 +173,7 @@ class SessionStream(Stream):
     def _write(self, session: Session) -> None:
         events, size = session.take_events()
         while events:
-            session.written(size)
+            session.note_written(size)
             self._deliver(events)
             events, size = session.take_events()
 
@@ -189,7 +189,7 @@ class SessionStream(Stream):
         if self.open:
             self.open = False
             if self._source.random() < 0.5:
-                self._inside(Session.lost)
+                self._inside(Session.handle_disconnect)
             self._world.after(GRACE_MS, "call", self._end)
             self._on_end(self)
 

@@ -80,7 +80,7 @@ class LateDuplicates(Observer):
 
         def confirmed(reply: Reply) -> None:
             if reply.payload == b"true":
-                go_on(machine.confirmed())
+                go_on(machine.on_confirmation())
 
         first = machine.begin(delivery.item, cut=False, creates=False)
         assert first is DeliveryAction.GLANCE, "it knows no fence"

@@ -123,7 +123,7 @@ class SimulatedMembership:
 
     def holds_dead(self, node: NodeId) -> bool:
         """Whether this node's gossip publishes another node as dead."""
-        return self.gossip.core.published(node) is State.DEAD
+        return self.gossip.core.published_state(node) is State.DEAD
 
     # -- operator commands -------------------------------------------------------------------------------------------
 

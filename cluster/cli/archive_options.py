@@ -64,7 +64,7 @@ class ArchiveLocation:
         """The IDs of the clusters that have an archive in the store."""
         return [name for name in self._objects("").clusters() if _CLUSTER.fullmatch(name)]
 
-    def chosen(self, cluster: str) -> str:
+    def choose_cluster(self, cluster: str) -> str:
         """Return the ID of the selected cluster. `cluster` may be empty if the store has only one. Raises CommandFailed."""
         found = self.clusters
         if cluster in found:
@@ -83,7 +83,7 @@ class ArchiveLocation:
         """Open the archive of a cluster. `advance` is called after each object is read."""
         return Archive(self._objects(cluster), cluster, partial(_ahead, advance))
 
-    def numbered(self, cluster: str) -> int:
+    def record_restore(self, cluster: str) -> int:
         """Record a restore in the archive, and return its sequence number."""
         objects = self._objects(cluster)
         number = len(objects.names(RESTORES)) + 1

@@ -58,37 +58,37 @@ class Cluster(Target):
     """
 
     @property
-    def way(self) -> NamedCluster:
+    def access(self) -> NamedCluster:
         """The addresses and credentials of the cluster."""
         return way_to(self)
 
     @property
     def places(self) -> list[NodeRoute]:
         """The nodes to try, in order."""
-        return self.way.places
+        return self.access.places
 
     def node_id(self, name: str) -> str:
         """Resolve a node name to its ID. Nodes of a local cluster can also be named by number. Raises InvalidRequest."""
-        local = self.way.local
+        local = self.access.local
         return name if local is None else local.find(name).node_id
 
     def forget(self, removed: Collection[str]) -> None:
         """Drop removed nodes from the registry of a local cluster."""
-        if self.way.local:
+        if self.access.local:
             forget_removed(removed, self.folder)
 
     def client(self, who: str = "", **options: Any) -> contextlib.AbstractAsyncContextManager[Client]:
         """Return a client as an async context manager. `options` are passed to `connect`."""
-        return reached(self.way, who, **options)
+        return open_client(self.access, who, **options)
 
     def call(self, use: Callable[[Client], Awaitable[T]], who: str = "", **options: Any) -> T:
         """Connect, run `use` with the client, and return its result."""
 
-        async def connected() -> T:
+        async def run_with_client() -> T:
             async with self.client(who, **options) as client:
                 return await use(client)
 
-        return run(connected())
+        return run(run_with_client())
 
     def ask(self, method: str, who: str = "", /, **fields: Any) -> Any:
         """Make one admin call and return its response."""
@@ -129,7 +129,7 @@ def document_of(text: str) -> DocumentId:
 
 
 @contextlib.asynccontextmanager
-async def reached(way: NamedCluster, who: str = "", **options: Any) -> AsyncIterator[Client]:
+async def open_client(access: NamedCluster, who: str = "", **options: Any) -> AsyncIterator[Client]:
     """Yield a client connected to the first reachable address. It can later fail over to the other addresses.
 
     who: the principal, or empty for the default.
@@ -138,14 +138,15 @@ async def reached(way: NamedCluster, who: str = "", **options: Any) -> AsyncIter
     Raises Unreachable, AddressTaken or the cluster's own error.
     """
     tried: list[str] = []
-    proof = way.proof(checked_principal(who) if who else "")
+    proof = access.proof(checked_principal(who) if who else "")
     addresses, taken = [], None
-    for address in way.addresses:
+    for address in access.addresses:
         try:
-            way.check(address)
+            access.check(address)
             addresses.append(address)
         except AddressTaken as error:
             taken = taken or error
+
     for place, address in enumerate(addresses):
         refusal = await _refusal(address)
         if refusal:
@@ -163,9 +164,10 @@ async def reached(way: NamedCluster, who: str = "", **options: Any) -> AsyncIter
         finally:
             await opening.__aexit__(None, None, None)
         return
+
     if taken is not None:
         raise taken
-    raise Unreachable(f"no node answered ({'; '.join(tried)})", way.start_advice)
+    raise Unreachable(f"no node answered ({'; '.join(tried)})", access.start_advice)
 
 
 async def _refusal(address: str) -> str:

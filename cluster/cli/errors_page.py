@@ -61,7 +61,7 @@ def page() -> str:
     lines = [_HEAD]
     for branch, (title, next_step) in _BRANCHES.items():
         errors = [*_below(branch)] or [branch]
-        lines += [f"## {title}", "", *([] if branch in errors else [described(branch)[0], ""])]
+        lines += [f"## {title}", "", *([] if branch in errors else [parse_docstring(branch)[0], ""])]
         lines += [
             "| Reason | Meaning and details | Retryable | State changed | gRPC status | Next step |",
             "|---|---|---|---|---|---|",
@@ -109,11 +109,11 @@ def _cells(*cells: str) -> str:
 
 
 def _meaning(error: type[ClusterError]) -> str:
-    message, details = described(error)
+    message, details = parse_docstring(error)
     return "<br>".join([message, *(f"`{name.replace(', ', '`, `')}`: {text}" for name, text in details.items())])
 
 
-def described(error: type[ClusterError]) -> tuple[str, dict[str, str]]:
+def parse_docstring(error: type[ClusterError]) -> tuple[str, dict[str, str]]:
     """Parse the docstring of an error into its default message and the meaning of each detail."""
     message, *paragraphs = inspect.cleandoc(error.__doc__ or "").split("\n\n")
     details: dict[str, str] = {}

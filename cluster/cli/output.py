@@ -33,7 +33,7 @@ from rich.segment import Segment
 from rich.text import Text
 
 from cluster.cli.tables import AdaptiveTable, visible
-from cluster.cli.target_options import keyword, targeted
+from cluster.cli.target_options import add_target_options, keyword
 from cluster.errors import (
     Applied,
     ClusterError,
@@ -258,9 +258,9 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
         if code:
             raise typer.Exit(int(code))
 
-    run.__doc__ = unwrapped(function.__doc__ or "")
+    run.__doc__ = unwrap_paragraphs(function.__doc__ or "")
     run.__signature__ = signature.replace(parameters=[*signature.parameters.values(), *added])  # type: ignore[attr-defined]
-    return targeted(run)
+    return add_target_options(run)
 
 
 def _failure_of_system(error: OSError, look: str) -> CommandFailed:
@@ -297,7 +297,7 @@ def _with_names(next_step: str, options: Mapping[str, object]) -> str:
     return re.sub(placeholders, lambda found: document if "/" in found[0] else space, next_step)
 
 
-def unwrapped(text: str) -> str:
+def unwrap_paragraphs(text: str) -> str:
     """Join each paragraph and list item of a docstring into one line, so that the help can wrap to the terminal width."""
     return re.sub(r"(?<=\S)\n *(?=[^\s-])", " ", inspect.cleandoc(text))
 
@@ -420,7 +420,7 @@ def _counted_in_lines(what: str, total: int | None) -> Callable[..., None]:
     return advance
 
 
-def shortened(text: str, length: int = 60) -> str:
+def shorten(text: str, length: int = 60) -> str:
     """Truncate a string to fit in a table cell."""
     return text if len(text) <= length else text[: length - 1] + "…"
 
@@ -432,7 +432,7 @@ def shortened_apart(one: str, other: str, length: int = 60) -> tuple[str, str]:
         begin = next(differ, min(len(one), len(other))) - length // 3
         if begin > 1:
             one, other = f"…{one[begin:]}", f"…{other[begin:]}"
-    return shortened(one, length), shortened(other, length)
+    return shorten(one, length), shorten(other, length)
 
 
 def print_failure(error_id: str, time_ms: int, what: str, traceback: str) -> None:

@@ -27,7 +27,7 @@ def prepare() -> None:
                 os.dup2(descriptor, number)
                 os.close(descriptor)
             setattr(sys, name, os.fdopen(number, "w" if number else "r", encoding="utf-8", closefd=False))
-    codecs.register_error(AS_JSON, _escaped)
+    codecs.register_error(AS_JSON, _escape_unencodable)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             # Line-buffer pipes too. Otherwise the output of @worker functions would be missing from a container's log.
@@ -62,7 +62,7 @@ def _silence(numbers: list[int]) -> None:
     os.close(nowhere)
 
 
-def _escaped(error: UnicodeError) -> tuple[str, int]:
+def _escape_unencodable(error: UnicodeError) -> tuple[str, int]:
     """Replace unencodable characters with JSON escapes, so that JSON output stays valid."""
     if not isinstance(error, UnicodeEncodeError):
         raise error

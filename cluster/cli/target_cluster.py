@@ -27,7 +27,7 @@ from cluster.client.credentials import Token, certificate_of, from_command
 from cluster.client.trust import Trust
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.command_errors import Unreachable, WrongUsage
-from cluster.tools.local.connections import NamedCluster, by_name, principal_of, way_of_local, way_of_node
+from cluster.tools.local.connections import NamedCluster, access_to_local, access_to_node, by_name, principal_of
 from cluster.tools.local.local_cluster import LocalCluster, NoCluster
 
 
@@ -40,22 +40,22 @@ def way_to(target: Target) -> NamedCluster:
         except ConfigurationInvalid as error:
             raise WrongUsage(error.message, state="nothing was tried") from None
     if target.node_data:
-        return way_of_node(Path(os.path.expanduser(target.node_data)), listed, target.ca)
+        return access_to_node(Path(os.path.expanduser(target.node_data)), listed, target.ca)
     variable = os.environ.get("MOOT_CONTEXT", "") if listed or target.folder == DEFAULT_FOLDER else ""
     if target.context or variable:
-        return _way_of_context(Contexts.of_user(os.environ).find(target.context or variable), listed, target.ca)
+        return _access_from_context(Contexts.of_user(os.environ).find(target.context or variable), listed, target.ca)
     if listed:
-        return _way_of_options(listed, target)
+        return _access_from_options(listed, target)
     saved = Contexts.of_user(os.environ)
     try:
-        return way_of_local(LocalCluster.open(target.folder))
+        return access_to_local(LocalCluster.open(target.folder))
     except NoCluster as error:
         if target.folder == DEFAULT_FOLDER and saved.used:
-            return _way_of_context(saved.load(saved.used), (), target.ca)
+            return _access_from_context(saved.load(saved.used), (), target.ca)
         raise Unreachable(error.message, f"{error.next_step}; or a node: --address host:port") from None
 
 
-def _way_of_context(context: Context, listed: Sequence[str], ca: str) -> NamedCluster:
+def _access_from_context(context: Context, listed: Sequence[str], ca: str) -> NamedCluster:
     if not context.secure:
         return NamedCluster(
             listed or context.addresses, lambda who: {"principal": who or context.principal or principal_of("")}
@@ -64,7 +64,7 @@ def _way_of_context(context: Context, listed: Sequence[str], ca: str) -> NamedCl
     return NamedCluster(listed or context.addresses, _by_token(token, certificate_of(ca) if ca else context.trust))
 
 
-def _way_of_options(listed: Sequence[str], target: Target) -> NamedCluster:
+def _access_from_options(listed: Sequence[str], target: Target) -> NamedCluster:
     if not target.token_command:
         if target.ca:
             raise WrongUsage("--ca is for a secure cluster, which also requires a token", next_step="add --token-command")

@@ -1,7 +1,7 @@
 """The options that select a command's cluster and credentials.
 
 All except --data can precede or follow the command: `moot --context prod status` or `moot status --context prod`. Commands do
-not declare them. A command has one parameter, `cluster: Cluster` (see reach.py), which `targeted` replaces with these options.
+not declare them. A command has one parameter, `cluster: Cluster`, which `add_target_options` replaces with these options.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ class _GlobalOptions:
     target = Target()
 
 
-def chosen() -> Target:
+def global_target() -> Target:
     """Return the cluster options that precede the command."""
     return _GlobalOptions.target
 
@@ -111,7 +111,7 @@ def choose(target: Target) -> None:
     _GlobalOptions.target = target
 
 
-def targeted(function: Callable[..., None]) -> Callable[..., None]:
+def add_target_options(function: Callable[..., None]) -> Callable[..., None]:
     """Replace a command's `cluster` parameter with the cluster options, if its type is a Target.
 
     Options that the command declares itself are skipped.
@@ -126,7 +126,7 @@ def targeted(function: Callable[..., None]) -> Callable[..., None]:
     @functools.wraps(function)
     def run(invocation: Any, address: list[str] | None, **options: Any) -> None:
         given = {each.name: value for each in added if (value := options.pop(each.name, ""))}
-        target = kind(**asdict(chosen()) | given)
+        target = kind(**asdict(global_target()) | given)
         is_named = target.context or target.node_data or target.address
         is_variable = invocation.get_parameter_source("address").name == "ENVIRONMENT"
         if address and not (is_named and is_variable):  # an option overrides an environment variable

@@ -296,7 +296,7 @@ def on_behalf_of(caller: str) -> Principal:
     return Principal(caller, CLUSTER_AUTHORITY)
 
 
-def represented(sender: Principal) -> Principal | None:
+def represented_caller(sender: Principal) -> Principal | None:
     """Return the caller on whose behalf a node sent a request to the system document; None if the cluster itself sent it."""
     return Principal.parse(sender.agent) if sender.authority == CLUSTER_AUTHORITY and "@" in sender.agent else None
 

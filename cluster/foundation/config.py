@@ -902,7 +902,7 @@ class NodeConfig:
     def to_environment(self) -> dict[str, str]:
         """Serialize this configuration as `MOOT_*` variables, omitting defaults and values from `OTEL_*` variables."""
         labels = ",".join(f"{label}={value}" for label, value in self.labels.items())
-        values = disclosed(self) | {"invitation": self.invitation, "labels": labels}
+        values = redact_settings(self) | {"invitation": self.invitation, "labels": labels}
         return {
             ENVIRONMENT_PREFIX + name.upper(): values[name]
             for name, source in self.sources().items()
@@ -940,7 +940,7 @@ def settings() -> list[Setting]:
     return described
 
 
-def disclosed(config: NodeConfig) -> dict[str, str]:
+def redact_settings(config: NodeConfig) -> dict[str, str]:
     """Return all settings as strings, with `invitation` redacted. It is the only setting that can contain a secret."""
     values = {each.name: getattr(config, each.name) for each in settings()}
     values["invitation"] = "set" if config.invitation else ""
@@ -981,7 +981,7 @@ def load(
         for name, value in _read(path).items():
             if name not in known:
                 _refuse_unknown(name, value, known, f"file {path}")
-            values[name], origins[name] = _found(name, value, path), f"file {path}"
+            values[name], origins[name] = _resolve_path(name, value, path), f"file {path}"
     for name in known:
         variable = ENVIRONMENT_PREFIX + name.upper()
         if variable in environment and not is_service_link(variable, environment[variable]):
@@ -1014,7 +1014,7 @@ def _read(path: Path) -> dict[str, Any]:
         raise ConfigurationInvalid(f"{path} is not valid TOML: {error}", field="config", value=path) from error
 
 
-def _found(name: str, value: Any, file: Path) -> Any:
+def _resolve_path(name: str, value: Any, file: Path) -> Any:
     """Resolve a path setting relative to the config file if it exists only there, so that both can be moved together."""
     if NodeConfig.__dataclass_fields__[name].metadata["legal"] in (_PATH, _OPTIONAL_PATH) and isinstance(value, str) and value:
         beside = file.parent / value

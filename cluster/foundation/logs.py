@@ -39,7 +39,7 @@ def log_event(name: str, **about: object) -> Mapping[str, object]:
     return {"event": name, **about}
 
 
-def named(trace: str) -> str:
+def error_format(trace: str) -> str:
     """Return the format string that identifies an error by its `request` field and, if it has a trace, its `trace` field."""
     return "error %(request)s of trace %(trace)s" if trace else "error %(request)s"
 
@@ -157,6 +157,6 @@ def begin(stream: TextIO, *, node: str, level: str, form: str, shared: bool = Fa
     logging.basicConfig(handlers=[written, _RingBufferHandler(node)], level=level.upper())
 
 
-def remembered() -> list[str]:
+def buffered_lines() -> list[str]:
     """Return the buffered log lines of this process as JSON, oldest first."""
     return [line for handler in logging.root.handlers if isinstance(handler, _RingBufferHandler) for line in handler.lines]

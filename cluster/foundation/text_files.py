@@ -48,7 +48,7 @@ def utf8_of(data: bytes) -> bytes:
 
 def json_of(content: bytes | str, **options: Any) -> Any:
     """Parse JSON, with the options of `json.loads`. Raises ValueError, which never quotes the file, or RecursionError."""
-    text = _decoded(content)
+    text = _decode_text(content)
     try:
         return json.loads(text, **options)
     except json.JSONDecodeError as error:
@@ -64,7 +64,7 @@ def json_of(content: bytes | str, **options: Any) -> Any:
 
 def toml_of(content: bytes | str) -> dict[str, Any]:
     """Parse a TOML file with any line endings. Raises InvalidToml or UnicodeDecodeError."""
-    text = _LINE_END.sub("\n", _decoded(content))
+    text = _LINE_END.sub("\n", _decode_text(content))
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
@@ -90,7 +90,7 @@ def plain_pem(content: bytes | str) -> str:
     return "".join(f"{line}\n" for line in lines if line)
 
 
-def _decoded(content: bytes | str) -> str:
+def _decode_text(content: bytes | str) -> str:
     return text_of(content) if isinstance(content, bytes) else content.removeprefix("\ufeff")
 
 

@@ -209,7 +209,7 @@ class Gossip:
         member = self._members.get(node)
         return member.view() if member is not None else None
 
-    def published(self, node: NodeId) -> State | None:
+    def published_state(self, node: NodeId) -> State | None:
         """Return a member's state in the published view (ALIVE, DEAD or LEFT), or None if it has not been published yet."""
         return self._stability.published.get(node)
 
@@ -229,7 +229,7 @@ class Gossip:
             _check_hints(event.hints)
         effects = self._outbox.begin()
         self._outbox.transmits_max = self._config.transmits_max(self._members.size)
-        self._stalled(self.deadline_ms, now_ms)
+        self._handle_stall(self.deadline_ms, now_ms)
         self._handle(event, now_ms)
         self._prober.tick(now_ms, awake=isinstance(event, Awake))
         self._members.expire(now_ms)  # after the probes, because a new accusation may make a suspicion expire
@@ -257,7 +257,7 @@ class Gossip:
             case DataPath(node, generation, works):
                 self._prober.on_data_path(node, generation, works)
             case Stalled(duration_ms):
-                self._stalled(now_ms - duration_ms, now_ms)
+                self._handle_stall(now_ms - duration_ms, now_ms)
             case SetHints(hints):
                 self._members.set_hints(hints)
             case SetLoad(load):
@@ -279,9 +279,9 @@ class Gossip:
                     self._accused_ms.pop(node, None)
                     self._stability.forget(node)
 
-    def _stalled(self, since_ms: int, now_ms: int) -> None:
+    def _handle_stall(self, since_ms: int, now_ms: int) -> None:
         """Extend all timers by the duration of a stall, during which this process could not receive messages."""
-        stalled_ms = self._health.stalled(since_ms, now_ms)
+        stalled_ms = self._health.record_stall(since_ms, now_ms)
         if stalled_ms:
             self._prober.postpone(stalled_ms)
             self._members.postpone_suspicions(stalled_ms)
@@ -300,7 +300,7 @@ class Gossip:
                 self._audience.add(view.node)
             if view.state is not before:
                 self._stability.hear(view.node, view.state, now_ms)
-            self._sync_schedule.changed(change, now_ms)
+            self._sync_schedule.handle_change(change, now_ms)
         effects.changes, members.changes = members.changes, []
         effects.superseded_by, members.superseded_by = members.superseded_by, 0
         effects.cut = self._stability.publish(now_ms, self.member)

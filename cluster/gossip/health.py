@@ -35,7 +35,7 @@ class LocalHealth:
     def scale(self, duration_ms: int) -> int:
         return duration_ms * (self.score + 1)
 
-    def stalled(self, since_ms: int, now_ms: int) -> int:
+    def record_stall(self, since_ms: int, now_ms: int) -> int:
         """Record a stall from `since_ms` to `now_ms`. Returns the duration not counted before, or 0 if that is short.
 
         A late timer and the event loop may both report the same stall.

@@ -48,7 +48,7 @@ class BucketHashes:
         if hashed:
             self._held[node] = hashed
 
-    def encoded(self) -> bytes:
+    def encode(self) -> bytes:
         return b"".join(bucket.to_bytes(BUCKET_HASH_BYTES, "little") for bucket in self._buckets)
 
     def differing(self, encoded: bytes) -> int:
@@ -80,7 +80,7 @@ class Population:
     def live(self) -> list[Member]:
         return self._list
 
-    def moved(self, member: Member, before: State | None, zone_before: str) -> None:
+    def reindex(self, member: Member, before: State | None, zone_before: str) -> None:
         """Reindex a member after a change. `before` is its previous state, or None if it is new."""
         if before is State.ALIVE:
             self._count(zone_before, -1)

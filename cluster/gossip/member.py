@@ -45,7 +45,7 @@ class StateChange:
     incarnation: int
 
 
-def extended(episodes: tuple[StateChange, ...], episode: StateChange) -> tuple[StateChange, ...]:
+def append_episode(episodes: tuple[StateChange, ...], episode: StateChange) -> tuple[StateChange, ...]:
     return (*episodes[1 - EPISODES_MAX :], episode)
 
 
@@ -83,7 +83,7 @@ class Reachability:
         self._smoothed_ms: float | None = None
         self._deviation_ms = 0.0
 
-    def measured(self, rtt_ms: float) -> None:
+    def record(self, rtt_ms: float) -> None:
         if self._smoothed_ms is None:
             self._smoothed_ms, self._deviation_ms = rtt_ms, rtt_ms / 2
             return
@@ -175,7 +175,7 @@ def identity_of(alive: Alive) -> tuple[NodeId, int, int]:
     return alive.node, alive.generation, alive.incarnation
 
 
-def raised(alive: Alive, incarnation: int) -> Alive:
+def raise_incarnation(alive: Alive, incarnation: int) -> Alive:
     if incarnation <= alive.incarnation:
         return alive
     return Alive(alive.node, alive.generation, incarnation, alive.address, alive.tags)

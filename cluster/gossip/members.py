@@ -36,9 +36,9 @@ from cluster.gossip.member import (
     StateChange,
     Transition,
     TransitionCounters,
-    extended,
+    append_episode,
     identity_of,
-    raised,
+    raise_incarnation,
 )
 from cluster.gossip.messages import (
     INCARNATION_MAX,
@@ -166,7 +166,7 @@ class Members:
         hints = self.own_hints.sequence if self.own_hints is not None else 0
         self.hashes.put(self.own.node, hash_of(self.own.node, *self.own.identity, state, hints))
 
-    def _accused(self, generation: int, incarnation: int) -> None:
+    def _handle_accusation(self, generation: int, incarnation: int) -> None:
         own = self.own
         if generation > own.generation:
             self.superseded_by = max(self.superseded_by, generation)
@@ -187,7 +187,7 @@ class Members:
             self.refusals[RejectReason.REMOVED] += 1
         elif opinion.node == self.own.node:
             if not isinstance(opinion, Alive) or opinion.identity > self.own.identity:
-                self._accused(opinion.generation, opinion.incarnation)
+                self._handle_accusation(opinion.generation, opinion.incarnation)
         elif isinstance(opinion, Alive):
             self._hear_alive(opinion, now_ms)
         else:
@@ -265,7 +265,7 @@ class Members:
                 self._broadcasts.put(Suspect(*identity_of(member.alive), member.held_accusers))
             return
         before = member.state
-        self._become(member, raised(member.alive, opinion.incarnation), State.SUSPECT, now_ms)
+        self._become(member, raise_incarnation(member.alive, opinion.incarnation), State.SUSPECT, now_ms)
         size = self.size
         member.suspicion = Suspicion(
             accusers,
@@ -283,7 +283,7 @@ class Members:
 
     def _conclude(self, member: Member, state: State, opinion: Dead | Left, now_ms: int) -> None:
         before = member.state
-        self._become(member, raised(member.alive, opinion.incarnation), state, now_ms)
+        self._become(member, raise_incarnation(member.alive, opinion.incarnation), state, now_ms)
         member.accusers = opinion.accusers if isinstance(opinion, Dead) else ()
         self._record(member, Transition.LEFT if state is State.LEFT else Transition.DIED, now_ms)
         self.counters.died += state is State.DEAD
@@ -446,7 +446,7 @@ class Members:
             self.refusals[RejectReason.TOO_MANY_MEMBERS] += 1
             return
         self._members[member.alive.node] = member
-        self.population.moved(member, None, "")
+        self.population.reindex(member, None, "")
         self._index_dead(member)
         self._weighed = False
         self._hash(member)
@@ -472,7 +472,7 @@ class Members:
         member.accusers = ()
         member.taught = True
         self._suspects.pop(alive.node, None)
-        self.population.moved(member, before, zone_before)
+        self.population.reindex(member, before, zone_before)
         self._index_dead(member)
         self._weighed = False
         self._hash(member)
@@ -493,7 +493,7 @@ class Members:
     def _record(self, member: Member, what: Transition, now_ms: int, alive: Alive | None = None) -> None:
         generation, incarnation = (alive or member.alive).identity
         episode = StateChange(now_ms, what, self.teller, member.held_accusers, generation, incarnation)
-        member.episodes = extended(member.episodes, episode)
+        member.episodes = append_episode(member.episodes, episode)
 
     def _plausible(self, member: Member, generation: int, incarnation: int) -> bool:
         floor = member.alive.incarnation if generation == member.alive.generation else 0

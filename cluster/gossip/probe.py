@@ -356,7 +356,7 @@ class Prober:
         member = self._members.get(ack.node)
         if member is not None and sender == ack.node and not stream and not probe.stalled:
             member.reach.datagram = True
-            member.reach.measured(now_ms - probe.started_ms)
+            member.reach.record(now_ms - probe.started_ms)
 
     def on_nack(self, sender: NodeId, nack: Nack) -> None:
         probe = self._probes.get(nack.sequence)

@@ -34,7 +34,7 @@ class _Flaps:
         self.deaths = 0
         self.last_ms = 0
 
-    def died(self, now_ms: int) -> None:
+    def record_death(self, now_ms: int) -> None:
         self.deaths = max(0, self.deaths - (now_ms - self.last_ms) // FLAP_FORGIVEN_MS) + 1
         self.last_ms = now_ms
 
@@ -68,9 +68,9 @@ class StabilityFilter:
         """Record that a member has entered this state."""
         published = self.published.get(node)
         if state is State.DEAD:
-            self._flaps.setdefault(node, _Flaps()).died(now_ms)
+            self._flaps.setdefault(node, _Flaps()).record_death(now_ms)
         self._held.pop(node, None)
-        if _settled(state) is published:
+        if _ignore_suspicion(state) is published:
             self._pending.pop(node, None)
             return
         if published is State.DEAD and state <= State.SUSPECT and (flaps := self._flaps.get(node)) is not None:
@@ -114,7 +114,7 @@ class StabilityFilter:
         if not views:
             return None
         for view in views:
-            self.published[view.node] = _settled(view.state)
+            self.published[view.node] = _ignore_suspicion(view.state)
         self._number += 1
         return Cut(
             self._number,
@@ -124,5 +124,5 @@ class StabilityFilter:
         )
 
 
-def _settled(state: State) -> State:
+def _ignore_suspicion(state: State) -> State:
     return State.ALIVE if state <= State.SUSPECT else state

@@ -29,13 +29,13 @@ from cluster.ids import NodeId
 
 
 def open_comparison(members: Members) -> SyncRequest:
-    return SyncRequest(members.own, members.hashes.encoded(), members.known)
+    return SyncRequest(members.own, members.hashes.encode(), members.known)
 
 
 def reply_to(members: Members, request: SyncRequest, now_ms: int) -> SyncReply:
     """Build the response to another table's bucket hashes."""
     if request.known == 0:
-        records, more = _bounded([_own_record(members), *(_record(m, now_ms) for m in members if m.taught)])
+        records, more = _truncate([_own_record(members), *(_record(m, now_ms) for m in members if m.taught)])
         return SyncReply(0, [], records, more)
     buckets = members.hashes.differing(request.hashes)
     return SyncReply(buckets, entries(members, buckets), [], False)
@@ -73,7 +73,7 @@ def compare(members: Members, reply: SyncReply, now_ms: int) -> SyncDelta:
             records.append(_record(member, now_ms))
     known.pop(own.alive.node, None)
     wanted += [node for node in known if not members.is_removed(node)]
-    return SyncDelta(_bounded(records)[0], wanted[:RECORDS_MAX])
+    return SyncDelta(_truncate(records)[0], wanted[:RECORDS_MAX])
 
 
 def answer(members: Members, wanted: Iterable[NodeId], now_ms: int) -> list[SyncRecord]:
@@ -84,10 +84,10 @@ def answer(members: Members, wanted: Iterable[NodeId], now_ms: int) -> list[Sync
             records.append(_own_record(members))
         elif (member := members.get(node)) is not None and member.taught:
             records.append(_record(member, now_ms))
-    return _bounded(records)[0]
+    return _truncate(records)[0]
 
 
-def _bounded(records: list[SyncRecord]) -> tuple[list[SyncRecord], bool]:
+def _truncate(records: list[SyncRecord]) -> tuple[list[SyncRecord], bool]:
     return records[:RECORDS_MAX], len(records) > RECORDS_MAX
 
 

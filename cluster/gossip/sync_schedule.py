@@ -106,7 +106,7 @@ class SyncSchedule:
         self._at_seed: dict[Endpoint, NodeId] = {}
         self._random = source
         self._reconnects = Reconnects(config)
-        self._reconnect_ms = now_ms + self._jittered(self._reconnects.first_ms)
+        self._reconnect_ms = now_ms + self._add_jitter(self._reconnects.first_ms)
         self._sync_ms = now_ms
         self._join_retry_ms = JOIN_RETRY_FIRST_MS
         self._doublings = 0
@@ -124,14 +124,14 @@ class SyncSchedule:
             self._join_retry_ms = JOIN_RETRY_FIRST_MS
             self._sync_ms = min(self._sync_ms, now_ms + JOIN_RETRY_FIRST_MS)
 
-    def changed(self, change: MemberChange, now_ms: int) -> None:
+    def handle_change(self, change: MemberChange, now_ms: int) -> None:
         """Sync sooner after a member joins, dies or returns, and immediately with a member that returns."""
         before, after = change.before, change.member.state
         if before is None or State.DEAD in (before, after):
             self._doublings = 0
             self._sync_ms = min(self._sync_ms, now_ms + self._sync_wait_ms())
         if after is State.DEAD:
-            self._reconnect_ms = min(self._reconnect_ms, now_ms + self._jittered(self._reconnects.first_ms))
+            self._reconnect_ms = min(self._reconnect_ms, now_ms + self._add_jitter(self._reconnects.first_ms))
         elif before is State.DEAD and self._heal_ms <= now_ms:
             self._heal_ms = now_ms + HEAL_INTERVAL_MS
             self.compare_with((change.member.address.host, change.member.address.gossip_port))
@@ -145,14 +145,14 @@ class SyncSchedule:
                 self._doublings = min(self._doublings + 1, SYNCS_AFTER_CHANGE)
                 self.compare_with(endpoint_of(self._random.choice(live)))
             else:
-                self._sync_ms = now_ms + self._jittered(self._join_retry_ms)
+                self._sync_ms = now_ms + self._add_jitter(self._join_retry_ms)
                 self._join_retry_ms = min(self._join_retry_ms * 2, self._config.reconnect_interval_ms)
                 seeds = self._absent_seeds()
                 if seeds:
                     self.compare_with(self._random.choice(seeds))
         if self._reconnect_ms <= now_ms:
             self._reconnect(now_ms)
-            self._reconnect_ms = now_ms + self._jittered(self._reconnects.wait_ms(now_ms))
+            self._reconnect_ms = now_ms + self._add_jitter(self._reconnects.wait_ms(now_ms))
 
     def _reconnect(self, now_ms: int) -> None:
         """Try to reach one missing node. A dead member is also sent a datagram, in case only streams to it are broken."""
@@ -187,7 +187,7 @@ class SyncSchedule:
 
     def _sync_wait_ms(self) -> int:
         interval_ms = self._config.sync_interval_scaled_ms(self._members.size)
-        return self._jittered(interval_ms >> (SYNCS_AFTER_CHANGE - self._doublings))
+        return self._add_jitter(interval_ms >> (SYNCS_AFTER_CHANGE - self._doublings))
 
-    def _jittered(self, interval_ms: int) -> int:
+    def _add_jitter(self, interval_ms: int) -> int:
         return max(1, int(interval_ms * self._random.uniform(0.75, 1.25)))

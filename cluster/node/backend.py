@@ -56,12 +56,12 @@ class ClientStream(NodeStream):
     def __init__(self, loop: NodeLoop, deliver: Deliver, times: LatencyHistogram) -> None:
         self._calls = InFlightCalls(times)
 
-        def answered(events: list[Reply | Delta]) -> None:
+        def record_and_deliver(events: list[Reply | Delta]) -> None:
             if type(events[-1]) is Reply:  # replies come last, and most batches have only deltas
                 self._calls.answered(events, monotonic_ms())
             deliver(events)
 
-        super().__init__(loop, answered)
+        super().__init__(loop, record_and_deliver)
 
     def submit(self, operations: list[Operation]) -> None:
         now_ms = monotonic_ms()

@@ -67,7 +67,7 @@ class CodeAnalysis:
                 _log.exception(
                     "cannot analyse code %(code)s", log_event("code_not_analysed", code=code_hash.hex())
                 )  # the error recurs for the caller that loads the bundle
-        self.loader.analysed(code_hash, analysis)
+        self.loader.store_result(code_hash, analysis)
         self._loop.on_analysed(code_hash)
 
     async def _prepare(self, code_hash: bytes, bundle: bytes) -> Loadable:

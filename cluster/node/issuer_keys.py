@@ -63,20 +63,20 @@ async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
             base = issuer.rstrip("/")
             found = await _get(base + DISCOVERY, trust)
             if found.status not in (OK, NOT_FOUND):
-                raise _failed(issuer, f"{base + DISCOVERY} returned status {found.status}")
+                raise _fetch_error(issuer, f"{base + DISCOVERY} returned status {found.status}")
             place = _place_of_keys(found.body, issuer) if found.status == OK else base + KEY_SET
             answer = await _get(place, trust)
     except TimeoutError:
-        raise _failed(issuer, f"no complete response within {TIMEOUT_S:.0f} s") from None
+        raise _fetch_error(issuer, f"no complete response within {TIMEOUT_S:.0f} s") from None
     except ssl.SSLCertVerificationError as error:
         why = f"its certificate is not trusted ({error.verify_message}); for a private CA, pass --ca FILE"
-        raise _failed(issuer, why) from None
+        raise _fetch_error(issuer, why) from None
     except (OSError, ValueError) as error:  # ValueError: an invalid certificate or host name
-        raise _failed(issuer, str(error) or type(error).__name__) from None
+        raise _fetch_error(issuer, str(error) or type(error).__name__) from None
     except h11.ProtocolError:
-        raise _failed(issuer, "the response is not valid HTTP") from None
+        raise _fetch_error(issuer, "the response is not valid HTTP") from None
     if answer.status != OK:
-        raise _failed(issuer, f"{place} returned status {answer.status}")
+        raise _fetch_error(issuer, f"{place} returned status {answer.status}")
     return read_key_set(answer.body)
 
 
@@ -85,7 +85,7 @@ def _place_of_keys(body: bytes, issuer: str) -> str:
     try:
         discovery = msgspec.json.decode(body, type=_Discovery)
     except UNDECODABLE:
-        raise _failed(issuer, f"{DISCOVERY} is not a valid discovery document") from None
+        raise _fetch_error(issuer, f"{DISCOVERY} is not a valid discovery document") from None
     if "{" in discovery.issuer:  # Entra's multi-tenant endpoints
         raise InvalidRequest(f"this URL is a multi-tenant endpoint; use {discovery.issuer!r} with the ID of your tenant")
     if discovery.issuer != issuer:
@@ -96,7 +96,7 @@ def _place_of_keys(body: bytes, issuer: str) -> str:
     return discovery.jwks_uri
 
 
-def _failed(issuer: str, why: str) -> InvalidRequest:
+def _fetch_error(issuer: str, why: str) -> InvalidRequest:
     return InvalidRequest(
         f"cannot fetch keys from {issuer}: {why}; if nodes cannot reach the issuer, pass the keys with --keys FILE"
     )

@@ -144,7 +144,9 @@ def next_configuration(
         if replica not in new:
             raise InvalidRequest(f"cannot remove replica {replica}: it is a voter; demote it to a learner first")
     highest = max(highest, *new, ReplicaId(0))
-    goal = Configuration(voters, learners, (), highest, _placed(now, new, places), now.recovered, now.lines, now.inherited)
+    goal = Configuration(
+        voters, learners, (), highest, _place_members(now, new, places), now.recovered, now.lines, now.inherited
+    )
     check(goal)
     if (voters, learners) == (now.voters, now.learners):
         raise InvalidRequest("the requested configuration is already in effect")
@@ -153,7 +155,7 @@ def next_configuration(
     return msgspec.structs.replace(goal, outgoing=now.voters)
 
 
-def _placed(now: Configuration, members: set[ReplicaId], places: ReplicaNodes) -> ReplicaNodes:
+def _place_members(now: Configuration, members: set[ReplicaId], places: ReplicaNodes) -> ReplicaNodes:
     """Return the node of each member. A replica never changes its node."""
     known: dict[ReplicaId, NodeId] = dict(now.places)
     for replica, node in places:

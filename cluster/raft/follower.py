@@ -20,7 +20,7 @@ from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, Ru
 from cluster.raft.state import State
 
 
-def accepted(state: State, index: LogIndex) -> AppendEntriesReply:
+def build_acknowledgment(state: State, index: LogIndex) -> AppendEntriesReply:
     """Build the response that acknowledges the log up to `index`.
 
     The hint carries this replica's commit index, so the leader can detect a lost commit notice.
@@ -68,7 +68,7 @@ def on_append(state: State, sender: ReplicaId, message: AppendEntries, now_ms: f
     state.commit_to(min(message.commit, last))
     if message.runs or message.commit <= commit_before:
         # A commit notice needs no response. Any other empty message is a probe, which does.
-        state.send_after_persist(sender, accepted(state, last))
+        state.send_after_persist(sender, build_acknowledgment(state, last))
 
 
 def _compare_with_snapshot(state: State, runs: list[Run]) -> None:
@@ -99,7 +99,7 @@ def on_snapshot_offer(state: State, sender: ReplicaId, message: SnapshotOffer, n
     assert meta.term <= state.term, "a snapshot's term must not exceed the leader's term"
     if meta.index > state.commit_index:
         state.commit_to(meta.index)  # the log has the snapshot's last entry, and snapshots cover only committed entries
-    state.send_after_persist(sender, accepted(state, state.commit_index))
+    state.send_after_persist(sender, build_acknowledgment(state, state.commit_index))
 
 
 def needs_snapshot(state: State, meta: SnapshotMeta) -> bool:
@@ -134,7 +134,7 @@ def on_snapshot_installed(state: State, event: SnapshotInstalled, now_ms: float)
             state.lost_leader = event.leader
             state.lost_ms = now_ms
         roles.arm_election(state, now_ms)
-    state.send_after_persist(event.leader, accepted(state, state.commit_index))
+    state.send_after_persist(event.leader, build_acknowledgment(state, state.commit_index))
 
 
 def _follow(state: State, sender: ReplicaId, now_ms: float) -> None:

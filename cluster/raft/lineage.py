@@ -64,12 +64,12 @@ class Lineage:
     @property
     def parent(self) -> Lineage:
         """The lineage of the timeline from which the current one forked."""
-        return _numbered(self.forks[:-1], self.numbers[:-1])
+        return _build_lineage(self.forks[:-1], self.numbers[:-1])
 
     def until(self, index: int) -> Lineage:
         """Return the lineage as of a log index."""
         count = bisect_right(self.forks, index)
-        return self if count == len(self.forks) else _numbered(self.forks[:count], self.numbers[:count])
+        return self if count == len(self.forks) else _build_lineage(self.forks[:count], self.numbers[:count])
 
     def includes(self, timeline: int, index: int) -> bool:
         """Whether this history passes through `timeline` and has not yet forked from it at `index`."""
@@ -78,7 +78,7 @@ class Lineage:
     def forked(self, index: LogIndex, timeline: int = 0) -> Lineage:
         """Return the lineage after another fork. A `timeline` of 0 means the next number. Raises like `check_next`."""
         self.check_next(timeline)
-        return _numbered((*self.forks, index), (*self.numbers, timeline or self.timeline + 1))
+        return _build_lineage((*self.forks, index), (*self.numbers, timeline or self.timeline + 1))
 
     def check_next(self, timeline: int) -> None:
         """Raise InvalidRequest unless the next timeline is above the current one and at most TIMELINE_MAX."""
@@ -125,7 +125,7 @@ def restored_timeline(known: int, wall_ms: int, number: int) -> int:
     return next_timeline(next_timeline(known, wall_ms) + number - 1, wall_ms)
 
 
-def _numbered(forks: tuple[LogIndex, ...], numbers: tuple[int, ...]) -> Lineage:
+def _build_lineage(forks: tuple[LogIndex, ...], numbers: tuple[int, ...]) -> Lineage:
     """Build a lineage in its canonical stored form, so that equal histories compare equal."""
     stored = [0, *numbers]
     while len(stored) > 1 and stored[-1] == stored[-2] + 1:

@@ -38,7 +38,7 @@ class Identity(Protocol):
         ...
 
 
-def decoded(message: type[RequestT], data: bytes) -> RequestT:
+def decode_message(message: type[RequestT], data: bytes) -> RequestT:
     """Decode a protobuf message. Raises InvalidRequest."""
     try:
         return message.FromString(data)
@@ -119,7 +119,7 @@ def conversation(name: str, request_type: type[Message], converse: Callable[[Cal
         except Exception as error:
             end(call, error, name)
 
-    return BidiStreamingMethod(handle, serialize, partial(decoded, request_type))
+    return BidiStreamingMethod(handle, serialize, partial(decode_message, request_type))
 
 
 async def partner_of(identity: Identity, call: Call) -> Caller:

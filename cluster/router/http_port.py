@@ -53,7 +53,7 @@ class SharedPort:
 
     async def app(self, scope: Any, receive: Any, send: Any) -> None:
         """Serve one request as an ASGI application."""
-        await (await self._loaded()).app(scope, receive, send)
+        await (await self._load_protocols()).app(scope, receive, send)
 
     def direct(self, scope: Any, body: bytes, exchange: Exchange) -> bool:
         """Try the fast path. Returns False if the ASGI application must serve the request."""
@@ -61,7 +61,7 @@ class SharedPort:
 
     async def protocol(self) -> asyncio.Protocol:
         """Create the protocol for an HTTP/1.1 connection."""
-        return (await self._loaded()).protocol()
+        return (await self._load_protocols()).protocol()
 
     @property
     def pages(self) -> Collection[WebSocketConnection]:
@@ -83,7 +83,7 @@ class SharedPort:
         nodes = [f"{scheme}://{address}" for address in dependencies.nodes]
         return policy_of(path, dependencies.page_policies, dependencies.logins, nodes)
 
-    async def _loaded(self) -> HttpProtocols:
+    async def _load_protocols(self) -> HttpProtocols:
         if self._protocols is None:
             return await asyncio.to_thread(self._load_once, self._entrance.dependencies())
         return self._protocols

@@ -21,7 +21,7 @@ from uvicorn.protocols.http.h11_impl import RequestResponseCycle
 from uvicorn.server import ServerState
 
 from cluster.errors import ClusterError, Unavailable
-from cluster.foundation.http2.dual_stack import unmapped
+from cluster.foundation.http2.dual_stack import unmap_address
 from cluster.foundation.http2.server import descriptor_reserve
 from cluster.foundation.http2.server.asgi import Exchange, FastPathApp, never
 from cluster.foundation.http2.server.protocol import peer_name
@@ -131,7 +131,7 @@ class Connection(FastPathConnection):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Admit the connection, serve it with status 503, or close it, depending on the limits."""
         super().connection_made(transport)
-        self.client = unmapped(self.client)
+        self.client = unmap_address(self.client)
         if descriptor_reserve.must_refuse(transport):
             transport.abort()
         elif len(self.connections) <= self._connections_max or self._replaces_idle():

@@ -89,7 +89,7 @@ class RoutingTable:
         else:
             self._hints[shard] = leader
 
-    def hinted(self, shard: ShardId) -> NodeId | None:
+    def hint_for(self, shard: ShardId) -> NodeId | None:
         return self._hints.get(shard)
 
     def node_for(

@@ -125,9 +125,9 @@ def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: by
     for interrupted in replica.applier.interrupted:
         parking.park(replica, interrupted, turn)
     if proposed is not None:
-        replica.proposer.applied(proposed, turn)
+        replica.proposer.finish_proposal(proposed, turn)
     for live in changed:
-        replica.fanout.changed(live)
+        replica.fanout.note_change(live)
         replica.leader_tasks.applied(live, turn)
         if replica.on_metadata is not None and live.id.key == SYSTEM_KEY:
             replica.on_metadata(live, turn)

@@ -76,7 +76,7 @@ class ArchiveProgress(Struct, frozen=True, array_like=True, order=True):
         return (self.archive, self.refills) != (other.archive, other.refills) or self > other
 
 
-def marked(marks: Marks, at_ms: int, index: LogIndex, keep_ms: float) -> Marks:
+def add_mark(marks: Marks, at_ms: int, index: LogIndex, keep_ms: float) -> Marks:
     """Add a mark, and drop marks that are irrelevant to the last `keep_ms` or too close to another mark."""
     marks = tuple([mark for mark in marks if mark[0] <= at_ms])  # later marks came from clocks that were ahead
     if len(marks) > 1 and marks[-1][0] - marks[-2][0] < keep_ms / MARKS:

@@ -21,7 +21,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shard.model.entries import ENTRY_BYTES_MAX, SPLIT_MARK, decode_entry
 from cluster.shard.model.metadata_cache import space_deleted
-from cluster.shard.model.purge_summary import PurgeBounds, merged
+from cluster.shard.model.purge_summary import PurgeBounds, merge_floors
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.persistence import slicing
 from cluster.shard.persistence.purged_history import drop_purged
@@ -153,10 +153,10 @@ class Proposer:
             return False
         floors: dict[str, PurgeBounds] = {}
         for (space, _), record in records.items():
-            floors = merged(
+            floors = merge_floors(
                 floors, {space: purges.floor_of(record, cache.lineage, deleted=space in replica.services.metadata.deleted)}
             )
-        replica.proposer.batcher.proposed_floors = merged(replica.proposer.batcher.proposed_floors, floors)
+        replica.proposer.batcher.proposed_floors = merge_floors(replica.proposer.batcher.proposed_floors, floors)
         self._advance_time()
         return replica.proposer.propose_now(list(map(purges.command, records)), self._clock(), self._turn) is not None
 

@@ -80,7 +80,7 @@ class ReadServer:
             self._replica.fanout.close(stream, operation.id)
             waiting = self.reader.waiting_watches.cancel(stream, operation.id)
             if waiting is not None:
-                self._cancelled(stream, waiting)
+                self._clean_up_cancelled(stream, waiting)
         elif operation.kind not in READ_KINDS or operation.consistency not in CONSISTENCIES:
             error = InvalidRequest(f"unsupported operation: kind {operation.kind} with consistency {operation.consistency}")
             refuse(stream, operation, error, turn)
@@ -315,7 +315,7 @@ class ReadServer:
             ahead = self.waiting.deferred_of(name)
             wait_ms = ahead * self._replica.services.scheduler.expected_read_ms(name, VIEWS)
             if wait_ms > RETRY_MS_MAX or ahead >= READS_WAITING_MAX // 2 or len(self.waiting) >= READS_WAITING_MAX:
-                self._cancelled(stream, operation)
+                self._clean_up_cancelled(stream, operation)
                 error = Overloaded("too many reads of this document are queued", retry_after_ms=1_000, bound="read_wait_ms_max")
                 refuse(stream, operation, error, turn)
             else:
@@ -394,16 +394,16 @@ class ReadServer:
         if self._replica.cache.totals is not None:
             self._replica.cache.totals.close_stream(stream)
         for operation in self.reader.waiting_watches.cancel_stream(stream):
-            self._cancelled(stream, operation)
+            self._clean_up_cancelled(stream, operation)
 
     def node_silent(self, node: NodeId, turn: ReadyBuilder) -> None:
         """Reject the pending watches of an unresponsive gateway, which would otherwise become viewers after it is gone."""
         self._replica.fanout.node_silent(node, turn)
         for stream, operation in self.reader.waiting_watches.cancel_watches_of(node):
-            self._cancelled(stream, operation)
+            self._clean_up_cancelled(stream, operation)
             refuse(stream, operation, silent_gateway(), turn)
 
-    def _cancelled(self, stream: StreamKey, watch: Operation) -> None:
+    def _clean_up_cancelled(self, stream: StreamKey, watch: Operation) -> None:
         """Clean up after a watch that ended before it opened. Its document may already have been notified of the connection."""
         if watch.kind == Kind.WATCH and (connections := self._replica.leader_tasks.find(Connections)) is not None:
             connections.cancel(stream, watch)

@@ -29,7 +29,7 @@ def silent_gateway() -> Unavailable:
     return Unavailable("the gateway's node is not responding to heartbeats", retry_after_ms=20)
 
 
-def compared() -> Unavailable:
+def held_error() -> Unavailable:
     """Return the error for a document that is held, either because its replicas have diverged or because it is parked."""
     return Unavailable(
         "the document is parked, or is being compared between its replicas",

@@ -71,7 +71,7 @@ class PageServer(uvicorn.Server):
             await events.aclose()
 
 
-async def refused(request: Request, error: Exception) -> Response:
+async def handle_http_error(request: Request, error: Exception) -> Response:
     """Return the JSON error response for an unknown path or method."""
     assert isinstance(error, HTTPException)
     reason = {404: "NOT_FOUND", 405: "METHOD_NOT_ALLOWED"}.get(error.status_code, "INVALID_REQUEST")
@@ -79,7 +79,7 @@ async def refused(request: Request, error: Exception) -> Response:
     return JSONResponse({"error": body}, status_code=error.status_code, headers=error.headers)
 
 
-async def broken(request: Request, error: Exception) -> Response:
+async def handle_internal_error(request: Request, error: Exception) -> Response:
     """Return the JSON error response for an unexpected exception, which the server also logs."""
     body = {"reason": "INTERNAL", "message": f"{type(error).__name__}: {error}", "details": {}}
     return JSONResponse({"error": body}, status_code=500)

@@ -18,7 +18,7 @@ from typing import Final
 
 import zstandard
 
-from cluster.tools.projects.javascript_module import EXPORTED, joined, parts_of
+from cluster.tools.projects.javascript_module import EXPORTED, join_parts, parts_of
 
 HERE: Final = Path(__file__).parent
 PROGRAMS: Final = HERE / "node_modules" / ".bin"
@@ -48,7 +48,7 @@ def _built(folder: Path) -> bytes:
         check=True,
     )
     merge, optimise = (str(PROGRAMS / name) for name in ("wasm-merge", "wasm-opt"))
-    return joined(parts_of(component.read_bytes()), folder, merge, optimise, (*EXPORTED, ENDS_ANSWER))
+    return join_parts(parts_of(component.read_bytes()), folder, merge, optimise, (*EXPORTED, ENDS_ANSWER))
 
 
 if __name__ == "__main__":

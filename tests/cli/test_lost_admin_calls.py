@@ -32,5 +32,5 @@ async def test_a_refused_connection_is_not_an_unknown_outcome():
     with socket.socket() as unlistening:
         unlistening.bind(("127.0.0.1", 0))
         with pytest.raises(Unavailable) as failed:
-            await ask_one(PLACE.way.at(f"127.0.0.1:{unlistening.getsockname()[1]}"), "GetStatus", timeout_s=60)
+            await ask_one(PLACE.access.at(f"127.0.0.1:{unlistening.getsockname()[1]}"), "GetStatus", timeout_s=60)
     assert failed.value.applied is Applied.NO

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from cluster.tools.local.local_cluster import LocalCluster
-from cluster.tools.local.ports import preferred
+from cluster.tools.local.ports import reserve_preferred
 
 NEAR = 7400
 
@@ -17,15 +17,15 @@ def test_of_two_clusters_that_start_together_one_gets_the_preferred_ports(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    with preferred(NEAR) as first, preferred(NEAR) as second, preferred(NEAR + 100) as elsewhere:
+    with reserve_preferred(NEAR) as first, reserve_preferred(NEAR) as second, reserve_preferred(NEAR + 100) as elsewhere:
         assert (first, second, elsewhere) == (NEAR, 0, NEAR + 100)
-    with preferred(NEAR) as later:
+    with reserve_preferred(NEAR) as later:
         assert later == NEAR
 
 
 def test_the_preferred_ports_need_no_folder_for_temporary_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
-    with preferred(NEAR) as near:
+    with reserve_preferred(NEAR) as near:
         assert near == NEAR
 
 
@@ -34,7 +34,7 @@ def test_a_machine_without_a_temporary_folder_has_the_preferred_ports(monkeypatc
         raise FileNotFoundError("No usable temporary directory found")
 
     monkeypatch.setattr(tempfile, "gettempdir", none)
-    with preferred(NEAR) as near:
+    with reserve_preferred(NEAR) as near:
         assert near == NEAR
 
 

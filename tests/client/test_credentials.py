@@ -213,7 +213,7 @@ async def test_a_client_whose_tokens_expire_loses_and_repeats_nothing() -> None:
                 pending += [client.send_nowait("text", "a", "echo", b"%d" % (round_ * 50 + n)) for n in range(50)]
                 await eventually(lambda count=round_ * 50: gateway.backend.documents["text", "a"].count > count)
                 (proof,) = gateway.identity.streams
-                proof._expired()
+                proof._expire()
             answers = [await each for each in pending]
             assert [answer.position.index for answer in answers] == list(range(2, 302))
             async with asyncio.timeout(10):

@@ -9,7 +9,7 @@ from contextlib import aclosing, asynccontextmanager
 import pytest
 
 from cluster.cli.output import failure_of
-from cluster.cli.space.deploy import LOST_MAX, deployed
+from cluster.cli.space.deploy import LOST_MAX, deploy_with_retries
 from cluster.client import Client, connect
 from cluster.client.client import ADMIN_SERVICE
 from cluster.client.connection import heartbeat
@@ -88,7 +88,10 @@ async def test_an_unimplemented_method_on_a_node_is_a_definite_rejection() -> No
 async def test_commands_that_retry_remember_a_lost_attempt() -> None:
     async with proxied() as (backend, proxy, client):
         backend.admin_answers["DeploySpace"] = backend.admin_answers["ImportDocuments"] = PermissionDenied()
-        for command in (deployed(client, space="text", bundle=b"x"), insist(client.admin, "ImportDocuments", space="text")):
+        for command in (
+            deploy_with_retries(client, space="text", bundle=b"x"),
+            insist(client.admin, "ImportDocuments", space="text"),
+        ):
             proxy.replacements.append(page(504))
             with pytest.raises(PermissionDenied) as raised:
                 await command
@@ -99,7 +102,7 @@ async def test_a_deployment_whose_outcome_stays_unknown_gives_up() -> None:
     async with proxied() as (backend, _, client):
         backend.admin_answers["DeploySpace"] = Unavailable(applied=Applied.UNKNOWN)
         with pytest.raises(Unavailable):
-            await deployed(client, space="text", bundle=b"x")
+            await deploy_with_retries(client, space="text", bundle=b"x")
         assert [method for method, _ in backend.admin_calls].count("DeploySpace") == LOST_MAX
 
 

@@ -60,7 +60,7 @@ class MeteredNode(SimulatedNode):
 
     def _finish_analysis(self, core, code_hash, bundle):
         if self.up and core is self.core:
-            self.loader.analysed(code_hash, _analysed(bundle))
+            self.loader.store_result(code_hash, _analysed(bundle))
             core.code.on_analysed(code_hash, self.world.now_ms)
 
 

@@ -10,7 +10,7 @@ import pytest
 
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
-from cluster.cli.space.deploy import deployed
+from cluster.cli.space.deploy import deploy_with_retries
 from cluster.client import connect
 from cluster.documents.deploy.bundle import FORMAT, code_hash, decode
 from cluster.documents.deploy.loader import BundleLoader
@@ -42,7 +42,7 @@ async def test_a_document_in_c_is_deployed_and_used(tmp_path: Path) -> None:
         a_cluster(tmp_path, placement="off") as (node, _),
         connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme", call_timeout_ms=60_000) as client,
     ):
-        answer = await deployed(client, space="auction", files=files)
+        answer = await deploy_with_retries(client, space="auction", files=files)
         assert answer.changed
         stored = await client.admin("GetBundle", code_hash=answer.space.code_hash)
         assert len(stored.bundle) == answer.space.bundle_bytes > 2 * PART_BYTES_MAX
@@ -51,7 +51,7 @@ async def test_a_document_in_c_is_deployed_and_used(tmp_path: Path) -> None:
         assert (await client.read("auction", "vase")).value["highest"] == 500
         broken = [files[0], {"path": "auction.wasm", "content": b"\0asm\x01\0\0\0"}]
         with pytest.raises(InvalidBundle, match="module: the module must export memory"):
-            await deployed(client, space="broken", files=broken)
+            await deploy_with_retries(client, space="broken", files=broken)
 
 
 def files_of(text: str) -> list[dict[str, object]]:
@@ -70,13 +70,13 @@ async def test_programs_in_javascript_need_no_compiling_of_their_own(tmp_path: P
         connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme", call_timeout_ms=60_000) as client,
     ):
         for space, text in (("first", PROGRAM), ("second", f"{PROGRAM}  // another one")):
-            assert (await deployed(client, space=space, files=files_of(text))).changed
+            assert (await deploy_with_retries(client, space=space, files=files_of(text))).changed
             await client.create(space, "one", {})
             await client.send(space, "one", "open", {"cents": 500})
             assert (await client.read(space, "one")).value["sum"] == 500
         assert len(native_files(tmp_path)) == 1, "they share the interpreter"
         with pytest.raises(InvalidBundle, match="failed to start: SyntaxError"):
-            await deployed(client, space="broken", files=files_of("const"))
+            await deploy_with_retries(client, space="broken", files=files_of("const"))
 
 
 async def test_native_code_is_kept_and_damaged_files_are_not_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

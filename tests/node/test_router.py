@@ -119,7 +119,9 @@ async def test_a_router_catches_up_as_it_attaches_again(tmp_path: Path, monkeypa
             await comes(lambda: not router.core.connected)
             await operator.admin("DeploySpace", space="counter", files=COUNTER)
             missed, known = node.core.metadata.current.version, router.core.metadata
-            monkeypatch.setattr(router.core.metadata_sync, "heard", lambda *_: behind.append(missed - known.current.version))
+            monkeypatch.setattr(
+                router.core.metadata_sync, "note_peer_version", lambda *_: behind.append(missed - known.current.version)
+            )
         await comes(lambda: bool(behind))
         assert behind[0] <= 0
 

@@ -136,7 +136,7 @@ async def count_message(folder):
         async with asyncio.timeout(60):
             await node.start()
             await asyncio.sleep(1)
-            sessions = (await node.gateways.client._http._loaded()).live
+            sessions = (await node.gateways.client._http._load_protocols()).live
             bundle = from_path(ROOT / "chaos/bench/rooms/room.py").encode()
             await sessions.backend.admin(
                 "DeploySpace", to_dict(DeploySpaceRequest(space="rooms", bundle=bundle)), str(OPERATOR)

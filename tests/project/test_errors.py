@@ -61,14 +61,14 @@ def test_every_detail_that_an_error_carries_is_described_in_its_class() -> None:
     attached = attached_details()
     assert attached["SequenceGap"] == {"expected"}
     for cls in ours():
-        described = {name for names in errors_page.described(cls)[1] for name in names.split(", ")}
+        described = {name for names in errors_page.parse_docstring(cls)[1] for name in names.split(", ")}
         assert attached[cls.__name__] - {"retry_after_ms", "applied"} <= described, cls.__name__
 
 
 def test_each_detail_has_one_line_of_its_own() -> None:
     """A second one in the line would not be listed, and the rest of a broken line would end up in the error's message."""
     for cls in ours():
-        message, details = errors_page.described(cls)
+        message, details = errors_page.parse_docstring(cls)
         assert not re.search(r"\. [a-z]+ ", message), cls.__name__
         assert not any(re.search(r"\. \w+: ", text) for text in details.values()), cls.__name__
 

@@ -95,7 +95,7 @@ def test_buffered_log_lines_do_not_quote_unexpected_errors(begin):
         log.exception("it failed: %(why)s", log_event("failed", why=error))
     log.warning("it waits: %(why)s", log_event("waits", why=Unavailable("no leader")))
     logging.getLogger("another.package").warning("got a secret of Ann")
-    rows = [json.loads(line) for line in logs.remembered()]
+    rows = [json.loads(line) for line in logs.buffered_lines()]
     assert [(row["event"], row["text"]) for row in rows] == [
         ("failed", "it failed: KeyError"),
         ("waits", "it waits: no leader"),
@@ -111,5 +111,5 @@ def test_many_low_priority_lines_do_not_evict_a_warning(begin):
     log.warning("a warning", log_event("warned"))
     for number in range(2 * logs.REMEMBERED[logging.INFO]):
         log.info("%(number)d", log_event("counted", number=number))
-    kept = [json.loads(line)["event"] for line in logs.remembered()]
+    kept = [json.loads(line)["event"] for line in logs.buffered_lines()]
     assert kept == ["warned"] + ["counted"] * logs.REMEMBERED[logging.INFO]

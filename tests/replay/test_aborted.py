@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.cli.space.check import _shadowed
+from cluster.cli.space.check import _shadow_histories
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.runaways import Runaway
 from cluster.foundation.session.operations import Kind, Operation
@@ -94,7 +94,7 @@ def test_a_history_with_an_abort_verifies(tmp_path, monkeypatch, raises_epoch):
     verdict = replay(history)
     assert (verdict.commands, verdict.differences, verdict.chain) == (4, [], "verified")
     assert [each.error_id for each in verdict.failures] == [each.error_id for each in bell.node.failures]
-    (found,), _ = _shadowed([history], bell.bundle(10))
+    (found,), _ = _shadow_histories([history], bell.bundle(10))
     assert [(each.what, each.before, each.after) for each in found.differences] == [("effect", "2", "20")]
 
 

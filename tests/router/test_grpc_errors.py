@@ -18,7 +18,7 @@ from cluster.foundation.http2.messages import CallFailed
 from cluster.foundation.http2.status import StatusCode
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Failure
-from cluster.router.grpc_errors import CODES, code_of, explained, fill_error, status_of
+from cluster.router.grpc_errors import CODES, code_of, explain_failure, fill_error, status_of
 from cluster.v1 import documents_pb2 as wire
 from tests.router.echo_backend import EchoBackend
 from tests.router.serving import ADMIN, info_of, serving
@@ -167,7 +167,7 @@ def test_generic_clients_find_googles_details() -> None:
     ],
 )
 def test_calls_ended_by_the_server_carry_a_reason(failed: CallFailed, reason: str, retryable: str) -> None:
-    ((name, value),) = explained(failed)
+    ((name, value),) = explain_failure(failed)
     assert name == "grpc-status-details-bin"
     status = status_pb2.Status.FromString(value)
     info = error_details_pb2.ErrorInfo()

@@ -148,7 +148,7 @@ async def test_a_client_holds_its_slot_until_the_grace_period_expires() -> None:
             assert "opened" in await again.message(), "its own place is free for it"
             await lose(caller, again)
         (connection,) = kept(caller)
-        connection._gone()
+        connection._abandon()
         assert len(caller.backend.streams) == 1
         async with socket(caller.port, first=HELLO) as stranger:
             assert "opened" in await stranger.message()
@@ -193,7 +193,7 @@ async def test_a_page_whose_token_expires_reconnects_with_a_newer_one(monkeypatc
             await page.reply(2)
             streams = set(caller.backend.streams)
             (connection,) = kept(caller)
-            connection._proof._expired()
+            connection._proof._expire()
             assert (await page.refusal())["reason"] == "TOKEN_EXPIRED"
         async with socket(caller.port, tls=TRUSTING, first={**first, **asked(2, watch={})}) as page:
             assert (await page.reply(2))["payload"] == "ann@staff#2"
@@ -231,7 +231,7 @@ async def test_each_disconnect_restarts_the_grace_period_for_reopening_watches()
 
     connect(operation(1, sequence=1, create=wire.Create()), watch(2), watch(3))
     first = connect()
-    session.lost()  # before the page could open anything
+    session.handle_disconnect()  # before the page could open anything
     session.end_left(first)
     second = connect(watch(2))
     session.end_left(first)

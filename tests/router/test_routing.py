@@ -28,7 +28,7 @@ def test_a_hint_is_followed_until_its_node_is_lost() -> None:
     here.hint(ShardId(1), C)
     assert here.node_for(ShardId(1), None, {A, B, C}) == C
     here.forget_node(C)
-    assert here.hinted(ShardId(1)) is None
+    assert here.hint_for(ShardId(1)) is None
 
 
 def test_a_hint_that_names_this_node_is_dropped() -> None:

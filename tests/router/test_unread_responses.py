@@ -15,7 +15,7 @@ from grpc import aio
 
 from chaos.bench.strangers import stranger_at
 from cluster.foundation.http2.headers import literal
-from cluster.foundation.http2.messages import framed
+from cluster.foundation.http2.messages import frame_message
 from cluster.foundation.http2.server.response_budget import SHARED_BYTES, STALLED_LOOKS, ResponseBudget
 from cluster.v1 import documents_pb2 as wire
 from tests.router.http.secure_browser import opened_to
@@ -156,7 +156,7 @@ async def test_the_public_token_does_not_bypass_the_limit_over_grpc(method: str,
         stranger = await stranger_at(served.port)
         stranger.stop_reading()
         for _ in range(calls):
-            stranger.begin(b"POST", SERVICE + method, framed(message.SerializeToString()), headers, whole=True)
+            stranger.begin(b"POST", SERVICE + method, frame_message(message.SerializeToString()), headers, whole=True)
         await stalled(served)
         assert 0 < len(served.backend.seen) <= 5
         stranger.leave()

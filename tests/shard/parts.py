@@ -158,7 +158,7 @@ class Parts:
         """Commit one entry, write its effects and serve its viewers. Returns the replies."""
         turn = ReadyBuilder()
         for live in self.commit(commands, turn, seed=seed):
-            self.fanout.changed(live)
+            self.fanout.note_change(live)
         self.fanout.flush(turn)
         self.write(turn)
         return turn.replies.get(STREAM, [])

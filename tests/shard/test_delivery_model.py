@@ -65,7 +65,7 @@ class Leader:
                 cut = self.item[0] != self.knows.epoch
                 self.do(self.machine.begin(self.item, cut=cut, creates=self.knows.waiting[self.item]))
         elif self.leads and self.act is DeliveryAction.CONFIRM:
-            self.do(self.machine.confirmed())
+            self.do(self.machine.on_confirmation())
         elif self.leads and self.act is DeliveryAction.CONCLUDE:
             self.world.conclude(self.item, self.machine.ending)
 
@@ -82,7 +82,7 @@ class Leader:
             if self.act is DeliveryAction.ASK:
                 self.do(self.machine.on_dedup_state(answer))
             elif self.act is DeliveryAction.GLANCE:
-                self.do(self.machine.glanced(answer))
+                self.do(self.machine.on_glance(answer))
         elif self.act in (DeliveryAction.CREATE, DeliveryAction.DELIVER):
             self.do(self.machine.answered(answer))
 
@@ -307,13 +307,13 @@ def fence_used_at_once(patch: pytest.MonkeyPatch) -> None:
 
     def used(machine: DeliveryStateMachine, memory: DedupState) -> DeliveryAction:
         act = told(machine, memory)
-        return machine.confirmed() if act is DeliveryAction.CONFIRM else act
+        return machine.on_confirmation() if act is DeliveryAction.CONFIRM else act
 
     patch.setattr(DeliveryStateMachine, "on_dedup_state", used)
 
 
 def glance_believed(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(DeliveryStateMachine, "glanced", DeliveryStateMachine.on_dedup_state)
+    patch.setattr(DeliveryStateMachine, "on_glance", DeliveryStateMachine.on_dedup_state)
 
 
 def sent_again_after_a_cut(patch: pytest.MonkeyPatch) -> None:

@@ -20,7 +20,7 @@ from chaos.checkers.disasters.corruption import check_corruption
 from chaos.checkers.disasters.targets import Contents, RestoreTrial
 from chaos.checkers.violation import Violation
 from cluster.errors import ArchiveDamaged
-from cluster.node.archive.retention import judged
+from cluster.node.archive.retention import judge_objects
 from cluster.node.core.archiving.identity.known_timelines import KnownHistory
 from cluster.node.core.node_core import NodeCore
 from cluster.node.restore.catalog.catalog import Archive
@@ -125,7 +125,7 @@ def check_retention(world: DisasterWorld, leader: NodeCore) -> None:
         return
     known = known_history(world, leader)
     with suppress(ArchiveDamaged):
-        for name, is_outdated in judged(store, cluster, RETAINED_DAYS, world.true_wall_ms, known):
+        for name, is_outdated in judge_objects(store, cluster, RETAINED_DAYS, world.true_wall_ms, known):
             if is_outdated and name.startswith(LOGS):  # a gap in today's sequence numbers would count as damage
                 bucket.objects[f"{cluster}/{name}"] = encode_log(cluster, 1, [])
             elif is_outdated:

@@ -24,7 +24,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.node.archive.object_store import ObjectStore
-from cluster.node.archive.retention import judged
+from cluster.node.archive.retention import judge_objects
 from cluster.node.core.archiving.audit import LOGS_MAX
 from cluster.node.divergence_hook import LeakingLoader
 from cluster.node.restore.catalog.catalog import read_catalog
@@ -820,7 +820,7 @@ def run_retention_days_later(stage: EpisodeContext, confirmed: Mapping[ShardId, 
     cores = [node.core for node in world.machines.existing if node.up]
     known = known_history(world, max(cores, key=lambda core: (core.metadata.current.version, len(core.connected))))
     known = known._replace(timelines=confirmed or known.timelines)
-    for name, is_outdated in judged(store, world.machines.cluster.hex(), -3, world.true_wall_ms, known):
+    for name, is_outdated in judge_objects(store, world.machines.cluster.hex(), -3, world.true_wall_ms, known):
         if is_outdated and name.startswith(LOGS):
             cluster = world.machines.cluster.hex()
             world.stores.bucket.objects[f"{cluster}/{name}"] = encode_log(cluster, 1, [])

@@ -16,7 +16,7 @@ from rich.text import Text
 
 from cluster.cli.archive_options import ArchiveLocation, KeyFile, MachineCredentials
 from cluster.cli.backup.plan import cut_fields, say_cut, say_shards, say_unarchived, say_unreadable_logs, shard_rows, warn
-from cluster.cli.backup.restore_target import check_empty, claimed
+from cluster.cli.backup.restore_target import check_empty, claim_directory
 from cluster.cli.cluster_calls import Cluster
 from cluster.cli.output import changing, command, err, if_json, out, progress, say, styled, table, wants_json
 from cluster.errors import ArchiveDamaged, InvalidRequest
@@ -51,7 +51,7 @@ def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = Fa
     """
     place = ArchiveLocation(store, machine, key_file)
     with progress("reading", None) as advance:
-        rows = [_row(cluster, *_planned(place.archive(cluster, advance))) for cluster in place.clusters]
+        rows = [_row(cluster, *_plan_restore(place.archive(cluster, advance))) for cluster in place.clusters]
     if_json({"clusters": rows})
     if not rows:
         say(f"no cluster has an archive in {store}")
@@ -79,7 +79,7 @@ def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machin
     from cluster.node.restore.verify import verify_with_plan
 
     place = ArchiveLocation(store, machine, key_file)
-    cluster = place.chosen(cluster)
+    cluster = place.choose_cluster(cluster)
     with progress("reading", None) as advance:
         catalog, plan = verify_with_plan(place.archive(cluster, advance))
     row = _row(cluster, catalog, plan) | {"files": catalog.files, "file_bytes": catalog.file_bytes}
@@ -160,7 +160,7 @@ def restore(
     at_ms = moment_ms(at) if at else math.inf
     check_empty(directory)
     place = ArchiveLocation(store, machine, key_file)
-    cluster = place.chosen(cluster)
+    cluster = place.choose_cluster(cluster)
     with progress("reading", None) as advance:
         try:
             archive = place.archive(cluster, advance)
@@ -192,10 +192,10 @@ def restore(
     say_unreadable_logs(row["problems"], warn)
     say_unarchived(plan.catalog.files_unarchived, warn)
     say_cut(row, show=warn)
-    number = place.numbered(cluster)
+    number = place.record_restore(cluster)
     os.umask(ONLY_OWNER)  # RocksDB creates its files with the umask
     written = write_directory(directory, NodeId(node_id), place.archive(cluster), plan, number)
-    with claimed(directory), progress("restoring", len(plan.objects)) as advance, closing(written):
+    with claim_directory(directory), progress("restoring", len(plan.objects)) as advance, closing(written):
         for _ in written:
             advance()
     start = f"moot node start --node-id {node_id} --data-dir {shlex.quote(str(directory))} --host ADDRESS"
@@ -232,7 +232,7 @@ def release(
     say(f"asks and alarms are resumed; overdue alarms fire first, at {per_second} per second")
 
 
-def _planned(archive: Archive) -> tuple[Catalog, Plan | None]:
+def _plan_restore(archive: Archive) -> tuple[Catalog, Plan | None]:
     """Return the latest catalog and its restore plan. If there is no plan, the catalog's problems explain why."""
     from cluster.node.restore.restore import draft_restore, refuse_losses
 

@@ -16,13 +16,13 @@ def check_empty(directory: Path) -> None:
     from cluster.node.membership.data_directory import RESTORING_FILE
 
     if (directory / RESTORING_FILE).exists():
-        raise _occupied(f"{directory} holds an unfinished restore, which is still running or was killed")
+        raise _not_empty_error(f"{directory} holds an unfinished restore, which is still running or was killed")
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
-        raise _occupied(f"{directory} is not empty")
+        raise _not_empty_error(f"{directory} is not empty")
 
 
 @contextmanager
-def claimed(directory: Path) -> Iterator[None]:
+def claim_directory(directory: Path) -> Iterator[None]:
     """Lock an empty directory against other restores, and delete the node's files if the block fails. Raises Refused."""
     from cluster.node.membership.data_directory import delete_own_entries
 
@@ -34,7 +34,7 @@ def claimed(directory: Path) -> Iterator[None]:
             stack.callback(os.close, descriptor)
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise _occupied(f"another restore is writing to {directory}") from None
+            raise _not_empty_error(f"another restore is writing to {directory}") from None
         check_empty(directory)  # it may have been filled during planning
         try:
             yield
@@ -45,5 +45,5 @@ def claimed(directory: Path) -> Iterator[None]:
             raise
 
 
-def _occupied(why: str) -> Refused:
+def _not_empty_error(why: str) -> Refused:
     return Refused(why, next_step="choose a new directory: a restore never overwrites existing data", reason="NOT_EMPTY")

@@ -72,7 +72,7 @@ def send(
     wanted = positive_numbers("--levels", levels)
     from chaos.bench.send import bench_send
 
-    found = measured(
+    found = run_benchmark(
         bench_send,
         folder,
         nodes=nodes,
@@ -96,7 +96,7 @@ def positive_numbers(option: str, text: str) -> tuple[int, ...]:
     return wanted
 
 
-def measured(
+def run_benchmark(
     bench: Callable[Concatenate[Path, Callable[[str], None], P], Coroutine[Any, Any, T]],
     folder: Path | None,
     *arguments: P.args,
@@ -204,7 +204,7 @@ def flood(
     """
     from chaos.bench.flood import bench_flood
 
-    found = measured(bench_flood, folder, others=others, seconds=seconds, repeat=repeat, limit=limit)
+    found = run_benchmark(bench_flood, folder, others=others, seconds=seconds, repeat=repeat, limit=limit)
     kept = found["kept_percent"]
     shown = table("other principals", ">acked/s", ">retained", ">flood rate")
     shown.add("alone", f"{found['others_per_s']['alone']:,}", "", "")
@@ -263,7 +263,7 @@ def runaways(
         _tell(f"omitted, because the nodes are not secure: {', '.join(omitted)}")
     if not (chosen := [cell for cell in chosen if not cell.trigger.secure]):
         raise WrongUsage("none of these combinations can be measured")
-    found = measured(bench_runaways, folder, cells=chosen, seconds=seconds)
+    found = run_benchmark(bench_runaways, folder, cells=chosen, seconds=seconds)
     shown = table("trigger", "language", ">runs", ">budget ms", ">budgets spent", ">budgets waited")
     for row in found["runaways"]:
         budgets = f"{row['spent_budgets']:.1f}", f"{row['wait_budgets']:.2f}"
@@ -276,7 +276,7 @@ def runaways(
 def _unmetered_runaways(folder: Path | None, count: int) -> Exit:
     from chaos.bench.unmetered_runaways import bench_unmetered_runaways
 
-    found = measured(bench_unmetered_runaways, folder, count=count)
+    found = run_benchmark(bench_unmetered_runaways, folder, count=count)
     shown = table("runaway", "in", "ended", ">the neighbour waited")
     for row in found["runaways"]:
         shown.add(row["name"], row["place"], row["ended"], f"{row['wait_ms']:,} ms")
@@ -304,7 +304,7 @@ def strangers(
     """
     from chaos.bench.strangers import GROWTH_MIB_MAX, bench_strangers
 
-    found = measured(bench_strangers, folder, connections=connections, seconds=seconds)
+    found = run_benchmark(bench_strangers, folder, connections=connections, seconds=seconds)
     kinds = found["kinds"]
     shown = table("left unfinished", ">begun", ">node grew by MiB", ">visits", ">longest ms", ">unanswered", "first unanswered")
     for name, row in kinds.items():
@@ -347,7 +347,7 @@ def watch(
 
     if away and nodes == 1:
         raise WrongUsage("--away requires a second node: add --nodes 3")
-    found = measured(
+    found = run_benchmark(
         bench_watch,
         folder,
         viewers=viewers,
@@ -392,7 +392,7 @@ def recover(
     """
     from chaos.bench.recover import bench_recover
 
-    found = measured(bench_recover, folder, messages=messages, single_messages=min(single_messages, messages), nodes=nodes)
+    found = run_benchmark(bench_recover, folder, messages=messages, single_messages=min(single_messages, messages), nodes=nodes)
     for noun, result in (("batched message", found), ("single message", found["single"])):
         sent = f"{counted(result['messages'], noun)} to one document, sent at {result['sent_per_s']:,}/s"
         say(f"{sent}; {counted(nodes, 'node')} killed simultaneously")
@@ -426,7 +426,7 @@ def failover(
     if against not in ("", "etcd") or not set(wanted) <= set(KINDS):
         why = f"--against must be etcd, and --kinds must be among {', '.join(KINDS)}"
         raise WrongUsage(why)
-    found = measured(bench_failover, folder, kills=kills, kinds=wanted, etcd=against == "etcd", seed=seed)
+    found = run_benchmark(bench_failover, folder, kills=kills, kinds=wanted, etcd=against == "etcd", seed=seed)
     shown = table("the leader", "of", ">median ms", ">longest ms", ">shortest ms")
     for kind, systems in found["kinds"].items():
         for name in [name for name in ("moot", "etcd") if name in systems]:
@@ -455,7 +455,7 @@ def gossip(
 
     if against not in ("", "serf"):
         raise WrongUsage(f"--against must be serf, not {against!r}")
-    found = measured(bench_gossip, folder, rounds=rounds, serf=against == "serf", seed=seed)
+    found = run_benchmark(bench_gossip, folder, rounds=rounds, serf=against == "serf", seed=seed)
     shown = table("detected by both peers", ">median ms", ">longest ms", ">shortest ms")
     for name in [name for name in ("moot", "serf") if name in found]:
         shown.add(name, *(f"{found[name][which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
@@ -482,7 +482,7 @@ def idle(
     """
     from chaos.bench.idle import bench_idle
 
-    found = measured(bench_idle, folder, groups=groups, nodes=nodes, seconds=seconds, wakes=wakes)
+    found = run_benchmark(bench_idle, folder, groups=groups, nodes=nodes, seconds=seconds, wakes=wakes)
     shown = table("node", ">replicas", ">CPU % of a core", ">with few groups", ">bytes/group", ">memory MiB")
     for name, percent in found["cpu_percent"].items():
         few, memory = found["cpu_percent_baseline"][name], found["rss_bytes"][name] / (1 << 20)
@@ -513,7 +513,7 @@ def aggregate(
     """
     from chaos.bench.aggregate import bench_aggregate
 
-    found = measured(bench_aggregate, folder, documents=documents, shards=shards, seconds=seconds)
+    found = run_benchmark(bench_aggregate, folder, documents=documents, shards=shards, seconds=seconds)
     shown = table("an aggregate", ">ms")
     for name, what in (
         ("first_ms", "the first time: all documents are counted"),
@@ -547,7 +547,7 @@ def query(
     """
     from chaos.bench.query import bench_query
 
-    found = measured(
+    found = run_benchmark(
         bench_query, folder, pages=pages, watches=watches, nodes=nodes, pause_s=pause, seconds=seconds, repeat=repeat
     )
     shown = table(f"{pages:,} pages watch", ">median ms", ">99 % ms", ">CPU ms of all nodes for a change")
@@ -596,7 +596,7 @@ def grow(
         why = f"--active {active} exceeds --documents {documents}"
         raise WrongUsage(why, state="nothing was started")
     with progress("documents", documents) as created:
-        found = measured(
+        found = run_benchmark(
             bench_grow,
             folder,
             documents=documents,
@@ -660,7 +660,7 @@ def links(
     """
     from chaos.bench.links import bench_links
 
-    found = measured(bench_links, folder, chain=chain, seconds=seconds)
+    found = run_benchmark(bench_links, folder, chain=chain, seconds=seconds)
     shown = table("documents", ">writes", ">p50 ms", ">p99 ms", ">CPU us/update")
     for name, where in (("one_node", "at one node"), ("two_nodes", "at two nodes in turn")):
         row = found[name]
@@ -690,7 +690,7 @@ def services(
     from chaos.bench.services import FORMS, bench_services
 
     wanted = positive_numbers("--levels", levels)
-    found = measured(bench_services, folder, levels=wanted, seconds=seconds, repeat=repeat)
+    found = run_benchmark(bench_services, folder, levels=wanted, seconds=seconds, repeat=repeat)
     shown = table("the services", ">in flight", ">requests/s", ">p50 ms", ">p99 ms", ">CPU us/request", ">lines of code")
     for level in found["levels"]:
         for name, text in FORMS.items():
@@ -738,7 +738,7 @@ def crowd(
     from chaos.bench.crowd import WAYS, bench_crowd
 
     users, rounds = users or 2_000, max(2, rounds or 5)
-    found = measured(bench_crowd, folder, users=users, rounds=rounds)
+    found = run_benchmark(bench_crowd, folder, users=users, rounds=rounds)
     lost = sum(found[way]["unanswered"] for way in WAYS)
     columns = (">sockets", ">ready s", ">kB", ">CPU ms", ">of nodes", ">CPU µs/message", ">of nodes", ">longest s", ">lost")
     shown = table(f"{users:,} users", *columns)
@@ -763,7 +763,7 @@ def crowd(
 def _overload(users: int, rounds: int, folder: Path | None) -> Exit:
     from chaos.bench.overload import bench_overload
 
-    found = measured(bench_overload, folder, at_once=users, rounds=rounds)
+    found = run_benchmark(bench_overload, folder, at_once=users, rounds=rounds)
     lost = sum(each["at_once_lost"] + each["crowd"]["outcome_unknown"] + each["crowd"]["other_errors"] for each in found)
     columns = (
         f">{users:,} at once",
@@ -816,7 +816,7 @@ def tally(
     """
     from chaos.bench.tally import bench_tally
 
-    found = measured(bench_tally, folder, rate=rate, seconds=seconds, clients=clients, kill_gateway=kill_gateway)
+    found = run_benchmark(bench_tally, folder, rate=rate, seconds=seconds, clients=clients, kill_gateway=kill_gateway)
     say(f"{found['added']:>12,} were added by {counted(clients, 'client')}, and the tally has exactly that")
     say(f"{found['added_per_s']:>12,} additions a second, in {counted(found['commands_per_s'], 'message')}")
     say(f"{found['cpu_us_per_add']:>12.2f} µs of CPU of the nodes for an addition")
@@ -841,7 +841,7 @@ def http(
     wanted = positive_numbers("--levels", levels)
     from chaos.bench.http import WAYS, bench_http
 
-    found = measured(bench_http, folder, levels=wanted, seconds=seconds, repeat=repeat)
+    found = run_benchmark(bench_http, folder, levels=wanted, seconds=seconds, repeat=repeat)
     shown = table(">in flight", "by", ">answered/s", ">CPU us of the node", ">x gRPC")
     for level in found["levels"]:
         for way, name in WAYS.items():

@@ -7,7 +7,7 @@ from typing import Annotated, Final
 
 import typer
 
-from cluster.cli.bench.commands import InFolder, Seconds, measured
+from cluster.cli.bench.commands import InFolder, Seconds, run_benchmark
 from cluster.cli.output import command, out, say, table
 from cluster.foundation.command_errors import WrongUsage
 
@@ -48,7 +48,7 @@ def editors(
     if not set(names) <= set(SYSTEMS):
         raise WrongUsage(f"--systems must be among {', '.join(SYSTEMS)}", state="nothing was started")
     installed = (programs or default_folder()).absolute()
-    found = measured(bench_editors, folder, programs=installed, systems=names, workload=workload, rounds=rounds)
+    found = run_benchmark(bench_editors, folder, programs=installed, systems=names, workload=workload, rounds=rounds)
     shown = table(*HEADS)
     for row in cells(found):
         shown.add(*row)

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.bench.commands import InFolder, Nodes, measured
+from cluster.cli.bench.commands import InFolder, Nodes, run_benchmark
 from cluster.cli.output import command, out, say, table
 from cluster.foundation.command_errors import Exit
 
@@ -28,7 +28,7 @@ def failures(
     """
     from chaos.bench.failures import WARM_UP_ROUNDS, bench_failures
 
-    found = measured(bench_failures, folder, failures=count, nodes=nodes)
+    found = run_benchmark(bench_failures, folder, failures=count, nodes=nodes)
     shown = table("server", ">MiB after warm-up", ">MiB at the end", ">full collections")
     for row in found["servers"]:
         shown.add(row["server"], *map(str, (row["mib"][WARM_UP_ROUNDS - 1], row["mib"][-1], row["full_collections"])))

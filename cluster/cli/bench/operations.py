@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.bench.commands import InFolder, measured
+from cluster.cli.bench.commands import InFolder, run_benchmark
 from cluster.cli.output import command, out, say, table
 from cluster.foundation.humanize import counted
 
@@ -27,7 +27,7 @@ def operations(
     """
     from chaos.bench.pauses.operations import bench_operations
 
-    found = measured(bench_operations, folder, documents=documents)
+    found = run_benchmark(bench_operations, folder, documents=documents)
     shown = table("step", ">seconds", ">longest turn, CPU ms")
     for step in found["steps"]:
         shown.add(step["step"], f"{step['seconds']:,.1f}", f"{step['longest_turn_ms']:,.1f}")

@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.bench.commands import InFolder, Seconds, measured, positive_numbers
+from cluster.cli.bench.commands import InFolder, Seconds, positive_numbers, run_benchmark
 from cluster.cli.output import command, out, say, table
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import counted
@@ -49,7 +49,7 @@ def pauses(
         if name not in SIZES:
             raise WrongUsage(f"--workloads: {name!r} is not one of {', '.join(SIZES)}", state="nothing was started")
         runs += [(name, size) for size in (positive_numbers("--sizes", sizes) if sizes else SIZES[name])]
-    _show(measured(bench_pauses, folder, runs=runs, plan=Plan(nodes, rate, seconds)))
+    _show(run_benchmark(bench_pauses, folder, runs=runs, plan=Plan(nodes, rate, seconds)))
 
 
 def _show(found: dict[str, Any]) -> None:

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.bench.commands import InFolder, measured
+from cluster.cli.bench.commands import InFolder, run_benchmark
 from cluster.cli.output import AsJson, command, out, say, table
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted
@@ -62,7 +62,7 @@ def peers(
     except ValueError as error:
         raise WrongUsage(f"--levels: {error}", state="nothing was started") from None
     installed = (programs or default_folder()).absolute()
-    found = measured(bench_peers, folder, programs=installed, ways=wanted, levels=parsed, rounds=rounds, seconds=seconds)
+    found = run_benchmark(bench_peers, folder, programs=installed, ways=wanted, levels=parsed, rounds=rounds, seconds=seconds)
     if as_markdown:
         say(markdown(found))
     elif not as_json:

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.bench.commands import InFolder, Seconds, measured, positive_numbers
+from cluster.cli.bench.commands import InFolder, Seconds, positive_numbers, run_benchmark
 from cluster.cli.output import command, out, say, table
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import counted
@@ -73,7 +73,7 @@ def rooms(
     ladder, finer = (sorted(set(positive_numbers("--rates", rates))), ()) if rates else (RATES, FINER_RATES)
     workload = Workload(room_count, members, ladder, finer, seconds, settle, round_robin)
     installed = (programs or default_folder()).absolute()
-    _show(measured(bench_rooms, folder, programs=installed, systems=parsed, workload=workload, rounds=rounds))
+    _show(run_benchmark(bench_rooms, folder, programs=installed, systems=parsed, workload=workload, rounds=rounds))
 
 
 def _build(text: str) -> tuple[str, Path]:

@@ -6,7 +6,7 @@ from typing import Annotated, Final
 
 import typer
 
-from cluster.cli.bench.commands import InFolder, Seconds, measured, positive_numbers
+from cluster.cli.bench.commands import InFolder, Seconds, positive_numbers, run_benchmark
 from cluster.cli.output import command, out, table
 from cluster.foundation.command_errors import WrongUsage
 
@@ -69,14 +69,14 @@ def scale(
     if live is None:
         from chaos.bench.scale.counts import bench_scale
 
-        clusters = measured(bench_scale, folder, sizes=wanted, shards_per_node=shards_per_node)["clusters"]
+        clusters = run_benchmark(bench_scale, folder, sizes=wanted, shards_per_node=shards_per_node)["clusters"]
         shown = table("nodes", *[f">{size}" for size in wanted])
         for key, label in COUNTS.items():
             shown.add(label, *[_number(each[key]) for each in clusters])
     else:
         from chaos.bench.scale.live import bench_scale_live
 
-        found = measured(bench_scale_live, folder, nodes=live, shards_per_node=shards_per_node, seconds=seconds)
+        found = run_benchmark(bench_scale_live, folder, nodes=live, shards_per_node=shards_per_node, seconds=seconds)
         shown = table(f"per idle node, of {live}", ">mean", ">highest")
         for key, label in USAGE.items():
             shown.add(label, _number(found[key]["mean"]), _number(found[key]["max"]))

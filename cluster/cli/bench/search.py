@@ -6,7 +6,7 @@ from typing import Annotated, Final
 
 import typer
 
-from cluster.cli.bench.commands import InFolder, measured
+from cluster.cli.bench.commands import InFolder, run_benchmark
 from cluster.cli.output import command, out, table
 from cluster.foundation.command_errors import WrongUsage
 
@@ -39,7 +39,9 @@ def search(
 
     if nodes not in (1, 3):
         raise WrongUsage(f"--nodes must be 1 or 3, not {nodes}", state="nothing was measured")
-    for run in measured(bench_search, folder, sizes=documents or SIZES, plan=Plan(nodes, shards, searches, rounds))["runs"]:
+    for run in run_benchmark(bench_search, folder, sizes=documents or SIZES, plan=Plan(nodes, shards, searches, rounds))[
+        "runs"
+    ]:
         shown = table(f"{run['documents']:,} notes", ">Moot", ">SQLite")
         for name in filter(run["moot"].__contains__, LABELS):
             shown.add(LABELS[name], *(f"{each[name]:,.2f}" if name in each else "" for each in (run["moot"], run["sqlite"])))

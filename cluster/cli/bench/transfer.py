@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.bench.commands import InFolder, Nodes, measured
+from cluster.cli.bench.commands import InFolder, Nodes, run_benchmark
 from cluster.cli.output import command, out, say, table
 from cluster.foundation.humanize import counted
 
@@ -28,7 +28,7 @@ def transfer(
     """
     from chaos.bench.transfer import bench_transfer
 
-    found = measured(bench_transfer, folder, documents=documents, nodes=nodes)
+    found = run_benchmark(bench_transfer, folder, documents=documents, nodes=nodes)
     shown = table(">documents", "step", ">documents/s", ">CPU us/document", ">command peak MiB", ">node peak MiB")
     for row in found["steps"]:
         rates = (f"{row[name]:,}" for name in ("per_second", "cpu_us", "command_mib", "node_mib"))

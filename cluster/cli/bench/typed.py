@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.bench.commands import InFolder, Seconds, measured
+from cluster.cli.bench.commands import InFolder, Seconds, run_benchmark
 from cluster.cli.output import command, out, table
 
 
@@ -28,7 +28,7 @@ def typed(
     """
     from chaos.bench.typed import bench_typed
 
-    found = measured(bench_typed, folder, seconds=seconds, repeat=repeat, watchers=watchers)
+    found = run_benchmark(bench_typed, folder, seconds=seconds, repeat=repeat, watchers=watchers)
     rows = [(f"CPU us/write, {each['in_flight']} in flight", each, "cpu_us") for each in found["writes"]]
     rows += [(f"write {rank} ms beside the watchers", found["neighbor"], f"{rank}_ms") for rank in ("p50", "p99")]
     rows.append(("updates/s to all watchers", found["neighbor"], "updates_per_s"))

@@ -28,18 +28,18 @@ HASH_SEED: Final = "PYTHONHASHSEED"
 def run_test(place: str, seeds: range, jobs: int) -> Exit:
     """Run a test with the given seeds and print the outcomes. Raises WrongUsage if the test does not exist."""
     _fix_hashes()
-    declaration = loaded(place)
+    declaration = load_chaos_test(place)
     from chaos.sim.authored_seeds import draw_test
     from chaos.sim.batch import sweep
 
     with progress("seeds", len(seeds)) as advance:
 
-        def ended(outcome: Outcome) -> None:
+        def report_outcome(outcome: Outcome) -> None:
             if outcome.failed:
                 tell_failure(outcome, _again(place, outcome.seed))
             advance()
 
-        totals = sweep(seeds, min(jobs, len(seeds)), ended, partial(draw_test, place))
+        totals = sweep(seeds, min(jobs, len(seeds)), report_outcome, partial(draw_test, place))
     if wants_json():
         failures = [_row(place, outcome) for outcome in totals.failures]
         print_json({"test": place, "seeds": totals.seeds, "first": seeds[0], "failures": failures})
@@ -68,7 +68,7 @@ def run_again(place: str, seed: int, only: str, *, debug: bool) -> Exit:
     """Run one seed, restricted to the parts in `only`. With `debug`, open the debugger at the failing check."""
     _fix_hashes()
     only_text()
-    loaded(place)
+    load_chaos_test(place)
     from chaos.authored.report import failure_text
     from chaos.checkers.violation import Violation
     from chaos.sim import authored_parts as parts
@@ -103,7 +103,7 @@ def _fix_hashes() -> None:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 
 
-def loaded(place: str) -> Declaration:
+def load_chaos_test(place: str) -> Declaration:
     """Load the test at `FILE::CLASS`. Raises WrongUsage if it does not exist or its document cannot be deployed."""
     from chaos.authored.code import versions_of
     from chaos.authored.loading import NoSuchTest, load_test

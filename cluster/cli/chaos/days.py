@@ -68,13 +68,13 @@ def days(
         if not live:
             raise WrongUsage("--minutes requires real nodes", next_step="add --live")
         return _soak(chosen, minutes, viewers)
-    rows = _live(chosen) if live else _simulated(chosen, range(first, first + seeds), jobs)
+    rows = _live(chosen) if live else _simulate(chosen, range(first, first + seeds), jobs)
     if_json({"live": live, "stories": rows})
     _show(rows)
     return Exit.NO if any(row["failures"] for row in rows) else Exit.DONE
 
 
-def _simulated(chosen: list[Any], seeds: range, jobs: int) -> list[dict[str, Any]]:
+def _simulate(chosen: list[Any], seeds: range, jobs: int) -> list[dict[str, Any]]:
     from chaos.sim.days_batch import replay_command, run_stories
     from chaos.sim.report import failure_lines
 

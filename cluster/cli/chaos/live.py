@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from cluster.cli.chaos.authored import loaded, show_outcomes
+from cluster.cli.chaos.authored import load_chaos_test, show_outcomes
 from cluster.cli.cluster_calls import run
 from cluster.cli.output import command, named_file, note, only_text, out, print_json, progress, say, wants_json
 from cluster.cli.target_cluster import way_to
-from cluster.cli.target_options import Target, chosen
+from cluster.cli.target_options import Target, global_target
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.humanize import counted
 from cluster.tools.local.connections import NamedCluster
@@ -68,13 +68,13 @@ def live(
 
     Example: moot chaos live test_cards.py::Table; moot chaos live test_cards.py::Table --seconds 10 --seed 7 --report run.html
     """
-    declaration = loaded(test)
+    declaration = load_chaos_test(test)
     from chaos.live.authored.schedule import draw
 
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
     if schedule is not None and (seconds is not None or write is not None):
         raise WrongUsage("--schedule cannot be combined with --seconds or --write", next_step="omit --seconds and --write")
-    context = context or chosen().context
+    context = context or global_target().context
     if context and declaration.later:
         raise WrongUsage("a test that upgrades its document must start its own cluster", next_step="omit --context")
     there = way_to(Target(context=context)) if context else None

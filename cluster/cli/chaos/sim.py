@@ -141,12 +141,12 @@ def sim(
     began = time.monotonic()
     with progress("seeds", seeds) as advance:
 
-        def ended(outcome: Outcome) -> None:
+        def report_outcome(outcome: Outcome) -> None:
             if outcome.failed:
                 tell_failure(outcome, suite.replay_command(outcome.seed))
             advance()
 
-        totals = sweep(range(first, first + seeds), jobs, ended, suite.draw)
+        totals = sweep(range(first, first + seeds), jobs, report_outcome, suite.draw)
     found = summary(totals, first, time.monotonic() - began, suite)
     if_json(found)
     if coverage:

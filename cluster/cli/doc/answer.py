@@ -41,12 +41,12 @@ def answer(
         raise WrongUsage(
             f"the answer is not JSON: {error}", state="nothing was sent", next_step="""quote a JSON string: '"yes"'"""
         ) from None
-    asked = cluster.call(lambda client: _answered(client, target, given), who)
+    asked = cluster.call(lambda client: _answer_ask(client, target, given), who)
     if_json({"document": str(target), "ask": asked.id, "request": asked.request})
     say(f"answered {json.dumps(asked.request, ensure_ascii=False)}")
 
 
-async def _answered(client: Client, target: DocumentId, value: Any) -> Ask:
+async def _answer_ask(client: Client, target: DocumentId, value: Any) -> Ask:
     try:
         async with asyncio.timeout(PATIENCE_S):
             async for ask in client.asks(target.space, take=TAKEN):
@@ -58,5 +58,6 @@ async def _answered(client: Client, target: DocumentId, value: Any) -> Ask:
             next_step=f"moot doc flows {target} shows whom it asks; to act as that user: --as NAME@AUTHORITY",
             reason="NOT_ASKED",
         ) from None
+
     await client.answer(target.space, target.key, ask.id, value)
     return ask

@@ -280,7 +280,7 @@ def list_(
     Example: moot doc list chat --prefix room-
     """
 
-    async def listed(client: Client) -> list[tuple[str, Position]]:
+    async def list_rows(client: Client) -> list[tuple[str, Position]]:
         found = []
         async for row in client.list(space, prefix, min(limit, 1000) or 1000):
             found.append(row)
@@ -288,7 +288,7 @@ def list_(
                 break
         return found
 
-    rows = cluster.call(listed, who)
+    rows = cluster.call(list_rows, who)
     more, rows = bool(limit) and len(rows) > limit, rows[:limit] if limit else rows
     if_json({"documents": [{"document": f"{space}/{key}", "position": place(at)} for key, at in rows], "more": more})
     if not rows:

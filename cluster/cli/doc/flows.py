@@ -39,7 +39,7 @@ def flows(
     """
     target = document_of(document)
     if stop:
-        position = _stopped(cluster, target, stop, reason, who)
+        position = _stop_flow(cluster, target, stop, reason, who)
         if_json({"document": str(target), "stopped": stop, "position": place(position)})
         say(f"{stop} ended at {position}", hint=f"moot doc log {target} --from {position.index}")
         return Exit.DONE
@@ -67,7 +67,7 @@ async def _flows_of(places: Sequence[NodeRoute], document: DocumentId) -> list[F
     return flows_in(record.state)
 
 
-def _stopped(cluster: Cluster, document: DocumentId, id: str, reason: str, who: str) -> Position:
+def _stop_flow(cluster: Cluster, document: DocumentId, id: str, reason: str, who: str) -> Position:
     """Stop a flow with a repair that removes it from the state."""
     patch = b'[{"op":"remove","path":"/-flows/%s"}]' % id.encode()
     named = {"space": document.space, "key": document.key}

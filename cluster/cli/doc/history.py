@@ -24,7 +24,7 @@ from cluster.cli.output import (
     print_json,
     progress,
     say,
-    shortened,
+    shorten,
     shortened_apart,
     styled,
     table,
@@ -77,7 +77,7 @@ def inspect(cluster: Cluster, document: Address) -> Exit:
     Example: moot doc inspect chat/lobby
     """
     target = document_of(document)
-    rows, errors = run(_inspected(cluster.places, target))
+    rows, errors = run(_inspect_replicas(cluster.places, target))
     by_position: dict[str, set[str]] = {}
     for row in rows:
         by_position.setdefault(row["position"], set()).add(row["record_hash"])
@@ -105,7 +105,7 @@ def _replica_cells(row: dict[str, Any]) -> list[object]:
     return [name, row["position"], *hashes, row["state_bytes"], row["sessions"], row["code_hash"][:12]]
 
 
-async def _inspected(addresses: list[NodeRoute], target: DocumentId) -> tuple[list[dict[str, Any]], dict[str, str]]:
+async def _inspect_replicas(addresses: list[NodeRoute], target: DocumentId) -> tuple[list[dict[str, Any]], dict[str, str]]:
     """Return a row for each replica that responded, and the error for each one that did not."""
     named = {"space": target.space, "key": target.key}
     places, holders = await holders_of(addresses, target)
@@ -172,9 +172,9 @@ def _print_commands(listing: Listing, epoch: int) -> None:
             str(position_of(row)),
             moment(row["time_ms"], seconds=True),
             row["sender"],
-            one_line(shortened(what_of(row), 80)),
+            one_line(shorten(what_of(row), 80)),
             styled(row["code"], "green" if row["code"] == "OK" else "yellow"),
-            one_line(shortened(row["answer"], 40)),
+            one_line(shorten(row["answer"], 40)),
         )
     out.print(shown)
     answer, current = listing.answer, listing.position
@@ -303,5 +303,5 @@ def replay(cluster: Cluster, source: Source) -> Exit:
         say(f"the last {SHOWN_MAX} of {len(verdict.failures)} failures; all: --json", "dim")
     for each in verdict.failures[-SHOWN_MAX:]:
         at, who = Position(**each.row["position"]), each.row["sender"]
-        print_failure(each.error_id, each.row["time_ms"], f"{at}, {shortened(what_of(each.row), 80)} by {who}", each.traceback)
+        print_failure(each.error_id, each.row["time_ms"], f"{at}, {shorten(what_of(each.row), 80)} by {who}", each.traceback)
     return Exit.DONE if verdict.equal else Exit.NO

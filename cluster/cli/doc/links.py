@@ -6,7 +6,7 @@ from typing import Any
 
 from cluster.cli.cluster_calls import Cluster, document_of, run
 from cluster.cli.doc.commands import Address, place
-from cluster.cli.output import command, if_json, out, say, shortened, table
+from cluster.cli.output import command, if_json, out, say, shorten, table
 from cluster.foundation.command_errors import Exit
 from cluster.tools.admin.links import LinkStatus, links_of
 
@@ -33,7 +33,7 @@ def links(cluster: Cluster, document: Address) -> Exit:
             say(failure, "red")
         shown = table("document", "export", "value", ">of position", "")
         for each in found:
-            value = "nothing" if each.held is None else shortened(each.held)
+            value = "nothing" if each.held is None else shorten(each.held)
             shown.add(str(each.source), each.export, value, str(each.position or ""), each.why)
         if found:
             out.print(shown)

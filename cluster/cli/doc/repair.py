@@ -84,7 +84,7 @@ def repair(
     if dry_run and not (like or back_to):
         wanted = [expected.epoch, expected.index] if expected is not None else None
         tried = {"patch": operations, "reason": reason, "expect": wanted, "thaw": thaw}
-        _tried(source, tried, principal_of(who), cluster)
+        _try_repair(source, tried, principal_of(who), cluster)
         return
     target = document_of(source)
     if like or back_to:
@@ -135,7 +135,7 @@ def _operations(given: str) -> Patch:
     )
 
 
-def _tried(source: str, order: dict[str, Any], who: str, cluster: Cluster) -> None:
+def _try_repair(source: str, order: dict[str, Any], who: str, cluster: Cluster) -> None:
     exported = state_of(source, cluster)
     with reading():
         position, changes = repaired(exported, json.dumps(order).encode(), Principal.parse(who))
@@ -168,14 +168,14 @@ def thaw(
     Example: moot doc thaw chat/lobby --from n2 --reason "n1 and n3 had the old release"
     """
     target = document_of(document)
-    position, lost, unasked = run(_thawed(target, node, reason, who, cluster))
+    position, lost, unasked = run(_thaw_document(target, node, reason, who, cluster))
     if_json({"document": document, "position": place(position), "from": node, "replaced": lost, "unasked": sorted(unasked)})
     say(f"{document} continues at {position} with the state from {node}; replaced: {', '.join(lost) or 'nothing'}")
     for name, why in unasked.items():
         say(f"cannot query the replica on {name}: {why}", "yellow")
 
 
-async def _thawed(
+async def _thaw_document(
     target: DocumentId, node: str, reason: str, who: str, cluster: Cluster
 ) -> tuple[Position, list[str], dict[str, str]]:
     """Thaw the document.
@@ -194,6 +194,7 @@ async def _thawed(
                 found[holder] = await asked
             except ClusterError as error:
                 unasked[holder] = error.message
+
         if node not in found:
             held = ", ".join(replica.node_id for replica in where.shard.replicas)
             raise CommandFailed(
@@ -203,10 +204,12 @@ async def _thawed(
                 code=Exit.UNREACHABLE if node in unasked else Exit.USAGE,
                 reason="NO_REPLICA",
             )
+
         epoch = 1 + max(each.position.epoch for each in found.values())
         right = found[node]
         answer: Any = await client.admin(
             "ThawDocument", document=named, node_id=node, record=right.record, epoch=epoch, reason=reason
         )
+
     lost = [holder for holder, each in found.items() if each.record_hash != right.record_hash]
     return Position(answer.position.epoch, answer.position.index), lost, unasked

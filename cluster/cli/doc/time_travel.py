@@ -14,7 +14,7 @@ from rich.text import Text
 from cluster.cli.cluster_calls import Cluster
 from cluster.cli.doc.commands import place
 from cluster.cli.doc.history import Source, history_of, reading, state_of
-from cluster.cli.output import command, if_json, one_line, out, print_json, say, shortened, show_json, table, wants_json
+from cluster.cli.output import command, if_json, one_line, out, print_json, say, shorten, show_json, table, wants_json
 from cluster.errors import InvalidName
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted, moment
@@ -126,7 +126,7 @@ def why(
         row = cause.row
         cells = [one_line("" if value is ABSENT else _short(value)) for value in (cause.before, cause.after)]
         shown_causes.add(
-            str(cause.position), moment(row["time_ms"], seconds=True), row["sender"], one_line(shortened(what_of(row))), *cells
+            str(cause.position), moment(row["time_ms"], seconds=True), row["sender"], one_line(shorten(what_of(row))), *cells
         )
     out.print(shown_causes) if found else say(f"nothing has set {path}", "dim")
 
@@ -185,10 +185,10 @@ def audit_(
     if wants_json():
         print_json(_audit_row(exported["document"], found))
         return Exit.DONE if found.hidden else Exit.NO
-    say(f"the payload of command {found.changed} was changed from {shortened(found.was)} to {shortened(found.became)}", "dim")
+    say(f"the payload of command {found.changed} was changed from {shorten(found.was)} to {shorten(found.became)}", "dim")
     say(f"views with access to private fields: {', '.join(found.views) or 'nothing'}", "dim")
     for each in found.repairs:
-        say(f"changed by hand at {each.position} by {each.sender}: {shortened(each.reason)}", "yellow")
+        say(f"changed by hand at {each.position} by {each.sender}: {shorten(each.reason)}", "yellow")
     if found.unmatched:
         say(
             f"{counted(found.unmatched, 'command')} ran in only one of both histories: positions show that something happened",
@@ -225,4 +225,4 @@ def _audit_row(document: str, found: Audit) -> dict[str, Any]:
 
 
 def _short(value: Any) -> str:
-    return shortened(json.dumps(value, ensure_ascii=False))
+    return shorten(json.dumps(value, ensure_ascii=False))

@@ -13,10 +13,10 @@ from typing import Annotated, Any, Final
 import typer
 from rich.live import Live
 
-from cluster.cli.cluster_calls import reached, run
+from cluster.cli.cluster_calls import open_client, run
 from cluster.cli.local.dashboard import LocalDashboard
 from cluster.cli.local.project_workers import has_workers, project_workers
-from cluster.cli.local.supervisor import resume_supervisor, start_supervisor, stop_supervisor, supervised
+from cluster.cli.local.supervisor import resume_supervisor, start_supervisor, stop_supervisor, supervise_nodes
 from cluster.cli.output import command, if_json, note, out, print_line, say, table, wants_json
 from cluster.cli.status.report import overview
 from cluster.cli.target_options import DEFAULT_FOLDER, Folder
@@ -28,10 +28,18 @@ from cluster.foundation.config import SHARDS_MAX
 from cluster.foundation.humanize import counted
 from cluster.foundation.python_support import require_supported_python
 from cluster.ids import Principal
-from cluster.tools.local.connections import principal_of, way_of_local
+from cluster.tools.local.connections import access_to_local, principal_of
 from cluster.tools.local.examples import deploy_examples
-from cluster.tools.local.local_cluster import NODES_MAX, PORT_BASE, AddressTaken, ClusterExists, LocalCluster, LocalNode, exited
-from cluster.tools.local.ports import preferred
+from cluster.tools.local.local_cluster import (
+    NODES_MAX,
+    PORT_BASE,
+    AddressTaken,
+    ClusterExists,
+    LocalCluster,
+    LocalNode,
+    describe_exit,
+)
+from cluster.tools.local.ports import reserve_preferred
 from cluster.tools.local.routers import wait_for_router
 from cluster.tools.rpc.calls import ask_one
 from cluster.tools.status.readiness import wait_healthy
@@ -101,8 +109,8 @@ def up(
         from cluster.router.auth.webhook_secrets import WebhookSecrets
 
         WebhookSecrets(str(webhook_secrets))  # reports an invalid file before anything has changed
-    with preferred(PORT_BASE) as near:
-        local = _made(folder, nodes, shards, secure, near)
+    with reserve_preferred(PORT_BASE) as near:
+        local = _open_or_create(folder, nodes, shards, secure, near)
         if webhook_secrets is not None:
             local.use_webhook_secrets(webhook_secrets)
         if routers is not None:
@@ -143,17 +151,18 @@ def up(
 
 def _tell_ready(local: LocalCluster, started: list[str], deployed: list[str], page: str = "") -> None:
     if wants_json():
-        print_line({**_described(local), "started": started, "deployed": deployed, "healthy": True})
+        print_line({**_describe_cluster(local), "started": started, "deployed": deployed, "healthy": True})
     else:
         _print_places(local, deployed, page)
 
 
-def _made(folder: Path, nodes: int | None, shards: int | None, secure: bool, near: int) -> LocalCluster:
+def _open_or_create(folder: Path, nodes: int | None, shards: int | None, secure: bool, near: int) -> LocalCluster:
     folder = folder.absolute()
     if not (folder / "cluster.json").exists():
         count = nodes or 3
         with contextlib.suppress(ClusterExists):  # a concurrent `moot up` created it
             return LocalCluster.create(folder, count, shards=shards or count, near=near, http=True, secure=secure)
+
     local = LocalCluster.open(folder)
     local.keep_private()
     if secure and not local.secure:
@@ -183,12 +192,12 @@ def _on_own_ports(local: LocalCluster, *nodes: LocalNode) -> Iterator[None]:
 
 
 async def _ready(local: LocalCluster, timeout_s: float) -> list[str]:
-    way = way_of_local(local)
+    access = access_to_local(local)
     with _on_own_ports(local, *local.servers):
-        await wait_healthy(way.places, timeout_s, dead=lambda: exited(local))
+        await wait_healthy(access.places, timeout_s, dead=lambda: describe_exit(local))
         for router in local.routers:
             await wait_for_router(local, router, timeout_s)
-    async with reached(way) as client:
+    async with open_client(access) as client:
         await _write_context(local, client)
         return await deploy_examples(client)
 
@@ -221,7 +230,7 @@ def _pages(local: LocalCluster, node: LocalNode) -> str:
     return node.url if local.secure else node.url and f"http://{node.address}"
 
 
-def _described(local: LocalCluster) -> dict[str, Any]:
+def _describe_cluster(local: LocalCluster) -> dict[str, Any]:
     return {
         "folder": str(local.folder),
         "nodes": [
@@ -275,20 +284,20 @@ async def _show(local: LocalCluster, page: LocalDashboard | None) -> None:
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
     if wants_json():
-        supervisor = supervised(local, lambda node: print_line({"restarted": node.node_id}))
+        supervisor = supervise_nodes(local, lambda node: print_line({"restarted": node.node_id}))
         async with supervisor, project_workers(local, lambda line: print_line({"worker": line})):
             await stop.wait()
         return
-    way = way_of_local(local)
-    offered = page.offered() if page is not None else contextlib.nullcontext()
-    supervisor = supervised(
+    access = access_to_local(local)
+    offered = page.serve_on_demand() if page is not None else contextlib.nullcontext()
+    supervisor = supervise_nodes(
         local, lambda node: say(f"{node.node_id} was stuck, and is restarted", hint=_short(local.log_path(node)))
     )
     async with offered, supervisor, project_workers(local, lambda line: out.print(line, soft_wrap=True)):
         with Live(console=out, auto_refresh=False, transient=True) as live:
             while not stop.is_set():
                 local.refresh()
-                places = [way.at(address) for address in local.addresses]
+                places = [access.at(address) for address in local.addresses]
                 live.update(overview(await overview_data(places, local), hint="Ctrl-C stops all nodes"), refresh=True)
                 await _pause(stop)
 
@@ -394,12 +403,12 @@ def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Timeout = 
 async def _back(local: LocalCluster, node: LocalNode, timeout_s: float) -> None:
     """Wait until all running nodes consider this node alive."""
     deadline = time.monotonic() + timeout_s
-    way = way_of_local(local)
-    others = [way.at(each.address) for each in local.nodes if local.state(each) == "running"]
+    access = access_to_local(local)
+    others = [access.at(each.address) for each in local.nodes if local.state(each) == "running"]
     while True:
         if local.process(node) is None:
             raise CommandFailed(
-                exited(local) or f"{node.node_id} exited",
+                describe_exit(local) or f"{node.node_id} exited",
                 state="the other nodes are still running",
                 next_step=f"read {local.log_path(node)}",
                 code=Exit.OPERATOR,

@@ -13,7 +13,7 @@ from subprocess import DEVNULL
 
 from cluster.cli.status.dashboard import KEY_VARIABLE, key_for, listening_at, url_of
 from cluster.foundation.import_alias import PACKAGE
-from cluster.tools.local.connections import way_of_local
+from cluster.tools.local.connections import access_to_local
 from cluster.tools.local.local_cluster import LocalCluster, environment_of_children
 
 PAUSE_S = 1.0
@@ -28,12 +28,12 @@ class LocalDashboard:
 
     def __init__(self, local: LocalCluster) -> None:
         self._folder = local.folder
-        self._key = key_for(way_of_local(local))
+        self._key = key_for(access_to_local(local))
         self._listening = listening_at(None)
         self.url = url_of(self._listening, self._key)
 
     @contextlib.asynccontextmanager
-    async def offered(self) -> AsyncIterator[None]:
+    async def serve_on_demand(self) -> AsyncIterator[None]:
         """Serve the dashboard on demand while the block runs."""
         serving = asyncio.create_task(self._serve())
         try:
@@ -45,7 +45,7 @@ class LocalDashboard:
 
     async def _serve(self) -> None:
         while True:
-            await self._called()
+            await self._wait_for_connection()
             socket = self._listening.fileno()
             process = await asyncio.create_subprocess_exec(
                 *(sys.executable, "-m", PACKAGE, "dashboard", "--data", str(self._folder), "--socket", str(socket)),
@@ -64,7 +64,7 @@ class LocalDashboard:
                     process.kill()
             await asyncio.sleep(PAUSE_S)
 
-    async def _called(self) -> None:
+    async def _wait_for_connection(self) -> None:
         """Wait for an incoming connection without accepting it, so that the dashboard process can."""
         loop = asyncio.get_running_loop()
         called = asyncio.Event()

@@ -58,7 +58,7 @@ def restart_stuck(local: LocalCluster) -> list[LocalNode]:
 
 
 @contextlib.asynccontextmanager
-async def supervised(local: LocalCluster, restarted: Callable[[LocalNode], None]) -> AsyncIterator[None]:
+async def supervise_nodes(local: LocalCluster, restarted: Callable[[LocalNode], None]) -> AsyncIterator[None]:
     """Restart stuck nodes while the block runs."""
 
     async def supervise() -> None:

@@ -87,7 +87,7 @@ def _show_blockers(row: dict[str, Any]) -> None:
     out.print(shown)
 
 
-def refused(subject: NodeTarget, row: dict[str, Any], what: str) -> Exit:
+def report_refusal(subject: NodeTarget, row: dict[str, Any], what: str) -> Exit:
     """Print why a node cannot be drained, stopped or removed. Raises CommandFailed unless --json is set."""
     if wants_json():
         print_json({**row, "done": False})
@@ -180,7 +180,7 @@ def drain(
         )
     row = run(_ask(addresses, subject, wanted))
     if row["blockers"]:
-        return refused(subject, row, "be drained")
+        return report_refusal(subject, row, "be drained")
     if not undo:
         row |= run(until_left(addresses, subject, "shards_led", timeout)) | {"changed": row["changed"]}
     row.setdefault("done", True)
@@ -229,7 +229,7 @@ def decommission(
     # the node that applies the change is polled first, so polls reflect it
     row = run(_ask(others, subject, wanted, dry_run=dry_run))
     if row["blockers"]:
-        return refused(subject, row, "leave")
+        return report_refusal(subject, row, "leave")
     if waits:
         row |= run(until_left(others, subject, "shards_held", timeout)) | {"changed": row["changed"]}
     done = row["standing"] == "removed" or dry_run or cancel

@@ -12,7 +12,7 @@ import typer
 
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.durations import length_ms
-from cluster.cli.node.drain import NodeName, ask_until_answered, refused, until_left
+from cluster.cli.node.drain import NodeName, ask_until_answered, report_refusal, until_left
 from cluster.cli.node.target import NodeTarget, WholeHost
 from cluster.cli.output import changing, if_json, say, wants_json
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
@@ -80,7 +80,7 @@ def maintenance(
     answer = run(ask_until_answered(addresses, "SetMaintenance", duration_ms=lasts_ms, dry_run=dry_run, **subject.fields))
     row: dict[str, Any] = subject.row | row_of(answer)
     if row["blockers"]:
-        return refused(subject, row, "be stopped")
+        return report_refusal(subject, row, "be stopped")
     row["done"] = True
     if not end and not dry_run:
         left = run(until_left(addresses, subject, "shards_led", timeout))

@@ -92,7 +92,7 @@ def _configure(cluster: Cluster, plan: SpacePlan) -> list[str]:
     change(plan.declared)
     if plan.pages:
         try:
-            change(plan.implied(settings_of(cluster, space)))  # a new space reports its settings only once it has code
+            change(plan.implied_settings(settings_of(cluster, space)))  # a new space reports its settings only once it has code
         except (InvalidRequest, InvalidSetting) as error:  # a cluster of an earlier release still gets the code
             warnings = [f"pages at a host name can use {space} only if its http_origins lists them: {error.message}"]
             say_warnings(warnings)

@@ -48,7 +48,7 @@ def _changes(cluster: Cluster, plan: SpacePlan) -> dict[str, dict[str, Any]]:
         before["rollout"] = plan_text([each for each in described.timeline if not each.withdrawn][-1].plan)
 
     after = _properties(plan.code.dry_run.space.code_hash, plan.code.bundle) | {"rollout": "all"}
-    after |= json.loads(json.dumps(plan.declared)) | plan.implied(before)  # the cluster reports tuples as lists
+    after |= json.loads(json.dumps(plan.declared)) | plan.implied_settings(before)  # the cluster reports tuples as lists
     if added := set(plan.hosts).difference(before.get("hosts", ())):
         after["hosts"] = sorted(added.union(before.get("hosts", ())))
     return {

@@ -12,7 +12,7 @@ from cluster.cli.output import note
 from cluster.cli.project.deploy_scope import select_classes
 from cluster.cli.space.check import say_warnings
 from cluster.cli.space.commands import checked_space
-from cluster.cli.space.deploy import checked, read_bundle
+from cluster.cli.space.deploy import check_deployment, read_bundle
 from cluster.cli.space.deploy_edition import NegotiatedCode
 from cluster.documents.deploy.checks.omitted_files import omission_warnings
 from cluster.errors import UnknownSpace
@@ -36,7 +36,7 @@ class SpacePlan:
     declared: dict[str, Any]
     pages: set[str]
 
-    def implied(self, current: dict[str, Any]) -> dict[str, Any]:
+    def implied_settings(self, current: dict[str, Any]) -> dict[str, Any]:
         """Return the settings that admit the project's pages, given the current ones."""
         return {PAGE_SPACES: sorted(self.pages.union(current.get(PAGE_SPACES, ())))} if self.pages else {}
 
@@ -63,7 +63,7 @@ def plan_project(cluster: Cluster, path: Path, hosts: list[str], options: dict[s
         checked_space(each.space)
         note(f"checking {each.space} ...")
         names = [] if plans else [host.lower() for host in hosts]
-        code = checked(cluster, each.choice.bundle, {"space": each.space, "hosts": names, **options})
+        code = check_deployment(cluster, each.choice.bundle, {"space": each.space, "hosts": names, **options})
         declared = project.settings.of(each.space)
         pages = {other.space for other in classes if other.has_page and other is not each and PAGE_SPACES not in declared}
         if project.is_explicit and (warning := _open_access(cluster, each.space, pages)):

@@ -55,14 +55,14 @@ def dev(
     if not split_class(path)[0].exists():
         raise WrongUsage(f"there is no {path}", state="nothing was started")
     webhooks = WebhookSecrets(str(webhook_secrets or ""))
-    supervisor = Supervisor.inherited()
+    supervisor = Supervisor.from_environment()
     if supervisor is None and not check:
         raise typer.Exit(supervise(port, _tell_stuck))
     from cluster.foundation.config import NodeConfig
     from cluster.node.watchdogs.runaway_guard import RunawayGuard
     from cluster.tools.devserver.development_node import DevelopmentNode
 
-    def printed(line: str) -> None:
+    def print_output(line: str) -> None:
         if wants_json():
             print_line({"printed": line})
         else:
@@ -70,12 +70,12 @@ def dev(
 
     defaults = NodeConfig(node_id="dev", data_dir=".")
     guard = RunawayGuard(defaults.runaway_cpu_ms, defaults.runaway_memory_bytes, defaults.watchdog_ms)
-    node = DevelopmentNode(path, lambda: time.time_ns() // 1_000_000, secrets.randbits(64), printed, guard.step)
+    node = DevelopmentNode(path, lambda: time.time_ns() // 1_000_000, secrets.randbits(64), print_output, guard.step)
     if supervisor is None:
         for each in space_paths(path):
             build(each)
         node.look_at_files()
-        return _checked(node.code())
+        return _report_check(node.code())
     from cluster.cli.project.module_builder import ModuleBuilder
 
     def report(line: str) -> None:
@@ -99,7 +99,7 @@ def _tell_stuck(where: str) -> None:
         err.print(f"{message}\nthe server restarts without its documents", style="red")
 
 
-def _checked(code: dict[str, Any]) -> Exit:
+def _report_check(code: dict[str, Any]) -> Exit:
     if code["findings"]:
         raise InvalidBundle(code["findings"])
     if_json(code)
@@ -138,10 +138,10 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Super
     for page in node.pages():
         say(f"your own page is at {site}{page}?as=alice")
 
-    def printed(text: str) -> None:
+    def print_output(text: str) -> None:
         if wants_json():
             print_line({"worker": text})
         else:
             out.print(text, soft_wrap=True)
 
-    await DevelopmentServer(node, report_code, look_at_files, printed, webhooks).serve(listening)
+    await DevelopmentServer(node, report_code, look_at_files, print_output, webhooks).serve(listening)

@@ -39,7 +39,7 @@ class Supervisor:
         threading.Thread(target=self._stop_with_parent, name="supervisor", daemon=True).start()
 
     @classmethod
-    def inherited(cls) -> Supervisor | None:
+    def from_environment(cls) -> Supervisor | None:
         """Return the supervisor of this process, or None if this process is not the server."""
         value = os.environ.pop(VARIABLE, "")
         return cls(*map(int, value.split())) if value else None

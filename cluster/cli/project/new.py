@@ -67,11 +67,11 @@ def new(
     _check(name, template)
     lang = lang or template.languages[0]
     if lang in GUESTS and name == "moot":
-        raise _refused(
+        raise _usage_error(
             "a WebAssembly project cannot be named moot, because it uses a library of that name", "choose another name"
         )
     if lang not in template.languages:
-        raise _refused(f"the template {template} is not available in {lang}", "omit --template or --lang")
+        raise _usage_error(f"the template {template} is not available in {lang}", "omit --template or --lang")
     folder = Path(name)
     if template is Template.PARTY:
         files = party_files(name)
@@ -85,9 +85,9 @@ def new(
         folder.mkdir(exist_ok=is_free)
         _write_all(folder, files)
     except FileExistsError:
-        raise _refused(f"{name} already exists", "choose another name, or an empty directory") from None
+        raise _usage_error(f"{name} already exists", "choose another name, or an empty directory") from None
     except OSError as error:
-        raise _refused(f"cannot create {name}: {error.strerror}", "use a writable directory with free space") from None
+        raise _usage_error(f"cannot create {name}: {error.strerror}", "use a writable directory with free space") from None
     if not (folder / ".gitignore").exists():
         more = TEMPLATE_IGNORED.get(template, TYPESCRIPT_IGNORED if lang is Language.TYPESCRIPT else "")
         (folder / ".gitignore").write_text(IGNORED + more)
@@ -123,14 +123,14 @@ def _write_all(folder: Path, files: dict[str, bytes]) -> None:
 
 def _check(name: str, template: Template) -> None:
     if not NAME.match(name):
-        raise _refused(f"{name!r} is not a valid module and space name", "use a-z, 0-9 and _, beginning with a letter")
+        raise _usage_error(f"{name!r} is not a valid module and space name", "use a-z, 0-9 and _, beginning with a letter")
     cls = class_of(name)
     taken = name in sys.stdlib_module_names or name in ("moot", "cluster", "chaos", "tests", "pytest", SYSTEM_SPACE)
     if taken or keyword.iskeyword(name) or keyword.iskeyword(cls):
-        raise _refused(f"the name {name} is reserved by Python or Moot", "choose another name")
+        raise _usage_error(f"the name {name} is reserved by Python or Moot", "choose another name")
     if cls != "Template" and re.search(rf"class {cls}\(|(const |\n){cls} = ", template_text(template.document)):
-        raise _refused(f"the template {template} already has a class {cls}", "choose another name")
+        raise _usage_error(f"the template {template} already has a class {cls}", "choose another name")
 
 
-def _refused(what: str, next_step: str) -> CommandFailed:
+def _usage_error(what: str, next_step: str) -> CommandFailed:
     return WrongUsage(what, state="nothing was changed", next_step=next_step)

@@ -18,7 +18,7 @@ from typing import Annotated, Any, Final
 import typer
 import uvloop
 
-from cluster.cli.cluster_calls import Cluster, reached, run
+from cluster.cli.cluster_calls import Cluster, open_client, run
 from cluster.cli.output import command, err, failure_of, print_line, report, say, wants_json
 from cluster.cli.project.worker_processes import LOOK_S, Supervisor
 from cluster.cli.standard_streams import outlive_hangups
@@ -57,7 +57,7 @@ class _WorkerConfig:
     path: Path
     spaces: tuple[str, ...]
     concurrency: int
-    way: NamedCluster
+    access: NamedCluster
     first: bool = True
     parent: int = 0
     started: Callable[[], None] = lambda: None
@@ -112,7 +112,7 @@ def worker(
             check_space(space)
         except InvalidName as error:
             raise WrongUsage(error.message, next_step="--space shop") from None
-    order = _WorkerConfig(path, tuple(spaces or ()), concurrency, cluster.way)
+    order = _WorkerConfig(path, tuple(spaces or ()), concurrency, cluster.access)
     outlive_hangups()
     if processes == 1 and not reload and not until_stdin_closes:
         run(_work(order))
@@ -140,7 +140,7 @@ def _in_child(order: _WorkerConfig) -> int:
 async def _work(order: _WorkerConfig) -> None:
     """Answer asks until the process is signaled to stop. Raises CommandFailed."""
     queued_output.install()  # before the project's modules are loaded, which may keep references to the streams
-    project, spaces = _loaded(order)
+    project, spaces = _load_workers(order)
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, _stop, stop, number)
@@ -151,7 +151,7 @@ async def _work(order: _WorkerConfig) -> None:
         else:
             err.print(text, soft_wrap=True)
 
-    def listed(functions: Mapping[str, str]) -> None:
+    def announce_functions(functions: Mapping[str, str]) -> None:
         order.started()
         if order.first:
             _tell_typescript(spaces, functions)
@@ -162,14 +162,14 @@ async def _work(order: _WorkerConfig) -> None:
     async with contextlib.AsyncExitStack() as stack:
         loops = {}
         for principal in principals:
-            client = await stack.enter_async_context(_client_of(order.way, principal))
+            client = await stack.enter_async_context(_client_of(order.access, principal))
             loops[principal] = FunctionLoop(client)
         pool_loop = await stack.enter_async_context(_loop_in_thread())
         working, pool_stack = WorkerPool(order.concurrency, report), contextlib.AsyncExitStack()
         stack.push_async_callback(run_on, pool_loop, pool_stack.aclose)
 
         async def serve() -> None:
-            clients = {each: await pool_stack.enter_async_context(_client_of(order.way, each)) for each in principals}
+            clients = {each: await pool_stack.enter_async_context(_client_of(order.access, each)) for each in principals}
             pool_stack.push_async_callback(working.stop, GRACE_S)
             for principal, space in product(principals, spaces):
                 working.serve(clients[principal], space, principals[principal], loops[principal])
@@ -179,8 +179,10 @@ async def _work(order: _WorkerConfig) -> None:
         node = None
         if file := typescript_workers(order.path):
             if not principals:
-                client = await stack.enter_async_context(reached(order.way))
-            node_workers = NodeWorkers(file, spaces, order.concurrency, partial(_access, order.way), listed, report)
+                client = await stack.enter_async_context(open_client(order.access))
+            node_workers = NodeWorkers(
+                file, spaces, order.concurrency, partial(_access, order.access), announce_functions, report
+            )
             node = asyncio.ensure_future(node_workers.run(stop))
             node.add_done_callback(lambda _: stop.set())
         else:
@@ -218,13 +220,14 @@ def _stop(stop: asyncio.Event, number: int) -> None:
     stop.set()
 
 
-def _loaded(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
+def _load_workers(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
     typescript = typescript_workers(order.path)
     try:
         project = Project((), ()) if typescript == order.path else load(order.path)
     except Exception as error:
         message = str(error) if type(error) is ValueError else traceback_of(error)
         raise WrongUsage(message, state="no function runs") from None
+
     spaces = order.spaces or project.spaces
     root = typescript.parent if typescript else order.path
     if not order.spaces and (is_project(root) or (typescript and not spaces)):
@@ -233,6 +236,7 @@ def _loaded(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
         except (ClusterError, OSError) as error:
             if not spaces:  # a worker's image may lack what it takes to build the other documents
                 raise WrongUsage(f"cannot determine the space to serve: {error}", next_step="name it: --space shop") from None
+
     if not project.functions and not typescript:
         raise WrongUsage(f"{order.path} has no functions with @worker", next_step="from moot.workers import worker")
     if not spaces:
@@ -285,27 +289,27 @@ async def _tell_missing(client: Client, spaces: tuple[str, ...], report: Callabl
 
 
 @contextlib.asynccontextmanager
-async def _client_of(way: NamedCluster, principal: str) -> AsyncIterator[Client]:
-    """Yield a client that acts as a principal. Raises the same errors as `reached`."""
+async def _client_of(access: NamedCluster, principal: str) -> AsyncIterator[Client]:
+    """Yield a client that acts as a principal. Raises the same errors as `open_client`."""
     try:
-        way.proof(principal)
+        access.proof(principal)
     except WrongUsage:  # the token determines the principal
-        async with reached(way) as client:
-            yield client if await _subject(way.proof("")["token"]) in ("", principal) else client.acting_as(principal)
+        async with open_client(access) as client:
+            yield client if await _subject(access.proof("")["token"]) in ("", principal) else client.acting_as(principal)
     else:
-        async with reached(way, principal) as client:
+        async with open_client(access, principal) as client:
             yield client
 
 
-async def _access(way: NamedCluster, principal: str) -> dict[str, Any]:
+async def _access(access: NamedCluster, principal: str) -> dict[str, Any]:
     """Return the options with which the JavaScript client acts as a principal, like `_client_of`. Raises ClusterError."""
     try:
-        credentials, may_delegate = Credentials(**way.proof(principal)), False
+        credentials, may_delegate = Credentials(**access.proof(principal)), False
     except WrongUsage:
-        credentials, may_delegate = Credentials(**way.proof("")), True
+        credentials, may_delegate = Credentials(**access.proof("")), True
     token = dict(await credentials.metadata()).get("authorization", "").removeprefix("Bearer ")
     options = {
-        "url": [f"{'https' if credentials.secure else 'http'}://{address}" for address in way.addresses],
+        "url": [f"{'https' if credentials.secure else 'http'}://{address}" for address in access.addresses],
         "token": token,
         "ca": credentials.secure and credentials.trust.bundle(),
         "serverName": credentials.server_name,

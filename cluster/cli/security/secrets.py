@@ -12,7 +12,7 @@ import typer
 from cluster.cli.cluster_calls import Cluster, ask_first, run
 from cluster.cli.config import ConfigurationFile
 from cluster.cli.output import Reason, changing, command, if_json, say, without_json
-from cluster.cli.target_options import chosen
+from cluster.cli.target_options import global_target
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.config import is_host, load
 from cluster.foundation.humanize import moment
@@ -89,7 +89,7 @@ def status(
 
     Example: moot secrets status --data-dir /var/lib/moot/n1
     """
-    given = data_dir or chosen().node_data or None
+    given = data_dir or global_target().node_data or None
     folder = SecretsDirectory(Path(load(config, os.environ, {"data_dir": given, "node_id": ANY_NODE}).data_dir))
     try:
         secrets = folder.load()

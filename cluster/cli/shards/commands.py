@@ -60,12 +60,12 @@ def list_(
     out.print(shown)
     for row in rows:
         if row["split"]:
-            say(f"\n{planned(row['shard'], row['split'])}", "yellow")
+            say(f"\n{describe_split(row['shard'], row['split'])}", "yellow")
     tell_lost_quorums(stopped)
     return Exit.DONE
 
 
-def planned(shard: int, split: dict[str, Any]) -> str:
+def describe_split(shard: int, split: dict[str, Any]) -> str:
     """Describe a planned split in one sentence."""
     return f"shard {shard} is being split at {split['at']:08x}: shard {split['child']} gets the upper range"
 
@@ -175,7 +175,7 @@ def _what_is_under_way(row: dict[str, Any]) -> list[str]:
         for learner in learners
     ]
     if row["split"]:
-        notes.append(planned(row["shard"], row["split"]))
+        notes.append(describe_split(row["shard"], row["split"]))
     if row["transferring_to"]:
         notes.append(f"leadership is being transferred to {row['transferring_to']}")
     return notes

@@ -63,7 +63,7 @@ class Progress:
     changed: bool = False
     done: bool = False
 
-    def heard(self, answer: Any) -> str:
+    def record_response(self, answer: Any) -> str:
         """Record a response from the leader. Returns the name of the stage that just ended, or ""."""
         stage = str(value_of(answer, "stage"))
         self.leader = answer.leader
@@ -71,6 +71,7 @@ class Progress:
         self.lag_entries = value_of(answer, "lag_entries")
         self.changed |= answer.changed
         self.done = answer.done
+
         now, ended = time.monotonic(), ""
         if stage != self.stage:
             if self.stage:
@@ -134,7 +135,7 @@ def move(
         )
     progress = Progress(shard, leaving, joining)
     try:
-        run(_shown(addresses, progress, timeout, force))
+        run(_drive_with_progress(addresses, progress, timeout, force))
     except KeyboardInterrupt:
         note(f"\nstopped waiting; {_half_way(progress)}")
         raise
@@ -162,7 +163,7 @@ def _half_way(progress: Progress) -> str:
     return f"moot shards show {progress.shard} shows the progress; repeat the command to resume"
 
 
-async def _shown(addresses: list[NodeRoute], progress: Progress, timeout_s: float, force: bool) -> None:
+async def _drive_with_progress(addresses: list[NodeRoute], progress: Progress, timeout_s: float, force: bool) -> None:
     if wants_json():
         await _drive(addresses, progress, timeout_s, force, lambda _: None)
         return
@@ -194,7 +195,7 @@ async def _drive(
             progress.waiting_for = leader.trouble
             tell("")
         else:
-            tell(progress.heard(answer))
+            tell(progress.record_response(answer))
             pause_ms = min(max(answer.retry_after_ms, POLL_MS_MIN), POLL_MS_MAX)
         if progress.done:
             return

@@ -46,7 +46,7 @@ class SplitProgress:
     divided_ms: float | None = None
     trouble: str = ""
 
-    def heard(self, answer: Any) -> None:
+    def record_response(self, answer: Any) -> None:
         """Record a response from the leader."""
         self.answer = answer
         self.at = answer.at
@@ -110,7 +110,7 @@ def split(
     Example: moot shards split 3
     """
     if at and at_key:
-        raise _misused("--at and --at-key are mutually exclusive")
+        raise _usage_error("--at and --at-key are mutually exclusive")
     watched = SplitProgress(shard, _hash_of(at) if at else None)
     if at_key:
         document = document_of(at_key)
@@ -129,13 +129,13 @@ def _hash_of(text: str) -> int:
     try:
         at = int(text.removeprefix("0x"), 16)
     except ValueError:
-        raise _misused(f"{text!r} is not a key hash: expected eight hexadecimal digits, such as 7fffffff") from None
+        raise _usage_error(f"{text!r} is not a key hash: expected eight hexadecimal digits, such as 7fffffff") from None
     if not 0 <= at < HASH_SPACE:
-        raise _misused(f"{text} is not a key hash: the maximum is ffffffff")
+        raise _usage_error(f"{text} is not a key hash: the maximum is ffffffff")
     return at
 
 
-def _misused(what: str) -> CommandFailed:
+def _usage_error(what: str) -> CommandFailed:
     return WrongUsage(what, state="nothing was sent", next_step="moot shards list shows hashes")
 
 
@@ -161,7 +161,7 @@ async def _drive(addresses: list[NodeRoute], watched: SplitProgress, timeout_s: 
         if answer is None:
             watched.trouble = leader.trouble
         else:
-            watched.heard(answer)
+            watched.record_response(answer)
             if watched.done or not wait:
                 return
         if time.monotonic() >= deadline:

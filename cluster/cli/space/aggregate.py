@@ -10,7 +10,7 @@ import msgspec
 import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, run
-from cluster.cli.output import command, out, print_json, print_line, say, shortened, styled, table, wants_json
+from cluster.cli.output import command, out, print_json, print_line, say, shorten, styled, table, wants_json
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT
 from cluster.foundation.command_errors import WrongUsage
@@ -157,4 +157,4 @@ def _rows(value: Any) -> list[tuple[str, str]]:
 
 
 def _text(value: Any) -> str:
-    return value if isinstance(value, str) else "" if value is None else shortened(json.dumps(value, ensure_ascii=False))
+    return value if isinstance(value, str) else "" if value is None else shorten(json.dumps(value, ensure_ascii=False))

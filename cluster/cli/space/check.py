@@ -83,7 +83,7 @@ def compare_code(name: str, agreed: NegotiatedCode, sample: int, cluster: Cluste
     viewers, warnings = chosen_viewers(program), [*judged.warnings, *agreed.warnings(), *_warnings(program)]
     links = None if programs is None else broken_links(name, programs)
     messages = None if programs is None else broken_messages(name, programs)
-    found, skipped = _shadowed(histories, bundle)
+    found, skipped = _shadow_histories(histories, bundle)
     skipped |= gapped
     differs = bool(links or messages) or any(one.counts for one in found)
     dropped = list(judged.fields_dropped)
@@ -166,12 +166,13 @@ async def _linked_code(client: Client, name: str, new: Mapping[str, bytes]) -> d
     return programs
 
 
-def _shadowed(histories: list[dict[str, Any]], bundle: bytes) -> tuple[list[ShadowResult], dict[str, str]]:
+def _shadow_histories(histories: list[dict[str, Any]], bundle: bytes) -> tuple[list[ShadowResult], dict[str, str]]:
     loader = BundleLoader()
     after = loader.load(bundle)
     programs: dict[bytes, Program] = {}
     found: list[ShadowResult] = []
     skipped: dict[str, str] = {}
+
     with progress("running histories", len(histories)) as count:
         for exported in histories:
             document = DocumentId.parse(exported["document"])

@@ -67,7 +67,7 @@ def show(cluster: Cluster, name: SpaceName) -> None:
     Example: moot space show chat
     """
     checked_space(name)
-    answer, counts, failed = run(_shown(cluster, name))
+    answer, counts, failed = run(_fetch_space(cluster, name))
     schema = json.loads(answer.schema or b"{}")
     # A rollback deploys the same code a second time. Its documents are counted under the later deployment.
     versions = [_version_row(each, counts) for each in reversed(answer.timeline)][::-1]
@@ -105,7 +105,7 @@ def show(cluster: Cluster, name: SpaceName) -> None:
         out.print(Text(f"refuses with {refusal}: {description['description']}", style="dim"))
 
 
-async def _shown(cluster: Cluster, name: str) -> tuple[Any, dict[str, int], list[dict[str, Any]]]:
+async def _fetch_space(cluster: Cluster, name: str) -> tuple[Any, dict[str, int], list[dict[str, Any]]]:
     """Return the space, the number of in-memory documents by code hash, and the documents whose upgrade failed.
 
     Documents are counted across all nodes that respond.

@@ -124,9 +124,9 @@ def deploy(
     order: dict[str, Any] = {"space": name, "force": force}
     with classes_as_typed(file):
         if check:
-            return check_code(name, checked(cluster, files, order), sample, cluster)
+            return check_code(name, check_deployment(cluster, files, order), sample, cluster)
         order |= {"plan": chosen, "hosts": hosts or []}
-        agreed = checked(cluster, files, order | {"drop_fields": drop_fields})
+        agreed = check_deployment(cluster, files, order | {"drop_fields": drop_fields})
         bundle, judged, warnings = agreed.bundle, agreed.dry_run, [*agreed.warnings(), *omission_warnings(file, files)]
         say_warnings(warnings)
         answer = call_deploy(cluster, **order, bundle=bundle, drop_fields=may_drop(judged, drop_fields, force, was))
@@ -155,7 +155,7 @@ def say_urls(cluster: Cluster, urls: list[str]) -> None:
     """Print the URLs of host names, with a hint if they depend on one node of a local cluster."""
     for url in urls:
         say(f"open     {url}")
-    if urls and cluster.way.local and not _router_port(cluster):
+    if urls and cluster.access.local and not _router_port(cluster):
         say("for a URL that survives the loss of any node, run `moot up --detach --routers 1` and deploy again", "dim")
 
 
@@ -166,31 +166,31 @@ def urls_of(cluster: Cluster, host: str) -> list[str]:
     """
     if router_port := _router_port(cluster):
         return [f"http://{host}:{router_port}/"]
-    way = cluster.way
-    port = way.addresses[0].rpartition(":")[2]
-    if "token" not in way.proof(""):
+    access = cluster.access
+    port = access.addresses[0].rpartition(":")[2]
+    if "token" not in access.proof(""):
         return [f"http://{host}:{port}/"]
-    plain = [f"http://{host}:{node.http_port}/" for node in way.local.nodes if node.http_port] if way.local else []
+    plain = [f"http://{host}:{node.http_port}/" for node in access.local.nodes if node.http_port] if access.local else []
     return [*plain[:1], f"https://{host}:{port}/"]
 
 
 def _router_port(cluster: Cluster) -> int:
     """Return the plain HTTP port of a running local router, or 0."""
-    local = cluster.way.local
+    local = cluster.access.local
     return next((each.http_port for each in local.routers if local.process(each)), 0) if local else 0
 
 
-def checked(cluster: Cluster, files: Bundle, order: dict[str, Any]) -> NegotiatedCode:
+def check_deployment(cluster: Cluster, files: Bundle, order: dict[str, Any]) -> NegotiatedCode:
     """Have the cluster check a deployment, in the edition that the code gets there. order: the other fields of the request."""
     return agree(cluster, order["space"], files, lambda bundle: call_deploy(cluster, **order, bundle=bundle, check_only=True))
 
 
 def call_deploy(cluster: Cluster, **fields: Any) -> Any:
-    """Connect to the cluster, and return the result of `deployed`."""
-    return cluster.call(lambda client: deployed(client, **fields), call_timeout_ms=CALL_TIMEOUT_MS)
+    """Connect to the cluster, and return the result of `deploy_with_retries`."""
+    return cluster.call(lambda client: deploy_with_retries(client, **fields), call_timeout_ms=CALL_TIMEOUT_MS)
 
 
-async def deployed(client: Client, **fields: Any) -> Any:
+async def deploy_with_retries(client: Client, **fields: Any) -> Any:
     """Deploy code and return the response, retrying while nodes compile it, which is slow for a module with an interpreter.
 
     The call is also retried if the response is lost, because redeploying the newest code has no effect.

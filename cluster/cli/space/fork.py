@@ -16,7 +16,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.cluster_calls import Cluster, reached, run
+from cluster.cli.cluster_calls import Cluster, open_client, run
 from cluster.cli.output import changing, if_json, progress, say, styled
 from cluster.cli.space.commands import SpaceName, checked_space, plan_text
 from cluster.client import Client
@@ -34,7 +34,7 @@ from cluster.foundation.command_errors import Exit, Refused
 from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId, Position
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
-from cluster.tools.local.connections import NamedCluster, way_of_node
+from cluster.tools.local.connections import NamedCluster, access_to_node
 from cluster.tools.transfer.restoring import AT_ONCE, Restorer, Snapshot
 
 PAGE: Final = 1_000
@@ -74,7 +74,7 @@ def fork(
     """
     checked_space(name)
     checked_space(to)
-    count, left_out = run(_forked(way_of_node(restored), cluster, name, to))
+    count, left_out = run(_fork_space(access_to_node(restored), cluster, name, to))
     if_json({"space": name, "to": to, "documents": count, "left_out": left_out})
     say(styled(to, "bold") + f" has {counted(count - len(left_out), 'document')} of {name} as they were")
     for key, why in left_out.items():
@@ -82,16 +82,16 @@ def fork(
     return Exit.NO if left_out else Exit.DONE
 
 
-async def _forked(way: NamedCluster, cluster: Cluster, name: str, to: str) -> tuple[int, dict[str, str]]:
+async def _fork_space(access: NamedCluster, cluster: Cluster, name: str, to: str) -> tuple[int, dict[str, str]]:
     """Return the number of documents in the restored space, and why each skipped one was skipped."""
     left_out: dict[str, str] = {}
-    async with reached(way) as past, cluster.client() as present:
-        codes = await _deployed(past, present, name, to)
+    async with open_client(access) as past, cluster.client() as present:
+        codes = await _create_target_space(past, present, name, to)
         there = {key async for key, _ in present.list(to, page_size=PAGE)}
         keys = [key async for key, _ in past.list(name, page_size=PAGE)]
 
         async def copy(key: str) -> None:
-            why = await _copied(past, present, name, to, key, codes)
+            why = await _copy_document(past, present, name, to, key, codes)
             if why:
                 left_out[key] = why
             advance()
@@ -103,7 +103,7 @@ async def _forked(way: NamedCluster, cluster: Cluster, name: str, to: str) -> tu
     return len(keys), left_out
 
 
-async def ask_patiently(client: Client, method: str, **fields: Any) -> Any:
+async def call_with_retries(client: Client, method: str, **fields: Any) -> Any:
     """Make an admin call, retrying until the cluster responds. The call must be idempotent."""
     for _ in range(ATTEMPTS):
         with contextlib.suppress(RetryableError, OutcomeUnknown):
@@ -115,19 +115,20 @@ async def ask_patiently(client: Client, method: str, **fields: Any) -> Any:
 # -- code --------------------------------------------------------------------------------------------------------------------
 
 
-async def _deployed(past: Client, present: Client, name: str, to: str) -> frozenset[bytes]:
+async def _create_target_space(past: Client, present: Client, name: str, to: str) -> frozenset[bytes]:
     """Create the target space with the code that is in use in the source space, and return the code hashes.
 
     Raises CommandFailed if the target space exists and its documents would get different code.
     """
-    standing = standing_in(await ask_patiently(past, "GetSpace", space=name))
+    standing = standing_in(await call_with_retries(past, "GetSpace", space=name))
     wanted = in_use(standing)
+
     try:
-        found = {each.code_hash for each in standing_in(await ask_patiently(present, "GetSpace", space=to))}
+        found = {each.code_hash for each in standing_in(await call_with_retries(present, "GetSpace", space=to))}
     except UnknownSpace:
         for code, each in wanted.items():
-            bundle = (await ask_patiently(past, "GetBundle", code_hash=code)).bundle
-            await ask_patiently(present, "DeploySpace", space=to, bundle=bundle, plan=each.plan, drop_fields=True)
+            bundle = (await call_with_retries(past, "GetBundle", code_hash=code)).bundle
+            await call_with_retries(present, "DeploySpace", space=to, bundle=bundle, plan=each.plan, drop_fields=True)
     else:
         if found - {each.code_hash for each in standing} or wanted.keys() - found:
             raise Refused(
@@ -152,7 +153,7 @@ def standing_in(shown: Any) -> list[Any]:
 # -- documents ---------------------------------------------------------------------------------------------------------------
 
 
-async def _copied(past: Client, present: Client, name: str, to: str, key: str, codes: frozenset[bytes]) -> str:
+async def _copy_document(past: Client, present: Client, name: str, to: str, key: str, codes: frozenset[bytes]) -> str:
     """Copy a document. Returns the reason if that is impossible, and "" otherwise."""
     record = await used_record(past, name, key, codes)
     if record.code_hash not in codes:
@@ -170,7 +171,7 @@ async def _copied(past: Client, present: Client, name: str, to: str, key: str, c
 async def used_record(past: Client, name: str, key: str, codes: Container[bytes]) -> DocumentCheckpoint:
     """Return the checkpoint of a document, first reading the document to trigger any pending upgrade."""
     for reads in range(READS_MAX):
-        answer = await ask_patiently(past, "InspectDocument", document={"space": name, "key": key}, with_record=True)
+        answer = await call_with_retries(past, "InspectDocument", document={"space": name, "key": key}, with_record=True)
         record = decode_record(answer.record)
         if record.code_hash in codes or record.frozen or record.upgrade_failed:
             break

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final, get_args
 import typer
 
 from cluster.cli.backup.commands import moment_ms
-from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, reached
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, open_client
 from cluster.cli.doc.fork import snapshot_at
 from cluster.cli.doc.history import warn
 from cluster.cli.output import command, failure_of, if_json, named_file, say
@@ -25,7 +25,7 @@ from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.ids import DocumentId, Position
 from cluster.replay.file import position_of
 from cluster.tools.admin.history import exported_state, position_at_time
-from cluster.tools.local.connections import way_of_node
+from cluster.tools.local.connections import access_to_node
 from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.transfer.calls import Admin, Backoff
 from cluster.tools.transfer.restoring import Outcome, Restorer, Result, Snapshot, current_snapshot
@@ -82,12 +82,12 @@ def restore(
     if not reason.strip():
         raise WrongUsage("a restore requires a reason", state="nothing was sent", next_step="--reason TEXT")
     named = {document_of(f"{name}/{key}") for key in keys or ()}
-    at_ms, way = moment_ms(at) if at else 0.0, None if restored is None else way_of_node(restored)
+    at_ms, access = moment_ms(at) if at else 0.0, None if restored is None else access_to_node(restored)
     results = _Results(log, at or str(restored), dry_run=dry_run)
 
     async def put_back(client: Client) -> None:
         async with AsyncExitStack() as stack:
-            past = None if way is None else await stack.enter_async_context(reached(way))
+            past = None if access is None else await stack.enter_async_context(open_client(access))
             documents = set(named)
             for each in () if named else filter(None, (client, past)):
                 documents |= {DocumentId(name, key) async for key, _ in each.list(name, prefix=prefix, page_size=PAGE)}
@@ -157,14 +157,14 @@ async def _from_history(admin: Admin, places: Sequence[NodeRoute], at_ms: float,
             with suppress(UnknownDocument):
                 if (current := await current_snapshot(admin, document)).position == position:
                     return current  # most documents need no replay
-            return await _replayed(places, document, position)
+            return await _replay_to(places, document, position)
         except UnknownDocument:
             return _ABSENT
         except (RetryableError, OutcomeUnknown) as error:
             await backoff.wait(error)
 
 
-async def _replayed(places: Sequence[NodeRoute], document: DocumentId, position: Position) -> Snapshot | Result:
+async def _replay_to(places: Sequence[NodeRoute], document: DocumentId, position: Position) -> Snapshot | Result:
     exported = await exported_state(places, document, (position.epoch, position.index), warn)
     try:
         return snapshot_at(exported, position.index, position.epoch)

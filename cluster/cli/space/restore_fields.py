@@ -15,7 +15,7 @@ from typing import Any, Final
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, run
 from cluster.cli.output import changing, if_json, progress, say, styled
 from cluster.cli.space.commands import SpaceName, checked_space
-from cluster.cli.space.fork import PAGE, ask_patiently, in_use, standing_in, used_record
+from cluster.cli.space.fork import PAGE, call_with_retries, in_use, standing_in, used_record
 from cluster.client import Client
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program
@@ -51,7 +51,7 @@ def restore_fields(cluster: Cluster, name: SpaceName, who: AsPrincipal = "") -> 
     Example: moot space restore-fields guestbook
     """
     checked_space(name)
-    changed, left_out = run(_restored(name, who, cluster))
+    changed, left_out = run(_restore_documents(name, who, cluster))
     if_json({"space": name, "documents": changed, "left_out": left_out})
     say(styled(name, "bold") + f": {counted(changed, 'document')} got values back")
     for key, why in list(left_out.items())[:SHOWN_MAX]:
@@ -61,17 +61,17 @@ def restore_fields(cluster: Cluster, name: SpaceName, who: AsPrincipal = "") -> 
     return Exit.NO if left_out else Exit.DONE
 
 
-async def _restored(name: str, who: str, cluster: Cluster) -> tuple[int, dict[str, str]]:
+async def _restore_documents(name: str, who: str, cluster: Cluster) -> tuple[int, dict[str, str]]:
     """Return the number of documents that changed, and why each skipped one was skipped."""
     left_out: dict[str, str] = {}
     changed: set[str] = set()
     places = await gateways(cluster.places)
     async with cluster.client(who) as client:
-        codes = in_use(standing_in(await ask_patiently(client, "GetSpace", space=name)))
+        codes = in_use(standing_in(await call_with_retries(client, "GetSpace", space=name)))
         loader = BundleLoader()
         programs: dict[str, Program] = {}
         for code in codes:
-            programs[code.hex()] = loader.load((await ask_patiently(client, "GetBundle", code_hash=code)).bundle)
+            programs[code.hex()] = loader.load((await call_with_retries(client, "GetBundle", code_hash=code)).bundle)
         keys = [key async for key, _ in client.list(name, page_size=PAGE)]
 
         async def restore(key: str) -> None:

@@ -35,7 +35,7 @@ def settings(
     Example: moot space settings chat --set steps_max=100000 --set history_days=30
     """
     checked_space(name)
-    given = _given(changes or [], reset or [])
+    given = _parse_settings(changes or [], reset or [])
     changed = False
     if given:
         changed = cluster.ask("ConfigureSpace", space=name, settings=given, reason=reason).changed
@@ -63,7 +63,7 @@ def settings(
         say("nothing changed: the space already has these settings", "dim")
 
 
-def _given(changes: list[str], reset: list[str]) -> dict[str, str]:
+def _parse_settings(changes: list[str], reset: list[str]) -> dict[str, str]:
     """Convert the options into the settings of a request. Raises WrongUsage."""
     given = {}
     for change in changes:

@@ -52,7 +52,7 @@ def _zone(name: str) -> zoneinfo.ZoneInfo | None:
         raise WrongUsage(f"--zone must be a name such as UTC or Europe/Berlin, not {name!r}", state="nothing changed") from None
 
 
-def _mapped(pairs: list[str]) -> dict[str, str]:
+def _parse_mapping(pairs: list[str]) -> dict[str, str]:
     mapped: dict[str, str] = {}
     for pair in pairs:
         column, separator, field = map(str.strip, pair.rpartition("="))
@@ -147,7 +147,7 @@ def import_(
     options = RowOptions(
         key=key,
         ignored=tuple(ignore or ()),
-        mapped=_mapped(map_ or []),
+        mapped=_parse_mapping(map_ or []),
         fields=fields,
         decimal=decimal,
         date_order=date_order,

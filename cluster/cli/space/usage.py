@@ -34,7 +34,7 @@ def usage(
     Example: moot space usage chat
     """
     checked_space(name)
-    found = _used(cluster, name, limit)
+    found = _sum_usage(cluster, name, limit)
     if_json(found)
     read = f", {found['steps_read']:,} of them for readers" if found["steps_read"] else ""
     say(Text.assemble((name, "bold"), f"  {found['steps']:,} steps since the nodes were started{read}"))
@@ -47,7 +47,7 @@ def usage(
     _show_balance(name, found["balance"])
 
 
-def _used(cluster: Cluster, space: str, limit: int) -> dict[str, Any]:
+def _sum_usage(cluster: Cluster, space: str, limit: int) -> dict[str, Any]:
     """Return the usage summed over all nodes."""
     steps, steps_read, balance = 0, 0, None
     uses: dict[str, Counter[str]] = {"documents": Counter(), "principals": Counter()}

@@ -65,11 +65,11 @@ def status(
 
     Example: moot status --wait-healthy --timeout 30
     """
-    way = cluster.way
-    addresses, local = way.places, way.local
+    access = cluster.access
+    addresses, local = access.places, access.local
     if watch:
         return run(_watch(addresses, local))
-    data = run(_settled(addresses, local, timeout if wait_healthy else 0.0, copies))
+    data = run(_wait_until_settled(addresses, local, timeout if wait_healthy else 0.0, copies))
     if wants_json():
         print_json(data)
     elif data["state"] != "refused":
@@ -82,7 +82,7 @@ def status(
     return Exit.DONE if data["settled" if wait_healthy else "healthy"] else Exit.NO
 
 
-async def _settled(
+async def _wait_until_settled(
     addresses: Sequence[NodeRoute], local: LocalCluster | None, timeout_s: float, copies: int | None
 ) -> dict[str, Any]:
     shown_s = time.monotonic()
@@ -136,12 +136,12 @@ def nodes(
 
     Example: moot nodes --why n2
     """
-    way = cluster.way
+    access = cluster.access
     if why:
         from cluster.cli.status.nodes_why import why as explain
 
-        return explain(why, way.places)
-    data = run(overview_data(way.places, way.local))
+        return explain(why, access.places)
+    data = run(overview_data(access.places, access.local))
     if not data["reachable"]:
         raise not_shown(data)
     if_json({"nodes": data["nodes"], "routers": data["routers"]})

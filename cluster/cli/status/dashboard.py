@@ -48,16 +48,16 @@ def dashboard(
 
     Example: moot dashboard --context prod
     """
-    way = cluster.way
+    access = cluster.access
     listening = listening_at(port) if inherited < 0 else socket.socket(fileno=inherited)
-    key = os.environ.get(KEY_VARIABLE, "") or key_for(way)
+    key = os.environ.get(KEY_VARIABLE, "") or key_for(access)
     url = url_of(listening, key)
     if wants_json():
         print_line({"url": url})
     elif inherited < 0:
         say(Text.assemble("the cluster is shown at ", (url, "bold")), hint="Ctrl-C ends it")
     with contextlib.suppress(KeyboardInterrupt):
-        run(_serve(way, listening, key, None if read_only else cluster.options, tied=inherited >= 0))
+        run(_serve(access, listening, key, None if read_only else cluster.options, tied=inherited >= 0))
 
 
 def listening_at(port: int | None) -> socket.socket:
@@ -70,9 +70,9 @@ def listening_at(port: int | None) -> socket.socket:
         raise cannot_listen(HOST, port, error) from None
 
 
-def key_for(way: NamedCluster) -> str:
+def key_for(access: NamedCluster) -> str:
     """Generate the dashboard's access key. A plain cluster needs none, because every local user already has full access."""
-    return secrets.token_urlsafe(16) if "token" in way.proof("") else ""
+    return secrets.token_urlsafe(16) if "token" in access.proof("") else ""
 
 
 def url_of(listening: socket.socket, key: str) -> str:
@@ -80,7 +80,7 @@ def url_of(listening: socket.socket, key: str) -> str:
     return f"http://{HOST}:{listening.getsockname()[1]}/" + (f"#key={key}" if key else "")
 
 
-async def _serve(way: NamedCluster, listening: socket.socket, key: str, target: list[str] | None, *, tied: bool) -> None:
+async def _serve(access: NamedCluster, listening: socket.socket, key: str, target: list[str] | None, *, tied: bool) -> None:
     """Serve the dashboard.
 
     target: the options that select the cluster; None for a read-only dashboard.
@@ -89,7 +89,7 @@ async def _serve(way: NamedCluster, listening: socket.socket, key: str, target: 
     from cluster.tools.dashboard.actions import Actions
     from cluster.tools.dashboard.server import DashboardServer
 
-    kept = replace(way, channels={})
+    kept = replace(access, channels={})
 
     def places() -> Sequence[NodeRoute]:
         if kept.local is None:
@@ -98,7 +98,7 @@ async def _serve(way: NamedCluster, listening: socket.socket, key: str, target: 
         return [kept.at(each) for each in kept.local.addresses]
 
     actions = None if target is None else Actions(target)
-    serving = asyncio.ensure_future(DashboardServer(places, way.local, key, actions).serve(listening))
+    serving = asyncio.ensure_future(DashboardServer(places, access.local, key, actions).serve(listening))
     if tied:
         asyncio.get_running_loop().add_reader(sys.stdin.fileno(), serving.cancel)
     try:

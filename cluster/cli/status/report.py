@@ -70,10 +70,10 @@ def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
             row["gateway_address"],
             row["shards_led"],
             row["replicas"],
-            _known(row["disk_free_bytes"], size),
-            _known(row["memory_bytes"], size),
-            _known(ahead_ms, _clock),
-            _known(up_ms, duration),
+            _render_if_known(row["disk_free_bytes"], size),
+            _render_if_known(row["memory_bytes"], size),
+            _render_if_known(ahead_ms, _clock),
+            _render_if_known(up_ms, duration),
         )
     return shown
 
@@ -86,7 +86,7 @@ def routers_table(rows: list[dict[str, Any]]) -> RenderableType:
     return shown
 
 
-def _known(figure: Any, render: Any) -> Any:
+def _render_if_known(figure: Any, render: Any) -> Any:
     return styled("?", "dim") if figure is None else render(figure)
 
 

@@ -34,8 +34,8 @@ def bundle(
     Example: moot support bundle slow-answers.zip
     """
     target = file or Path(time.strftime("moot-support-%Y-%m-%d-%H%M%S.zip"))
-    way = cluster.way
-    files = run(support_files(way.places, way.local))
+    access = cluster.access
+    files = run(support_files(access.places, access.local))
     missing = sorted(name.partition("/")[0] for name in files if name.endswith("/missing.txt"))
     try:
         with open(target, "xb", opener=private) as opened, zipfile.ZipFile(opened, "w", zipfile.ZIP_DEFLATED) as written:

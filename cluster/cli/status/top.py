@@ -44,7 +44,7 @@ def top(cluster: Cluster, once: Annotated[bool, typer.Option("--once", help="Pri
         return run(_follow(places))
     data = run(busy_data(places))
     if_json(data)
-    out.print(_shown(data))
+    out.print(_render_frame(data))
     return Exit.DONE
 
 
@@ -62,25 +62,27 @@ async def _follow(places: Sequence[NodeRoute]) -> Exit:
 
 async def _pictures(places: Sequence[NodeRoute]) -> AsyncIterator[RenderableType]:
     """Yield one frame per second. After the first frame, tolerate unreachable nodes, which may be restarting."""
-    yield _shown(await busy_data(places))
+    yield _render_frame(await busy_data(places))
     while True:
         await asyncio.sleep(REFRESH_S)
         try:
-            picture = _shown(await busy_data(places))
+            picture = _render_frame(await busy_data(places))
         except Unreached as error:
             picture = Text(error.message, style="yellow")
         yield picture
 
 
-def _shown(data: dict[str, Any]) -> RenderableType:
+def _render_frame(data: dict[str, Any]) -> RenderableType:
     """Render one frame. Tables are placed side by side where they fit, because a live view cannot scroll."""
     parts: list[RenderableType] = [Text(f"the last {duration(data['window_ms'])}\n", style="dim"), _nodes(data["nodes"])]
     if data["silent"]:
         parts.append(Text(f"\n{', '.join(data['silent'])}: no answer", style="yellow"))
-    tables = [_spent(kind, data[kind]) for kind in KINDS if data[kind]]
+
+    tables = [_render_busy_table(kind, data[kind]) for kind in KINDS if data[kind]]
     tables += [show(data[kind]) for kind, show in _OTHERS.items() if data[kind]]
     if not tables and not data["named"]:
         parts.append(Text("\nonly operators can see the load by document and user", style="dim"))
+
     line: list[AdaptiveTable] = []
     for shown in tables:
         if line and sum(each.width + GAP for each in (*line, shown)) - GAP > out.width:
@@ -107,7 +109,7 @@ def _nodes(rows: JsonRows) -> AdaptiveTable:
     return shown
 
 
-def _spent(kind: str, rows: JsonRows) -> AdaptiveTable:
+def _render_busy_table(kind: str, rows: JsonRows) -> AdaptiveTable:
     shown = table(kind.removesuffix("s"), ">busy", *(["for"] if "reads" in rows[0] else []))
     for row in rows:
         shown.add(row["name"], _percent(row["busy"]), *([_whose(row)] if "reads" in row else []))

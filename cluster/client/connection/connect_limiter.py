@@ -33,22 +33,22 @@ class ConnectLimiter:
             found = _of_loops[loop] = cls()
         return found
 
-    async def turn(self) -> ConnectPermit:
+    async def acquire(self) -> ConnectPermit:
         """Wait for a permit to open a stream. Start any timeout only after this returns."""
         await self._free.acquire()
         return ConnectPermit(self._free)
 
 
 class ConnectPermit:
-    """A permit for one connection attempt. It is released by `over`, or automatically after `HELD_S`."""
+    """A permit for one connection attempt. It is released by `release`, or automatically after `HELD_S`."""
 
     __slots__ = ("_free", "_timer")
 
     def __init__(self, free: asyncio.Semaphore) -> None:
         self._free = free
-        self._timer: asyncio.TimerHandle | None = asyncio.get_running_loop().call_later(HELD_S, self.over)
+        self._timer: asyncio.TimerHandle | None = asyncio.get_running_loop().call_later(HELD_S, self.release)
 
-    def over(self) -> None:
+    def release(self) -> None:
         """Release the permit. Further calls have no effect."""
         if self._timer is not None:
             self._timer.cancel()

@@ -137,7 +137,7 @@ class Connection:
         self._pulses = GatewayLivenessRegistry.of_this_loop()
         self._pulse = GatewayLiveness()
         """The liveness record of the current gateway."""
-        self._turn: ConnectPermit
+        self._permit: ConnectPermit
         """The permit for the current connection attempt.
 
         All attempts of `start` share one, so it never times out in the queue.
@@ -171,7 +171,7 @@ class Connection:
         self.check_use()
         with contextlib.suppress(Unavailable):
             await self._credentials.metadata()  # outside the timeout, because it may require an interactive login
-        self._turn = await self._openings.turn()
+        self._permit = await self._openings.acquire()
         self._first = self._loop.create_future()
         self._begin()
         try:
@@ -483,7 +483,7 @@ class Connection:
         spare = ""
         while self._is_needed():
             if not self._is_starting:
-                self._turn = await self._openings.turn()  # meanwhile, other sessions may find a working gateway
+                self._permit = await self._openings.acquire()  # meanwhile, other sessions may find a working gateway
             address = spare or self._next_address(failures)
             self._opened_s = math.inf
             error = await self._serve_gateway(address)
@@ -555,11 +555,11 @@ class Connection:
                     return error
                 logger.info("the session's stream to %s was cut: %s", address, error.message)
                 self._opened_s = math.inf
-                self._turn = await self._openings.turn()
+                self._permit = await self._openings.acquire()
         except Unavailable as unavailable:
             return unavailable
         finally:
-            self._turn.over()
+            self._permit.release()
             for end in list(self.on_end):
                 end()
             if line is not None:
@@ -585,7 +585,7 @@ class Connection:
                 call = await self._call_over(line, metadata)
                 await call.write(hello)
                 first = await call.read()
-            self._turn.over()
+            self._permit.release()
             if first is None or not first.HasField("opened"):
                 return Unavailable(f"{address} did not open the session")
             if self._is_other_cluster(address, first.opened.cluster_id):
@@ -620,7 +620,7 @@ class Connection:
             self._credentials.refused(metadata, why)
             return self._refused(why)
         finally:
-            self._turn.over()
+            self._permit.release()
             try:
                 for task in tasks:
                     task.cancel()

@@ -74,12 +74,12 @@ class GatewayHedge:
     async def _look(self, present: PooledConnection) -> None:
         while self._is_silent(present):
             for address in self._others(present.address):
-                turn = await self._openings.turn()
+                permit = await self._openings.acquire()
                 try:
                     if not self._is_silent(present) or await self._try(address, present):
                         return
                 finally:
-                    turn.over()
+                    permit.release()
             await asyncio.sleep(PAUSE_S)
 
     def _others(self, here: str) -> list[str]:

@@ -19,7 +19,7 @@ def is_dual_stack(host: str) -> bool:
     return ":" in host and not host.strip("0:")
 
 
-def unmapped(address: Any) -> tuple[str, int] | None:
+def unmap_address(address: Any) -> tuple[str, int] | None:
     """Return the host and port of a socket address, with IPv4 in its usual form, or None if it is not an IP address."""
     if not isinstance(address, tuple):
         return None

@@ -235,7 +235,7 @@ class Endpoint(ABC, Generic[HeadT]):
         stream.unsent_bytes += len(data)
         self.unsent_bytes += len(data)
         self._send_unsent(stream)
-        self._served()
+        self._reset_ping_strikes()
         if self.unsent_bytes > self._limits.unsent_bytes_max:
             self._abandon(ErrorCode.ENHANCE_YOUR_CALM, "too much data is waiting for the peer to read it")
 
@@ -290,7 +290,7 @@ class Endpoint(ABC, Generic[HeadT]):
             self._table_update = b""
         return frames.header_frames(stream.id, block, self._frame_out, end_stream=end_stream)
 
-    def _served(self) -> None:
+    def _reset_ping_strikes(self) -> None:
         """Reset the ping strikes after sending headers or data, as gRPC's own servers do."""
         self._ping_strikes = 0
         self._last_ping_ms = -_NEVER
@@ -461,7 +461,7 @@ class Endpoint(ABC, Generic[HeadT]):
                 if self._window_in < 0:
                     raise Failed(ErrorCode.FLOW_CONTROL_ERROR, "DATA exceeds the connection's flow-control window")
                 if flags & frames.PADDED:
-                    payload = _unpadded(payload)
+                    payload = _strip_padding(payload)
                 if stream is None or stream.ended:
                     self._on_late_frame(number, stream, "DATA")
                 else:
@@ -504,7 +504,7 @@ class Endpoint(ABC, Generic[HeadT]):
         if not number & 1:
             raise Failed(ErrorCode.PROTOCOL_ERROR, f"{number} is not a valid client stream ID")
         if flags & frames.PADDED:
-            payload = _unpadded(payload)
+            payload = _strip_padding(payload)
         if flags & frames.WITH_PRIORITY:
             if len(payload) < 5:
                 raise Failed(ErrorCode.FRAME_SIZE_ERROR, "the HEADERS frame is too short for its priority fields")
@@ -704,7 +704,7 @@ class Endpoint(ABC, Generic[HeadT]):
         self.reason = reason
 
 
-def _unpadded(payload: bytes) -> bytes:
+def _strip_padding(payload: bytes) -> bytes:
     if not payload or payload[0] >= len(payload):
         raise Failed(ErrorCode.PROTOCOL_ERROR, "a frame is shorter than its padding")
     return payload[1 : len(payload) - payload[0]]

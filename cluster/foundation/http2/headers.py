@@ -160,7 +160,7 @@ class HeaderDecoder(Generic[HeadT]):
 
 def request_head(headers: list[Header]) -> RequestHead:
     """Validate and parse request headers. Raises Malformed."""
-    pseudo, regular = _separated(headers, OF_REQUESTS)
+    pseudo, regular = _split_pseudo_headers(headers, OF_REQUESTS)
     method, path = pseudo.get(b":method"), pseudo.get(b":path")
     if not method or not path or b":scheme" not in pseudo:
         raise Malformed("a request must have :method, :scheme and :path")
@@ -171,14 +171,14 @@ def request_head(headers: list[Header]) -> RequestHead:
 
 def response_head(headers: list[Header]) -> ResponseHead:
     """Validate and parse response headers or trailers. Raises Malformed."""
-    pseudo, regular = _separated(headers, OF_RESPONSES)
+    pseudo, regular = _split_pseudo_headers(headers, OF_RESPONSES)
     status = pseudo.get(b":status", b"0")
     if len(status) > 3 or not status.isdigit():
         raise Malformed(":status must be a three-digit number")
     return ResponseHead(int(status), tuple(regular))
 
 
-def _separated(headers: list[Header], known: frozenset[bytes]) -> tuple[dict[bytes, bytes], list[Header]]:
+def _split_pseudo_headers(headers: list[Header], known: frozenset[bytes]) -> tuple[dict[bytes, bytes], list[Header]]:
     """Separate the pseudo-headers, which must be in `known`, from the regular headers. Raises Malformed."""
     pseudo: dict[bytes, bytes] = {}
     regular: list[Header] = []

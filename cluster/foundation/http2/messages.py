@@ -172,7 +172,7 @@ def _header(name: str, value: str | bytes) -> Header:
     return name.encode(), b64encode(plain).rstrip(b"=") if name.endswith("-bin") else plain
 
 
-def framed(message: bytes) -> bytes:
+def frame_message(message: bytes) -> bytes:
     """Add the gRPC length prefix to a message."""
     return PREFIX.pack(0, len(message)) + message
 

@@ -140,7 +140,7 @@ class IssuerTokenVerifier:
             if name and self._keys.refresh(authority, ASKED_AGAIN_S):
                 raise Unavailable(f"the latest signing keys of {authority.name} are being fetched", retry_after_ms=RETRY_MS)
             refuse("key", f"this token is signed with a key that its issuer does not publish: {url}")
-        signatures.check(token, _loaded(key.key), key.algorithm, address, now_s)
+        signatures.check(token, _load_public_key(key.key), key.algorithm, address, now_s)
         check_times(from_s, expires_s, now_s)
         self._keys.refresh(authority, CONFIRMED_S)
         valid = Token(principal_of(claims.sub, authority.name), int(expires_s), int(claims.iat), key=key.id)
@@ -172,7 +172,7 @@ def _how_to_name_one(claims: _Claims) -> str:
 
 
 @lru_cache(1_024)
-def _loaded(key: bytes) -> Any:
+def _load_public_key(key: bytes) -> Any:
     return load_der_public_key(key)
 
 

@@ -179,7 +179,7 @@ class DocumentWrites:
         if failure is None or failure.reason != SequenceGap.reason:  # a gap is only the result of an earlier rejection
             self.refusal = failure if failure is not None and failure.reason in _BOUNDS else None
         if failure is None or is_outcome(failure):
-            self._consumed(pending.sequence)
+            self._mark_consumed(pending.sequence)
             return Verdict.FINAL
         reason = failure.reason
         expected = _number(failure.details.get("expected"))
@@ -191,7 +191,7 @@ class DocumentWrites:
             return self._resend_from(expected, pending)
         if reason == OutcomeUnknown.reason and expected is not None:
             if expected > 0:
-                self._consumed(pending.sequence)  # the document has the session but has evicted this reply
+                self._mark_consumed(pending.sequence)  # the document has the session but has evicted this reply
                 return Verdict.FINAL
             self.forgotten = True
             return self._again()
@@ -202,7 +202,7 @@ class DocumentWrites:
         self.tainted = self.tainted or pending.ambiguous
         return Verdict.FINAL
 
-    def _consumed(self, sequence: int) -> None:
+    def _mark_consumed(self, sequence: int) -> None:
         self.consumed_through = max(self.consumed_through, sequence)
 
     def _resend_from(self, expected: int | None, pending: PendingOperation) -> Verdict:

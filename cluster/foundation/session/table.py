@@ -127,7 +127,7 @@ class _Session:
         self.last = last
         self.answers = answers
 
-    def encoded(self) -> bytes:
+    def encode(self) -> bytes:
         """Encode the session as a `StoredSession`."""
         return _encode((self.id, self.last, self.answers))
 
@@ -136,7 +136,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(StoredSession).decode
 
 
-def _decoded(encoded: bytes) -> _Session:
+def _decode_session(encoded: bytes) -> _Session:
     stored = _decode(encoded)
     return _Session(stored.session, stored.last, stored.answers)
 
@@ -235,7 +235,7 @@ class SessionTable:
         """
         known = self._sessions.get(session)
         if known is None and (rested := self._rested.get(session)) is not None:
-            known = _decoded(rested)
+            known = _decode_session(rested)
         if known is not None and sequence == known.last + 1 > 1:  # fast path for almost every command
             return _RUN
         if not session:
@@ -308,10 +308,10 @@ class SessionTable:
     def _drop_answers(self, bytes_max: int, each: int) -> None:
         """Evict the oldest replies until the rest fit into `bytes_max`. `each` is the overhead per reply."""
         for session, rested in self._rested.items():
-            known = _decoded(rested)
+            known = _decode_session(rested)
             if known.answers:
                 self._drop_answers_of(known, bytes_max, each)
-                self._rested[session] = known.encoded()
+                self._rested[session] = known.encode()
             if self.answers_bytes + each * self.answers <= bytes_max:
                 return
         for known in self._sessions.values():
@@ -329,7 +329,7 @@ class SessionTable:
         known = self._sessions.pop(session, None)
         if known is None:
             rested = self._rested.pop(session, None)
-            known = _Session(session, 0, []) if rested is None else _decoded(rested)
+            known = _Session(session, 0, []) if rested is None else _decode_session(rested)
         while len(self) >= sessions_max:
             self._drop_oldest()
         self._sessions[session] = self._newest = known
@@ -349,7 +349,7 @@ class SessionTable:
     def _drop(self, session: bytes) -> None:
         """Evict a session or idempotency key."""
         rested = self._rested.pop(session, None)
-        victim = self._sessions.pop(session) if rested is None else _decoded(rested)
+        victim = self._sessions.pop(session) if rested is None else _decode_session(rested)
         self.answers -= len(victim.answers)
         self.answers_bytes -= _bytes_of(victim.answers)
         if victim.last > 0:
@@ -364,7 +364,7 @@ class SessionTable:
     def _rest(self) -> None:
         """Encode all decoded sessions and move them to `_rested`."""
         for session, known in self._sessions.items():
-            self._rested[session] = known.encoded()
+            self._rested[session] = known.encode()
         self._sessions.clear()
         self._newest = None
         self._leaving = NO_ITEMS

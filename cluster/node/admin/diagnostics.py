@@ -10,7 +10,7 @@ import re
 from typing import Final
 
 import cluster
-from cluster.foundation.logs import remembered
+from cluster.foundation.logs import buffered_lines
 from cluster.node.admin.context import AdminContext, Row
 from cluster.shard.model.failures import HandlerFailure
 
@@ -25,7 +25,7 @@ async def get_diagnostics(context: AdminContext, request: Row) -> Row:
         "node_id": context.core.node,
         "version": cluster.__version__,
         "settings": dict(context.settings),
-        "log": remembered(),
+        "log": buffered_lines(),
         "failures": list(map(_failure_row, context.handler_failures)),
     }
 

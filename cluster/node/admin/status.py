@@ -106,7 +106,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "wal_deleted_ms": context.wal_deleted_ms(),
         "data_directory_missing": is_store_missing,
         "shards_led_without_space": sorted(each.id for each in core.replicas.values() if each.leads) if is_full else [],
-        "failure_domains": _failure_domains(nodes, useful, _misplaced(context, alive, tolerance)),
+        "failure_domains": _failure_domains(nodes, useful, _find_misplaced(context, alive, tolerance)),
         "shard_map_version": core.routing.map.version,
         "healthy": served and not lagging and not replaying and not problems and not is_store_missing,
         "documents_in_memory": sum(len(replica.cache) for replica in core.replicas.values()),
@@ -315,7 +315,7 @@ def _secrets_status(context: AdminContext) -> Row | None:
     return {**row, "theft": wanted.safe_from > 0, "stolen": number < wanted.safe_from}
 
 
-def _misplaced(context: AdminContext, alive: set[NodeId], tolerance: Tolerance) -> dict[str, set[ShardId]]:
+def _find_misplaced(context: AdminContext, alive: set[NodeId], tolerance: Tolerance) -> dict[str, set[ShardId]]:
     """Return, by label, the shards that needlessly depend on one host. As in placement, a host belongs to one zone."""
     nodes, settings = context.core.metadata.current.nodes, context.core.metadata.current.placement
     hosts = {each.node: (each.zone, each.host_label) for each in nodes if each.host_label}

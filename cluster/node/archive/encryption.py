@@ -105,7 +105,7 @@ class ArchiveKeys:
 
         pieces = []
         try:
-            cipher = self._unwrapped(name, header)
+            cipher = self._unwrap_key(name, header)
             for number, size in enumerate(header.sizes):
                 if not whole and at + size > len(stored):
                     break
@@ -115,7 +115,7 @@ class ArchiveKeys:
             raise ArchiveDamaged(f"{name} is corrupt, or was stored under a different name", object=name) from None
         return b"".join(pieces)
 
-    def _unwrapped(self, name: str, header: Header) -> AESGCM:
+    def _unwrap_key(self, name: str, header: Header) -> AESGCM:
         """Unwrap an object's data key, and return the cipher for its chunks."""
         wrapping = self._ciphers.get(header.key)
         if wrapping is None:

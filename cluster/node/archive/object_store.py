@@ -137,7 +137,7 @@ class ObjectStore:
         Raises KeyMissing if the existing object cannot be decrypted, or Unavailable, in which case the outcome is unknown.
         """
         try:
-            created = Created.NEW if self._put(name, self._keys.encrypt(name, body)) else self._compared(name, body)
+            created = Created.NEW if self._put(name, self._keys.encrypt(name, body)) else self._compare_existing(name, body)
         except self._errors as error:
             is_unconditional = isinstance(error, NotImplementedError) or "<Code>NotImplemented</Code>" in str(error)
             raise self._unavailable(error, _UNCONDITIONAL if is_unconditional else "") from error
@@ -193,7 +193,7 @@ class ObjectStore:
         except self._errors as error:
             raise self._unavailable(error) from error
 
-    def _compared(self, name: str, body: bytes) -> Created:
+    def _compare_existing(self, name: str, body: bytes) -> Created:
         """Compare an existing object with `body`. Encryption is randomized, so this compares plaintext."""
         try:
             there = self._find(name)
@@ -260,7 +260,7 @@ class ObjectStore:
         except FileNotFoundError:
             return False
         except self._errors:
-            return self._stored(name) is not None  # a range read fails on an empty object; any other error recurs
+            return self._read_stored(name) is not None  # a range read fails on an empty object; any other error recurs
         return True
 
     def delete(self, name: str) -> None:
@@ -293,10 +293,10 @@ class ObjectStore:
             raise self._unavailable(error) from error
 
     def _find(self, name: str) -> bytes | None:
-        stored = self._stored(name)
+        stored = self._read_stored(name)
         return None if stored is None else self._keys.decrypt(name, stored)
 
-    def _stored(self, name: str) -> bytes | None:
+    def _read_stored(self, name: str) -> bytes | None:
         try:
             return bytes(self._client().get(self._path(name)).bytes())
         except FileNotFoundError:

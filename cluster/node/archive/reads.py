@@ -80,7 +80,7 @@ class ArchiveReads:
         if self._archiver.downloads.wants(download):
             store = self._store if download.cluster is None else self._store.of(download.cluster)
             content = _outcome(lambda: download.read(store))
-            self._tell(self._answered, download, content)
+            self._tell(self._deliver_result, download, content)
 
     def _call(self, question: Callable[[ObjectReader], Any], answer: asyncio.Future[Any]) -> None:
         if not answer.done():
@@ -90,7 +90,7 @@ class ArchiveReads:
         with contextlib.suppress(RuntimeError):  # the event loop has been closed
             self._event_loop.call_soon_threadsafe(callback, *what)
 
-    def _answered(self, download: Download, content: object) -> None:
+    def _deliver_result(self, download: Download, content: object) -> None:
         self._loop.on_stored(lambda now_ms: self._archiver.downloads.answered(download, content, now_ms))
 
 

@@ -109,7 +109,7 @@ async def restorable_shards(
 def _delete(store: ObjectStore, cluster: str, days: int, known: KnownHistory, stopped: threading.Event) -> None:
     deleted = 0
     try:
-        for name, is_outdated in judged(store, cluster, days, wall_ms(), known):
+        for name, is_outdated in judge_objects(store, cluster, days, wall_ms(), known):
             if is_outdated:
                 store.delete(name)
                 deleted += 1
@@ -132,7 +132,7 @@ def _warn(error: Exception) -> None:
     )
 
 
-def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: KnownHistory) -> Iterator[tuple[str, bool]]:
+def judge_objects(store: ObjectStore, cluster: str, days: int, now_ms: int, known: KnownHistory) -> Iterator[tuple[str, bool]]:
     """Yield the name of each examined object and whether it has expired, in deletion order.
 
     Raises Unavailable, or ArchiveDamaged if a bundle is missing or the archive contains a foreign history.
@@ -142,12 +142,14 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
     complete, named, unreadable = _read_ends(store, cluster, bases)
     for base, end in complete.items():
         _check_known(known, base.end, base.shard, base.timeline, day_of(end.now_ms))
+
     hints = list(map(parse_hint, store.names(HINTS)))
     abandoned = [each for each in hints if isinstance(each, IsolationHint)]
     checks = BaseVerifier(Archive(store, cluster))
-    needed = yield from _needed(checks, days, complete, abandoned, now_ms, known)
+    needed = yield from _find_needed(checks, days, complete, abandoned, now_ms, known)
     if needed is None:
         return
+
     logs, kept = [], []
     for name, day in _logs_before(store, needed.day):
         parts = _parts(store, cluster, name)
@@ -159,6 +161,7 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
         else:
             logs.append(name)
         yield name, False
+
     for base in bases:
         if not needed.has_base(base):
             yield from [(name, True) for name in reversed(store.names(base.folder))]
@@ -167,6 +170,7 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
         markers = filter(None, map(parse_erased_name, store.names(ERASED)))
         old_parts = [part for parts in kept for part in parts or ()]
         yield from [(str(each), True) for each in outlived_markers(markers, needed, complete, old_parts)]
+
     for page in store.pages(HISTORY):
         old = [(name, parse_history_name(name)) for name in page]
         yield from [(name, parsed is not None and not needed.has_history(parsed)) for name, parsed in old]
@@ -177,6 +181,7 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
     for name in unreadable:
         _warn(ArchiveDamaged(f"{name} cannot be read, so all large files are kept, even erased data", object=name))
         needed = needed._replace(files_day="")
+
     again = [each for each in hints if isinstance(each, FileReuseHint)]
     named.update([each.hash for each in again if each.day >= needed.files_day])
     yield from [(str(each), each.day < needed.files_day) for each in again]
@@ -210,7 +215,7 @@ def _check_known(known: KnownHistory, name: str, shard: ShardId, timeline: int, 
         )
 
 
-def _needed(
+def _find_needed(
     checks: BaseVerifier,
     days: int,
     complete: dict[BaseName, BaseEnd],
@@ -220,7 +225,7 @@ def _needed(
 ) -> Generator[tuple[str, bool], None, RetainedObjects | None]:
     """Return the result of `needed_for`, ignoring bases that are unreadable or come from an abandoned run.
 
-    Yields the objects that it reads, like `judged`.
+    Yields the objects that it reads, like `judge_objects`.
     """
     usable = dict(complete)
     sound: set[BaseName] = set()
@@ -228,6 +233,7 @@ def _needed(
         unread = [base for base in needed.oldest.values() if base not in sound]
         if not unread:
             break
+
         for base in unread:
             if not any(run.taints(base, usable[base]) for run in abandoned) and (yield from _read(checks, base, usable[base])):
                 sound.add(base)

@@ -150,7 +150,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
     now_ms = around.clock()
     bundles = BundleStore(around.engine)
     files = Files(around.engine, around.generation, around.core.uploads_kept_ms)
-    barred = node_metadata.barred(around.engine)
+    barred = node_metadata.read_barred(around.engine)
 
     def is_recovering() -> bool:
         # A recovery of the system shard need not fence a node, but it always starts a new block of replica IDs.
@@ -173,7 +173,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         metadata.absorb_encoded(remembered)
     decided = metadata.current.shard_map
     first_map = _first_map(around, decided)
-    held = node_metadata.held(around.engine, around.node, first_map)
+    held = node_metadata.read_held(around.engine, around.node, first_map)
     cache_budget = CacheBudget(around.cache_bytes_max)
     dependencies = Dependencies(
         node=around.node,
@@ -238,7 +238,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         cache_budget=cache_budget,
         liveness=liveness,
         pacer=Pacer(peers, shared_groups, around.core.heartbeat_ms, around.core.election_timeout_ms),
-        replicas=_opened(held, open_held, around.engine, now_ms),
+        replicas=_open_replicas(held, open_held, around.engine, now_ms),
         barred=barred,
         apply_slice_ms=around.core.apply_slice_ms,
         ring_pause_ms=around.core.ring_pause_ms,
@@ -248,7 +248,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
     )
     storage = ReplicaStorage(
         open_replica=open_held,
-        refused_heals=lambda: refused_heals.stored(around.engine),
+        refused_heals=lambda: refused_heals.read_markers(around.engine),
         read_salvage=partial(read_salvage, around.engine),
         copy_shard=partial(copy_shard, around.engine),
         history_of=partial(HistoryStore, around.engine),
@@ -284,7 +284,7 @@ def _first_map(around: CoreDependencies, decided: MapState | None) -> ShardMap:
     return bootstrap(around.first_nodes, around.shard_count, around.replication_factor, around.first_hosts)
 
 
-def _opened(
+def _open_replicas(
     held: ReplicaRecords, open_held: Callable[[ReplicaRecord, float], ShardReplica], engine: Engine, now_ms: float
 ) -> dict[ShardId, ShardReplica]:
     """Open the local replicas. Any that cannot be opened are marked as lost in `held`."""
@@ -294,11 +294,11 @@ def _opened(
             try:
                 replicas[shard] = open_held(one, now_ms)
             except (StorageDamaged, LogLost) as error:
-                held[shard] = _lost(one, error, engine)
+                held[shard] = _mark_lost(one, error, engine)
     return replicas
 
 
-def _lost(one: ReplicaRecord, error: OperatorError, engine: Engine) -> ReplicaRecord:
+def _mark_lost(one: ReplicaRecord, error: OperatorError, engine: Engine) -> ReplicaRecord:
     """Durably mark a replica as lost, because it may have acknowledged entries and granted votes that it no longer has."""
     lost = msgspec.structs.replace(one, replica=ReplicaId(0), lost=one.replica, why=error.message)
     batch = Batch()

@@ -98,7 +98,7 @@ class Heartbeats:
         return known == store_id
 
     def _on_heartbeat(self, node: NodeId, beat: Heartbeat, now_ms: float) -> None:
-        self._metadata_sync.heard(node, beat.decided, now_ms)
+        self._metadata_sync.note_peer_version(node, beat.decided, now_ms)
         if beat.lacks_code:
             self.lacking_code.add(node)
         else:

@@ -405,7 +405,7 @@ class Inbox:
     def _on_answer(self, node: NodeId, item: AnswerItem, now_ms: float) -> None:
         if self._traces.forwarded:
             self._traces.returned((self._context.node, item.stream), item.replies)
-        self._streams.answered(item.stream, node, item.deltas, item.replies, now_ms)
+        self._streams.handle_responses(item.stream, node, item.deltas, item.replies, now_ms)
 
     def _on_grant(self, node: NodeId, item: GrantItem, now_ms: float) -> None:
         self._routes.grant_here(item.shard, (node, item.stream), item.watch, item.credit_bytes)

@@ -176,7 +176,7 @@ class NodeCore:
 
     def persisted(self, write: int, now_ms: float) -> Ready:
         """Record that all batches up to number `write` are durable, and release the messages that were waiting for them."""
-        for shard, term, sequence in self._outbox.synced(write):
+        for shard, term, sequence in self._outbox.release_synced(write):
             replica = self.replicas[shard]
             self._turn.complete = len(self._turn.batch.operations)
             try:
@@ -231,7 +231,7 @@ class NodeCore:
             began_ms = at_ms
             at_ms = context.clock()
             self.replica_set.placement.ran(shard, at_ms - began_ms)
-            self._schedule.applied(replica, replica.applied - applied_before, at_ms - began_ms, now_ms)
+            self._schedule.size_next_batch(replica, replica.applied - applied_before, at_ms - began_ms, now_ms)
             self.replica_changed(replica, now_ms)
             if done < len(waiting) and at_ms >= ends_ms:
                 self._schedule.put_back(self._schedule.to_apply, waiting[done:])

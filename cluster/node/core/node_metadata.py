@@ -174,7 +174,7 @@ def remember_store(batch: Batch, node: NodeId, store: bytes) -> None:
     _put(batch, _PEER_STORE + node.encode(), store)
 
 
-def barred(engine: Engine) -> set[NodeId]:
+def read_barred(engine: Engine) -> set[NodeId]:
     """Return the fenced nodes, which were declared permanently lost (see `cluster.node.core.replicas.quorum_recovery`)."""
     pairs = engine.scan(_META, _BARRED, keys.after_prefix(_BARRED))
     return {NodeId(key[len(_BARRED) :].decode()) for key, _ in pairs}
@@ -184,7 +184,7 @@ def remember_barred(batch: Batch, node: NodeId) -> None:
     _put(batch, _BARRED + node.encode(), b"")
 
 
-def agreed(engine: Engine) -> list[Continuation]:
+def read_agreed(engine: Engine) -> list[Continuation]:
     """The recovery plans that this node has accepted (`Survey.agreed`). Raises StorageDamaged."""
     stored = _get(engine, _AGREED)
     try:
@@ -301,12 +301,12 @@ class StoredState:
 
 
 def load(engine: Engine, records: ReplicaRecords) -> StoredState:
-    """Read the node's state. `records` comes from `held`, because opening the replicas may already have changed it."""
+    """Read the node's state. `records` comes from `read_held`, because opening the replicas may already have changed it."""
     return StoredState(
         records=records,
         relocated=aside(engine),
         blank=is_blank(engine),
-        agreed=agreed(engine),
+        agreed=read_agreed(engine),
         ended_timelines=ended_timelines(engine),
         timeline_ceiling=timeline_ceiling(engine),
         peer_stores=peer_stores(engine),
@@ -314,7 +314,7 @@ def load(engine: Engine, records: ReplicaRecords) -> StoredState:
     )
 
 
-def held(engine: Engine, node: NodeId, first_map: ShardMap) -> ReplicaRecords:
+def read_held(engine: Engine, node: NodeId, first_map: ShardMap) -> ReplicaRecords:
     """Read the metadata of all current and former local replicas. Raises StorageDamaged.
 
     In a new data directory, it is initialized from `first_map`. Later shard maps do not change it.
@@ -328,6 +328,7 @@ def held(engine: Engine, node: NodeId, first_map: ShardMap) -> ReplicaRecords:
         _put(batch, _BEGUN, b"")
         engine.write(batch)
         engine.sync()
+
     found = ReplicaRecords()
     for key, value in engine.scan(_META, _HELD, keys.after_prefix(_HELD)):
         try:

@@ -100,7 +100,7 @@ class Outbox:
         """Return when the oldest unsynced batch was emitted, or `now_ms` if there is none."""
         return self.unsynced[0].at_ms if self.unsynced else now_ms
 
-    def synced(self, write: int) -> list[tuple[ShardId, Term, int]]:
+    def release_synced(self, write: int) -> list[tuple[ShardId, Term, int]]:
         """Release the messages that were waiting for batches up to `write`. Returns the Raft writes in those batches."""
         persisted: list[tuple[ShardId, Term, int]] = []
         while self.unsynced and self.unsynced[0].write <= write:
@@ -183,7 +183,7 @@ class Outbox:
     ) -> None:
         node, number = stream
         if node == self._node:
-            self._streams.answered(number, node, deltas, replies, now_ms)
+            self._streams.handle_responses(number, node, deltas, replies, now_ms)
         else:
             turn.send_now(node, AnswerItem(number, deltas, replies))
 

@@ -91,7 +91,7 @@ def observe(core: NodeCore, now_ms: float, *, replicas: bool) -> Observation:
     routes = core.clients.routes
 
     def has_leader(shard: ShardId) -> bool:
-        return routes.is_led(shard) and routes.reached(shard) is not None
+        return routes.is_led(shard) and routes.reachable_leader(shard) is not None
 
     in_contact = core.metadata.current.version > 0 and any(has_leader(each.shard) for each in core.routing.map.shards)
     behind = blocked = probed = False

@@ -52,7 +52,7 @@ def _running(node: NodeId) -> IdentityFenced:
     )
 
 
-def replaced(node: NodeId, peer: NodeId) -> IdentityFenced:
+def replaced_error(node: NodeId, peer: NodeId) -> IdentityFenced:
     """Return the fatal error for a process that `peer` rejects because another process has its name."""
     return IdentityFenced(
         f"{peer} knows another process as node {node}, so this data directory was copied, restored from an older state or "

@@ -74,7 +74,7 @@ class GossipLiveness:
         now_ms = self._clock()
         for member in self._gossip.members():
             suspect = member.state is State.SUSPECT
-            liveness = _LIVENESS[member.state if suspect else self._gossip.published(member.node) or member.state]
+            liveness = _LIVENESS[member.state if suspect else self._gossip.published_state(member.node) or member.state]
             before = self._since_ms.get(member.node)
             if before is None or before[0] is not liveness:
                 self._since_ms[member.node] = (liveness, now_ms)
@@ -290,7 +290,7 @@ class NodeGossip:
         if view is None or why is None:
             raise UnknownNode(f"gossip on {self.node} has never seen {node}")
         paths, episodes = why
-        published = core.published(node)
+        published = core.published_state(node)
         return {
             **row,
             "state": f"NODE_STATE_{view.state.name}",

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from cluster.errors import shortened
-from cluster.foundation.logs import log_event, named
+from cluster.foundation.logs import error_format, log_event
 from cluster.shard.model.failures import HandlerFailure
 
 KEPT_MAX: Final = 1000
@@ -59,8 +59,8 @@ class HandlerFailures:
             return
         place = {"space": space, "channel": failure.channel, "request": failure.error_id, "trace": failure.trace}
         _log.warning(
-            f"the code of space %(space)s failed in %(channel)s ({named(failure.trace)}, %(before)d earlier failures not "
-            "logged); see moot space errors",
+            f"the code of space %(space)s failed in %(channel)s ({error_format(failure.trace)}, %(before)d earlier failures "
+            "not logged); see moot space errors",
             log_event("code_failed", **place, before=self._unlogged),
         )
         self._logged_ms, self._unlogged = self._clock(), 0

@@ -43,9 +43,9 @@ class ResourceUsage:
 
 def measure(data_dir: str, reserved_bytes: int = 0) -> ResourceUsage:
     """Measure the current usage, in about 0.2 ms. reserved_bytes: the size of the disk reserve, which counts as free."""
-    disk = _known(lambda: shutil.disk_usage(data_dir))
+    disk = _try_measure(lambda: shutil.disk_usage(data_dir))
     memory = resident_bytes()
-    free = _known(lambda: min(psutil.virtual_memory().available, _left_in_container()))
+    free = _try_measure(lambda: min(psutil.virtual_memory().available, _left_in_container()))
     return ResourceUsage(
         disk_permille=None if disk is None else min(1000, 1000 * disk.used // max(1, disk.total)),
         disk_free_mib=None if disk is None else _mebibytes(disk.free + reserved_bytes),
@@ -56,7 +56,7 @@ def measure(data_dir: str, reserved_bytes: int = 0) -> ResourceUsage:
 
 def resident_bytes() -> int | None:
     """Return the resident memory of this process."""
-    return _known(lambda: psutil.Process().memory_info().rss)
+    return _try_measure(lambda: psutil.Process().memory_info().rss)
 
 
 def _mebibytes(count: int) -> int:
@@ -64,7 +64,7 @@ def _mebibytes(count: int) -> int:
     return min(coarse(count // MEBIBYTE), MEBIBYTES_MAX)
 
 
-def _known(measurement: Callable[[], Figure]) -> Figure | None:
+def _try_measure(measurement: Callable[[], Figure]) -> Figure | None:
     try:
         return measurement()
     except (OSError, psutil.Error):

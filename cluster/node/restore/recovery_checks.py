@@ -75,7 +75,7 @@ def refuse_unreadable(kinds: Iterable[Iterator[UnreadableObject]], objects: int)
         )
 
 
-def cautioned(plan: RecoveryPlan, loads: Iterable[Load], lacks: MissingObjects) -> RecoveryPlan:
+def add_warnings(plan: RecoveryPlan, loads: Iterable[Load], lacks: MissingObjects) -> RecoveryPlan:
     """Return the plan with a warning for each shard whose base is torn, or that loses documents to unreadable packs."""
     torn = {each.shard for each in loads if isinstance(each.source, RestoreSource) and each.source.is_torn}
     shards = []
@@ -87,7 +87,7 @@ def cautioned(plan: RecoveryPlan, loads: Iterable[Load], lacks: MissingObjects) 
             )
         if stubs := _stubs_of(order, lacks):
             cautions.append(f"{documents_of(stubs)} are unavailable until their packs are copied back into the archive")
-        shards.append(order.warned("; ".join(cautions)))
+        shards.append(order.with_warning("; ".join(cautions)))
     return replace(plan, shards=tuple(shards))
 
 

@@ -60,7 +60,7 @@ from cluster.node.restore.planning.metadata import (
     restored_isolations,
     restored_metadata,
 )
-from cluster.node.restore.planning.omissions import audited, early_ends
+from cluster.node.restore.planning.omissions import audit_omissions, early_ends
 from cluster.node.restore.planning.orphans import recorded_forks
 from cluster.node.restore.planning.recorded import short_of_records
 from cluster.node.restore.planning.salvage import salvage
@@ -209,15 +209,15 @@ def plan_restore(
     """
     plan = draft_restore(archive, at_ms, latest=latest, before_gaps=before_gaps)
     files = None if read_files else listed_files(archive)
-    return checked(archive, plan, files, latest=latest, before_gaps=before_gaps, skip_unreadable=skip_unreadable)
+    return verify_plan(archive, plan, files, latest=latest, before_gaps=before_gaps, skip_unreadable=skip_unreadable)
 
 
 def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False, before_gaps: bool = False) -> Plan:
-    """Like `plan_restore`, but skip `checked`, which reads every base and large file."""
+    """Like `plan_restore`, but skip `verify_plan`, which reads every base and large file."""
     catalog = read_catalog(archive, at_ms=at_ms)
     if not catalog.whole:
         with suppress(ArchiveDamaged):
-            plan = planned(archive, catalog, latest=latest)
+            plan = derive_plan(archive, catalog, latest=latest)
             if latest or not plan.unverified:  # otherwise older days may lead back to an older base
                 return plan
         catalog = read_catalog(archive, whole=True, at_ms=at_ms)  # an idle shard's last entries may be in older days
@@ -225,9 +225,9 @@ def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = F
 
 
 def _planned_or_advice(archive: Archive, catalog: Catalog, *, latest: bool, before_gaps: bool) -> Plan:
-    """Like `planned`, but extend the error with any corrupt base of the shard and with the option that would help."""
+    """Like `derive_plan`, but extend the error with any corrupt base of the shard and with the option that would help."""
     try:
-        return planned(archive, catalog, latest=latest, before_gaps=before_gaps)
+        return derive_plan(archive, catalog, latest=latest, before_gaps=before_gaps)
     except PlanRejected as error:
         name, problems = error.details["object"], error.catalog.problems
         damaged = [what for each, what in problems.items() if (base := parse_base_name(each)) and name == f"shard {base.shard}"]
@@ -244,13 +244,13 @@ def _planned_or_advice(archive: Archive, catalog: Catalog, *, latest: bool, befo
 
 def _has_source_before_gaps(archive: Archive, catalog: Catalog, *, latest: bool) -> bool:
     try:
-        planned(archive, catalog, latest=latest, before_gaps=True)
+        derive_plan(archive, catalog, latest=latest, before_gaps=True)
     except ArchiveDamaged:
         return False
     return True
 
 
-def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_gaps: bool = False) -> Plan:
+def derive_plan(archive: Archive, catalog: Catalog, *, latest: bool = False, before_gaps: bool = False) -> Plan:
     """Derive a plan from a catalog. Raises PlanRejected."""
     bases = [base for timeline in catalog.timelines.of(SYSTEM_SHARD).values() for base in timeline.usable_bases]
     unplanned = exclude_damaged(archive, catalog, bases)
@@ -259,6 +259,7 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
         catalog = unplanned.before_recoveries(_later_recoveries(archive, unplanned, newest))
         if before_gaps:
             catalog = end_system_before_gap(catalog)
+
         sources, missing = catalog.sources()
         if SYSTEM_SHARD not in sources:
             raise SourceMissing.of(SYSTEM_SHARD, missing.get(SYSTEM_SHARD, "the archive is empty"))
@@ -271,8 +272,11 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
                 raise
             catalog, fullest = salvaged
             ending = end_salvaged(fullest, error.message)
-    catalog = _find_code(archive, catalog, system, ending.layout.sources[SYSTEM_SHARD], _deployed(system) - archive.codes)
-    for name in map(code_name, _deployed(system) - archive.codes):
+
+    catalog = _find_code(
+        archive, catalog, system, ending.layout.sources[SYSTEM_SHARD], _deployed_hashes(system) - archive.codes
+    )
+    for name in map(code_name, _deployed_hashes(system) - archive.codes):
         raise PlanRejected.of(catalog, f"{name} is missing", name)
     catalog = dataclasses.replace(catalog, mapped=sorted([each.shard for each in ending.layout.shard_map.shards]))
     with _rejecting(catalog):
@@ -301,7 +305,7 @@ def _audited_plan(
     ends = early_ends(archive, catalog, ending, system.metadata)
     # The audit counts no commands that follow a gap at which the planner has cut a shard. It does count them at other ends.
     catalog = catalog.with_early_ends({shard: ends[shard] for shard in catalog.before_gaps})
-    left_out = audited(archive, catalog, ending._replace(latest=fullest), system.metadata)
+    left_out = audit_omissions(archive, catalog, ending._replace(latest=fullest), system.metadata)
     catalog = catalog.with_early_ends(ends)
     if left_out or catalog.before_gaps:
         newest_ms = max([newest_restored_ms(archive, sources[shard]) for shard in catalog.mapped])
@@ -367,7 +371,7 @@ def _later_recoveries(archive: Archive, catalog: Catalog, newest: ClusterMetadat
                 yield shard, LogIndex(fork - 1)
 
 
-def checked(
+def verify_plan(
     archive: Archive,
     plan: Plan,
     files: Container[str] | None,
@@ -386,7 +390,7 @@ def checked(
         catalog = plan.catalog
         loads = [Load(shard.shard, plan.sources[shard.shard], partial(plan.restores, shard)) for shard in plan.others]
         lacks = find_lacks(archive, loads, offloads=False, files=files)
-        code = lacks.code.keys() | (_deployed(plan.system) - lacks.bundles)
+        code = lacks.code.keys() | (_deployed_hashes(plan.system) - lacks.bundles)
         if not catalog.whole and (lacks.bases or lacks.stubs or code - plan.system.bundles.keys()):
             catalog = read_catalog(archive, whole=True, at_ms=catalog.at_ms)  # older bases need older days
         elif bases := bases_to_exclude(archive, catalog, loads, lacks):
@@ -395,6 +399,7 @@ def checked(
         else:
             break
         plan = _planned_or_advice(archive, catalog, latest=latest, before_gaps=before_gaps)
+
     readable = set(map(code_name, lacks.bundles))  # an earlier listing may have missed them
     problems = {name: what for name, what in catalog.with_new_problems(lacks.problems).problems.items() if name not in readable}
     catalog = dataclasses.replace(catalog, problems=problems, files_unarchived=lacks.files_unarchived)
@@ -403,6 +408,7 @@ def checked(
         _check_code(plan, lacks)
         if not skip_unreadable:
             refuse_losses(plan, lacks.stubs)
+
     has_files = plan.files or FILES in lacks.problems or lacks.files_unarchived > 0
     return dataclasses.replace(
         plan, files=has_files, lost=frozenset(stub.document for stub in lacks.stubs), unreadable=frozenset(lacks.problems)
@@ -451,7 +457,7 @@ def _check_code(plan: Plan, lacks: MissingObjects) -> None:
     for code_hash, each in lacking.items():
         if each.document is not None:
             raise ArchiveDamaged(f"{each.problem}, and {each.document} needs it; {_REPAIR}", object=code_name(code_hash))
-    for code_hash in sorted(_deployed(plan.system) - lacks.bundles):
+    for code_hash in sorted(_deployed_hashes(plan.system) - lacks.bundles):
         name = code_name(code_hash)
         raise ArchiveDamaged(f"{lacks.problems.get(name, f'{name} is missing')}, and a space needs it; {_REPAIR}", object=name)
     if lacking:
@@ -461,7 +467,7 @@ def _check_code(plan: Plan, lacks: MissingObjects) -> None:
         raise ArchiveDamaged(what, object=code_name(code_hash))
 
 
-def _deployed(system: SystemDocument) -> set[bytes]:
+def _deployed_hashes(system: SystemDocument) -> set[bytes]:
     """Return the bundle hashes of all spaces, except those that the replayed deployments carry."""
     return {deployed.code_hash for space in system.metadata.spaces for deployed in space.walked} - system.bundles.keys()
 
@@ -538,7 +544,7 @@ class Restore:
     def _write_code(self) -> None:
         """Write every bundle that was ever deployed, because an idle document may still use an old one.
 
-        `checked` has verified that nothing needs an unreadable bundle.
+        `verify_plan` has verified that nothing needs an unreadable bundle.
         """
         bundles = BundleStore(self._engine)
         names = [name for name in map(code_name, sorted(self._archive.codes)) if name not in self._plan.catalog.problems]
@@ -585,7 +591,7 @@ class Restore:
             return body, None
         stub = decode_record(body)
         if stub.pack in self._plan.unreadable:
-            return body, None  # `checked` has found an UNSHELVE that carries the full checkpoint
+            return body, None  # `verify_plan` has found an UNSHELVE that carries the full checkpoint
         if stub.pack not in self._packs:
             while len(self._packs) >= PACKS_KEPT:
                 del self._packs[next(iter(self._packs))]

@@ -76,7 +76,7 @@ class ArchiveSource:
         ]
         ends = dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
         known = {shard: (start, ends[start]) for shard, start in starts.items()}
-        self._ranges = ArchivedRanges(catalog, _widened(archive, catalog, known))
+        self._ranges = ArchivedRanges(catalog, _widen_ranges(archive, catalog, known))
         self._find_histories()
 
     @property
@@ -309,7 +309,7 @@ class ArchiveSource:
         raise ArchiveDamaged(f"{begins}, and {sure}", object=there[0].name)
 
 
-def _widened(archive: Archive, catalog: Catalog, known: Mapping[ShardId, Interval]) -> dict[ShardId, Interval]:
+def _widen_ranges(archive: Archive, catalog: Catalog, known: Mapping[ShardId, Interval]) -> dict[ShardId, Interval]:
     """Return the widest range that each shard is known to have owned.
 
     If the archive lacks a split before a shard's first base, only the documents that its log created reveal the wider range.

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from cluster.errors import ArchiveDamaged
-from cluster.node.restore.catalog.catalog import Archive, Catalog, errors_in, misnamed, read_catalog
+from cluster.node.restore.catalog.catalog import Archive, Catalog, describe_misnamed, errors_in, read_catalog
 from cluster.node.restore.catalog.dependencies import complete_files, note_missing_files
 from cluster.node.restore.catalog.fallback import exclude_damaged
-from cluster.node.restore.restore import Plan, PlanRejected, checked, planned
+from cluster.node.restore.restore import Plan, PlanRejected, derive_plan, verify_plan
 from cluster.shard.archive.erasure_markers import decode_erased, parse_erased_name
 from cluster.shard.archive.hints import parse_hint
 from cluster.shard.archive.history import decode_history, parse_history_name
@@ -50,14 +50,14 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     errors |= errors_in(archive.each(archive.names(ERASED), lambda name, body: decode_erased(name, body, archive.cluster)))
     catalog, files = _verify_files(archive, catalog.with_errors(errors))
     catalog, plan = _try_plan(archive, catalog.with_unexpired(archive), files)
-    catalog = catalog.with_problems(misnamed(name for name in archive.names("") if not _is_known(name)))
+    catalog = catalog.with_problems(describe_misnamed(name for name in archive.names("") if not _is_known(name)))
     return catalog, None if plan is None else replace(plan, catalog=catalog)
 
 
 def _try_plan(archive: Archive, catalog: Catalog, files: set[str]) -> tuple[Catalog, Plan | None]:
     """Return a catalog with the problems that planning finds, and the plan if there is one."""
     try:
-        plan = checked(archive, planned(archive, catalog), files)
+        plan = verify_plan(archive, derive_plan(archive, catalog), files)
     except ArchiveDamaged as error:
         last = error.catalog if isinstance(error, PlanRejected) else catalog
         return last.with_new_problems({error.details["object"]: error.message}), None

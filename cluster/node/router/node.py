@@ -245,12 +245,12 @@ class RouterNode:
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         """Run a task until shutdown. If it fails, the router stops."""
 
-        def ended(task: asyncio.Task[None]) -> None:
+        def on_task_done(task: asyncio.Task[None]) -> None:
             if not task.cancelled() and (error := task.exception()) is not None:
                 self._fail(error)
 
         task = asyncio.create_task(work)
-        task.add_done_callback(ended)
+        task.add_done_callback(on_task_done)
         self._shutdown.callback(task.cancel)
 
     # -- events ------------------------------------------------------------------------------------------------------

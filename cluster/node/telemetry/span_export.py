@@ -66,9 +66,9 @@ class SpanExport:
         """Queue finished spans for export."""
         ahead_ns = time.time_ns() - int(monotonic_ms() * 1_000_000)
         for span in spans:
-            self._processor.on_end(self._converted(span, ahead_ns))
+            self._processor.on_end(self._convert_span(span, ahead_ns))
 
-    def _converted(self, span: Span, ahead_ns: int) -> ReadableSpan:
+    def _convert_span(self, span: Span, ahead_ns: int) -> ReadableSpan:
         """Convert a span to OpenTelemetry's type. ahead_ns: the wall clock minus the monotonic clock."""
         trace, above = int.from_bytes(span.parent[:TRACE_BYTES], "big"), span.parent[TRACE_BYTES:]
         about = {f"moot.{name}": value for name, value in span.about.items() if name != "key" or self._shows_keys}

@@ -135,10 +135,10 @@ class TracedCalls(InFlightCalls):
             operation = self._open.pop(event.id, None)
             since_ms = self.since_ms(event.id, now_ms)
             if operation is not None and (self._recorded or event.failure is not None or since_ms <= slow_before_ms):
-                self._ended(operation, event, since_ms, now_ms, slow=since_ms <= slow_before_ms)
+                self._record_span(operation, event, since_ms, now_ms, slow=since_ms <= slow_before_ms)
         super().answered(events, now_ms)
 
-    def _ended(self, operation: Operation, reply: Reply, since_ms: float, now_ms: float, *, slow: bool) -> None:
+    def _record_span(self, operation: Operation, reply: Reply, since_ms: float, now_ms: float, *, slow: bool) -> None:
         """Record a call's span if the call was sampled, was slow, or failed with a fault."""
         error = "" if reply.failure is None else reply.failure.reason
         recorded = self._recorded.pop(reply.id, None)
@@ -147,11 +147,13 @@ class TracedCalls(InFlightCalls):
                 return
             above = self._new_trace()
             recorded = above, self._within(above)
+
         about: dict[str, str | int] = {"operation": Kind(operation.kind).name.lower(), "space": operation.space}
         if operation.key:
             about["key"] = operation.key
         if operation.kind in _NAMES_CHANNEL:
             about["channel"] = operation.channel
+
         spans = self._tracing.traces.spans
         assert spans is not None, "tracing must be enabled on this node"
         spans.append(Span(CALL, recorded[0], recorded[1][TRACE_BYTES:], since_ms, now_ms, about, error))

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
-from cluster.foundation.http2.dual_stack import MAPPED_PREFIX, create_server, is_dual_stack, unmapped
+from cluster.foundation.http2.dual_stack import MAPPED_PREFIX, create_server, is_dual_stack, unmap_address
 from cluster.foundation.http2.listening import stop_listening
 from cluster.foundation.logs import log_event
 from cluster.gossip.core import Gossip
@@ -213,7 +213,7 @@ class GossipTransport:
         for reply in effects.replies:
             writer, question = self._streams.get(reply.stream, (None, b""))
             if writer is not None:
-                data = self._sealed(reply.data, question) if reply.data else b""
+                data = self._encrypt(reply.data, question) if reply.data else b""
                 writer.write(_LENGTH.pack(len(data)) + data)
         self._arm()
         if effects.changes:
@@ -255,26 +255,27 @@ class GossipTransport:
         if self._udp is None or self._udp.is_closing() or address is None:
             self.counters.datagrams_unsent += 1
             return
-        data = self._sealed(data)
+        data = self._encrypt(data)
         self._udp.sendto(data, (address, target[1]))
         self.counters.datagrams_sent += 1
         self.counters.bytes_sent += len(data)
 
     def on_datagram(self, source: Endpoint, data: bytes) -> None:
         self.counters.datagrams_received += 1
-        opened = self._opened(data, source)
+        opened = self._decrypt(data, source)
         if opened is not None:
             self.step(Datagram(source, opened))
 
     # -- encryption --------------------------------------------------------------------------------------------------
 
-    def _sealed(self, data: bytes, question: bytes = b"") -> bytes:
+    def _encrypt(self, data: bytes, question: bytes = b"") -> bytes:
         return data if self._seal is None else self._seal.seal(data, question)
 
-    def _opened(self, data: bytes, source: object, question: bytes = b"") -> bytes | None:
+    def _decrypt(self, data: bytes, source: object, question: bytes = b"") -> bytes | None:
         """Decrypt a packet, or return None if it is dropped. The first drop for each reason is logged."""
         if self._seal is None:
             return data
+
         opened = self._seal.open(data, question)
         if opened is None:
             for reason in self._seal.dropped.keys() - self._drops_logged:
@@ -291,7 +292,7 @@ class GossipTransport:
 
     async def _request(self, request: StreamRequest) -> None:
         data: bytes | None = None
-        question = self._sealed(request.data)
+        question = self._encrypt(request.data)
         try:
             async with asyncio.timeout(STREAM_TIMEOUT_MS / 1000):
                 connect = partial(asyncio.open_connection, limit=self._stream_bytes_max)
@@ -307,7 +308,7 @@ class GossipTransport:
                 log_event("gossip_stream_failed", target=request.target, why=error),
             )
         if data and self._seal is not None:
-            data = self._opened(data, request.target, self._seal.nonce_of(question))
+            data = self._decrypt(data, request.target, self._seal.nonce_of(question))
         if data:
             self.step(StreamReplied(request.request, data))
         else:
@@ -326,11 +327,11 @@ class GossipTransport:
         self._streams[stream] = (writer, b"")
         source = None
         with contextlib.suppress(AttributeError):  # uvloop raises it once the connection is lost
-            source = unmapped(writer.get_extra_info("peername"))
+            source = unmap_address(writer.get_extra_info("peername"))
         try:
             async with asyncio.timeout(STREAM_TIMEOUT_MS / 1000):
                 question = await _read_frame(reader, self._stream_bytes_max)
-                data = self._opened(question, source)
+                data = self._decrypt(question, source)
                 if data is None:
                     raise ValueError("the packet failed authentication")
                 if self._seal is not None:
@@ -358,7 +359,7 @@ class _Datagrams(asyncio.DatagramProtocol):
         self._owner = owner
 
     def datagram_received(self, data: bytes, addr: tuple[str | object, int]) -> None:
-        if (source := unmapped(addr)) is not None:
+        if (source := unmap_address(addr)) is not None:
             self._owner.on_datagram(source, data)
 
 

@@ -14,7 +14,7 @@ import ssl
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, cast
 
-from cluster.foundation.http2.dual_stack import unmapped
+from cluster.foundation.http2.dual_stack import unmap_address
 from cluster.foundation.logs import log_event
 from cluster.ids import NodeId, is_router
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX, Lane
@@ -334,7 +334,7 @@ class Inbound(asyncio.Protocol):
         if self._closed:
             return
         self._local.counters.refuse(refusal)
-        address = unmapped(self._transport.get_extra_info("peername")) if self._transport is not None else None
+        address = unmap_address(self._transport.get_extra_info("peername")) if self._transport is not None else None
         who = repr(who[:NAME_LOGGED_MAX])[1:-1] or self._node or "unknown peer"  # escape untrusted input
         reason = f"{refusal.value}: {why}" if why else refusal.value
         if refusal in (Refusal.UNPROVEN, Refusal.WRONG_CLUSTER):

@@ -11,7 +11,7 @@ import resource
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.foundation.http2.server.descriptor_reserve import are_short, kept, limit
+from cluster.foundation.http2.server.descriptor_reserve import are_short, limit, reserve_size
 from cluster.foundation.logs import log_event
 
 FEW: Final = 4096
@@ -77,7 +77,7 @@ class DescriptorMonitor:
                 _log.error(
                     "rejecting new connections: only the %(kept)d file descriptors reserved for internal use remain of "
                     "%(limit)d; raise the hard limit (LimitNOFILE in systemd, ulimit -Hn)",
-                    log_event("files_short", kept=kept(limit()), limit=limit()),
+                    log_event("files_short", kept=reserve_size(limit()), limit=limit()),
                 )
             else:
                 _log.warning("file descriptors are available again; accepting new connections", log_event("files_enough"))

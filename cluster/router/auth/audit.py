@@ -107,7 +107,7 @@ def came_from(who: str, address: str) -> None:
     _ADDRESSES[who] = address
 
 
-def refused(who: str, method: str, target: str) -> None:
+def log_denial(who: str, method: str, target: str) -> None:
     """Log a denial, with the user's most recent address."""
     _write_refusal(who, _ADDRESSES.get(who, ""), method, target[:TARGET_CHARACTERS_MAX], PermissionDenied.reason)
 

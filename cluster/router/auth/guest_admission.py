@@ -65,7 +65,7 @@ class GuestAdmission:
         if not space:
             raise PermissionDenied("a guest may use only documents", by="guests")
         if self._spaces is None or not self._spaces.admits(space):
-            audit.refused(guest, "use", space)
+            audit.log_denial(guest, "use", space)
             raise not_admitted(space)
 
     def network_of(self, guest: str) -> str:

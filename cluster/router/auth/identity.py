@@ -57,7 +57,7 @@ class Caller(NamedTuple):
         """Raise PermissionDenied unless the caller may use this space. An empty name stands for the cluster itself."""
         if self.spaces and space not in self.spaces:
             if space:  # admin calls are audited separately
-                audit.refused(self.principal, "use", space)
+                audit.log_denial(self.principal, "use", space)
             spaces, wanted = ", ".join(sorted(self.spaces)), f"the space {space!r}" if space else "the cluster itself"
             raise PermissionDenied(f"{self.proof} is valid only for {spaces}, not for {wanted}", spaces=spaces)
         if self.guests is not None:

@@ -58,7 +58,7 @@ class StreamToken:
         caller, self._proof = self._identity.examine(self._peer, metadata)
         if self._timer is not None:
             self._timer.cancel()
-        self._timer = asyncio.get_running_loop().call_later(self._identity.seconds_left(self._proof.token), self._expired)
+        self._timer = asyncio.get_running_loop().call_later(self._identity.seconds_left(self._proof.token), self._expire)
         return caller
 
     def expires_ms(self, clock_ms: int) -> int:
@@ -100,7 +100,7 @@ class StreamToken:
             drop_frames(error)
             self._end(error)
 
-    def _expired(self) -> None:
+    def _expire(self) -> None:
         self._end(TokenExpired())
 
     def _end(self, why: ClusterError) -> None:

@@ -303,10 +303,10 @@ class TokenIdentity:
             if str(proven.delegate.principal) not in self._delegates:
                 _refuse("revoked", f"{proven.delegate.principal}, which issued this token, is no longer a delegate")
             return self.caller_of(VerifiedCredentials(proven.delegate, str(proven.principal)))
-        caller = Caller(str(proven.principal), self._heard(authority, proven.spaces))
+        caller = Caller(str(proven.principal), self._restrict_spaces(authority, proven.spaces))
         return self._acting_for(user, caller) if user else caller
 
-    def _heard(self, authority: str, spaces: frozenset[str]) -> frozenset[str]:
+    def _restrict_spaces(self, authority: str, spaces: frozenset[str]) -> frozenset[str]:
         """Restrict `spaces` to those that an authority's users may use. Raises PermissionDenied if none is left."""
         heard = self._authorities[authority]
         if heard:
@@ -330,7 +330,7 @@ class TokenIdentity:
             raise PermissionDenied(message, role=role)
         if user in self._with_role:
             raise PermissionDenied(f"a delegate cannot act for {user}, who has a role in this cluster")
-        return Caller(user, self._heard(authority, caller.spaces), delegate=delegate)
+        return Caller(user, self._restrict_spaces(authority, caller.spaces), delegate=delegate)
 
 
 def _ways_in(access: Access) -> tuple[object, ...]:

@@ -54,7 +54,7 @@ class Scheme(NamedTuple):
     verify: Callable[[Sequence[Key], Mapping[str, str], bytes, float], VerifiedDelivery]
 
 
-def unverified(cause: str, why: str) -> Unauthenticated:
+def verification_error(cause: str, why: str) -> Unauthenticated:
     """Return the error for a delivery that is not authentic. cause: one word for programs and the audit log."""
     return Unauthenticated(f"cannot verify the webhook: {why}", webhook=cause)
 
@@ -104,7 +104,7 @@ SCHEMES: Final = {
 
 def _header(headers: Mapping[str, str], name: str) -> str:
     if not headers.get(name):
-        raise unverified("header", f"the header {name} is missing")
+        raise verification_error("header", f"the header {name} is missing")
     return headers[name]
 
 
@@ -112,7 +112,7 @@ def _check_signatures(keys: Sequence[Key], signed: bytes, given: Sequence[str], 
     """Require that some signature matches some HMAC key. During a rotation, there may be several of each."""
     expected = [spell(hmac.digest(key, signed, "sha256")) for key in keys if isinstance(key, bytes)]
     if not any(hmac.compare_digest(one, other) for one in given if one.isascii() for other in expected):
-        raise unverified("signature", "the signature does not match")
+        raise verification_error("signature", "the signature does not match")
 
 
 def _has_ed25519_signature(keys: Sequence[Key], signed: bytes, given: Sequence[str]) -> bool:
@@ -127,4 +127,4 @@ def _has_ed25519_signature(keys: Sequence[Key], signed: bytes, given: Sequence[s
 def _check_timestamp(text: str, now_s: float) -> None:
     is_number = text.isascii() and text.isdecimal() and len(text) <= TIMESTAMP_DIGITS_MAX
     if not is_number or abs(int(text) - now_s) > TOLERANCE_S:
-        raise unverified("timestamp", f"its timestamp is not within {TOLERANCE_S} seconds of this node's clock")
+        raise verification_error("timestamp", f"its timestamp is not within {TOLERANCE_S} seconds of this node's clock")

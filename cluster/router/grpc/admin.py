@@ -23,7 +23,7 @@ from cluster.router.auth.identity import Caller, host_of
 from cluster.router.auth.roles import calls_as_delegate, check_role
 from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.backend import Backend
-from cluster.router.calls import Identity, caller_of, decoded, serialize, single
+from cluster.router.calls import Identity, caller_of, decode_message, serialize, single
 from cluster.v1 import admin_pb2
 
 _DESCRIPTOR: Final = admin_pb2.DESCRIPTOR.services_by_name["AdminService"]
@@ -73,7 +73,7 @@ def _method(method: MethodDescriptor, backend: Backend, identity: Identity, acce
 
     async def respond(data: bytes, call: Call) -> None:
         caller = caller_of(identity, call)
-        request = to_dict(decoded(request_type, data))
+        request = to_dict(decode_message(request_type, data))
         node = _named_node(call)
         if by_token or access().secure:
             response = await answer_in_secure_cluster(caller, request, node, call)

@@ -16,7 +16,7 @@ from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 from cluster.router.auth.claims import write_claims
 from cluster.router.auth.token_identity import TokenIdentity
-from cluster.router.calls import caller_of, conversation, decoded, end, partner_of, single, while_proven
+from cluster.router.calls import caller_of, conversation, decode_message, end, partner_of, single, while_proven
 from cluster.router.grpc.events import watch_response
 from cluster.router.grpc.idempotency import allow_for_retry, find_key
 from cluster.router.grpc.session import GrpcSession
@@ -90,7 +90,7 @@ class DocumentService:
         operation = None
         try:
             caller = caller_of(self._identity, call)
-            request = decoded(method.request, data)
+            request = decode_message(method.request, data)
             operation = self._operation(method, request, caller.principal, call)
             caller.check(operation.space)
             call.answer(method.response(request, await self._run(operation, call.remaining_ms)).SerializeToString())
@@ -114,7 +114,7 @@ class DocumentService:
         began = asyncio.get_running_loop().time()
         parent = self._unary.traced(call.metadata)
 
-        def answered(reply: Reply) -> None:
+        def on_reply(reply: Reply) -> None:
             if reply.failure is not None:
                 call.go_on(go_on(reply))
                 return
@@ -130,7 +130,7 @@ class DocumentService:
             except Exception as error:
                 method.fail(call, error, name, operation)
 
-        return self._unary.start(operation, call.remaining_ms, answered, parent)
+        return self._unary.start(operation, call.remaining_ms, on_reply, parent)
 
     async def _work(self, call: Call) -> None:
         """Lease asks to a worker until it ends the stream. Raises ClusterError."""
@@ -141,7 +141,7 @@ class DocumentService:
     async def _watch(self, data: bytes, call: Call) -> None:
         """Watch one document. A delta's credit is granted again once it is written, so HTTP/2 flow control sets the pace."""
         caller = caller_of(self._identity, call)
-        request = decoded(wire.WatchRequest, data)
+        request = decode_message(wire.WatchRequest, data)
         resume = request.resume_after if request.HasField("resume_after") else None
         operation = codec.watch_operation(request.document, resume, 0, caller.principal, self._limits, request.arguments)
         caller.check(operation.space)

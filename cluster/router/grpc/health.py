@@ -10,7 +10,7 @@ from grpc_health.v1 import health_pb2
 from cluster.foundation.http2.server.call import Call, Method
 from cluster.foundation.http2.status import StatusCode
 from cluster.router.backend import Backend
-from cluster.router.calls import decoded, serialize, single
+from cluster.router.calls import decode_message, serialize, single
 from cluster.router.grpc.unauthenticated_streams import UnauthenticatedStreamLimiter
 
 SERVICE: Final = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
@@ -43,14 +43,14 @@ class Health:
         return health_pb2.HealthCheckResponse.NOT_SERVING
 
     async def _check(self, data: bytes, call: Call) -> None:
-        status = self._status(decoded(health_pb2.HealthCheckRequest, data).service)
+        status = self._status(decode_message(health_pb2.HealthCheckRequest, data).service)
         if status == health_pb2.HealthCheckResponse.SERVICE_UNKNOWN:
             call.finish(StatusCode.NOT_FOUND, "unknown service")
         else:
             call.answer(serialize(health_pb2.HealthCheckResponse(status=status)))
 
     async def _watch(self, data: bytes, call: Call) -> None:
-        request = decoded(health_pb2.HealthCheckRequest, data)
+        request = decode_message(health_pb2.HealthCheckRequest, data)
         reported = None
         async with self._places.place(call):
             while True:

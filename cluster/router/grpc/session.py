@@ -17,7 +17,7 @@ from cluster.router.grpc.events import encode_events
 from cluster.router.grpc.stream import GrpcStream, nobody_reads
 from cluster.router.port_state import PortState
 from cluster.router.sessions.anonymous_throttle import AnonymousSessionThrottle
-from cluster.router.sessions.resumption import superseded
+from cluster.router.sessions.resumption import superseded_error
 from cluster.router.sessions.session import MOVING_S, Session, goaway
 from cluster.v1 import documents_pb2 as wire
 
@@ -74,7 +74,7 @@ class GrpcSession(GrpcStream):
         self._is_detached = True
         for task in self._tasks:
             task.cancel()
-        self._end(superseded())
+        self._end(superseded_error())
 
     def _follow(self, document: wire.Document) -> None:
         """Tell the client from now on where a document's leader is. Raises InvalidName."""
@@ -179,14 +179,14 @@ class GrpcSession(GrpcStream):
                     self._throttle.count()
                 await self._write_frame(frame)
                 del frame
-                session.written(size)
+                session.note_written(size)
                 if self._throttle is not None:
                     self._throttle.count()
                 if not session.crowded:
                     self._drained.set()
             if self._renewed and self._proof is not None:
                 self._renewed = False
-                await self._write_frame(session.opened(self._dependencies(), self._proof))
+                await self._write_frame(session.build_opened(self._dependencies(), self._proof))
             if self._goodbye is not None:
                 goodbye, self._goodbye = self._goodbye, None
                 await self._write_frame(goodbye)

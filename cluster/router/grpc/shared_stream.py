@@ -36,7 +36,7 @@ from cluster.router.grpc.events import encode_events
 from cluster.router.grpc.stream import GrpcStream
 from cluster.router.grpc_errors import fill_error, internal_failure
 from cluster.router.port_state import PortState
-from cluster.router.sessions.resumption import superseded
+from cluster.router.sessions.resumption import superseded_error
 from cluster.router.sessions.session import MOVING_S, OVERLOADED_RETRY_MS, Session, goaway
 from cluster.v1 import documents_pb2 as wire
 
@@ -115,7 +115,7 @@ class SharedUser:
         self._caller = caller
         earlier = at.resumable.resume(caller, part.request.open)
         session = self._session = earlier or Session(at.backend, stream.limits_of_users, caller, at.clock_ms)
-        self._greet(session.open(part.request, at.dependencies(), self._arrived, self.end, self._proof))
+        self._greet(session.open(part.request, at.dependencies(), self._wake_stream, self.end, self._proof))
         self._submit(session, part.request)
 
     def _submit(self, session: Session, request: wire.SessionRequest) -> None:
@@ -125,13 +125,13 @@ class SharedUser:
 
     def _detach(self) -> None:
         self._session = None
-        self.end(superseded())
+        self.end(superseded_error())
 
     def _greet(self, opened: wire.SessionResponse) -> None:
         self._greeting = opened
-        self._arrived()
+        self._wake_stream()
 
-    def _arrived(self) -> None:
+    def _wake_stream(self) -> None:
         self._stream.wake(self)
 
     def take(self, request: wire.SessionRequest) -> None:
@@ -152,7 +152,7 @@ class SharedUser:
             return
         if request.token and self._proof is not None:
             self._proof.renew(request.token)
-            self._greet(session.opened(self._stream.entrance.dependencies(), self._proof))
+            self._greet(session.build_opened(self._stream.entrance.dependencies(), self._proof))
         self._submit(session, request)
 
     def fill(self, frame: wire.SessionsResponse, taken: int) -> int:
@@ -192,12 +192,12 @@ class SharedUser:
         """Whether events are queued."""
         return self.failure is None and self._session is not None and self._session.waiting
 
-    def written(self) -> None:
+    def note_written(self) -> None:
         """Record that the frame has been written, and process the deferred requests."""
         session = self._session
         if session is None:
             return
-        session.written(self._sent_bytes)
+        session.note_written(self._sent_bytes)
         self._sent_bytes = 0
         if not session.crowded and self._held:
             held, self._held, self._held_bytes = self._held, deque(), 0
@@ -217,7 +217,7 @@ class SharedUser:
         loop = asyncio.get_running_loop()
         self.since_s = loop.time()
         self.goodbye = goaway(BALANCING, [gateway])
-        self._arrived()
+        self._wake_stream()
         if self._moving is not None:
             self._moving.cancel()
         self._moving = loop.call_later(MOVING_S, self.leave)
@@ -225,7 +225,7 @@ class SharedUser:
     def leave(self) -> None:
         """End the session once its queued output is written."""
         self._is_leaving = True
-        self._arrived()
+        self._wake_stream()
 
     def end(self, error: ClusterError) -> None:
         """End the session with this error. Closing is deferred, because the backend may be delivering events."""
@@ -235,7 +235,7 @@ class SharedUser:
         """Like `end`, for a `Failure`."""
         if self.failure is None:
             self.failure = failure
-            self._arrived()
+            self._wake_stream()
 
     def close(self, *, is_lost: bool) -> None:
         """End all of the user's operations and watches, unless the stream was lost and the user can resume."""
@@ -397,7 +397,7 @@ class SharedStream(GrpcStream):
                 if frame.users:
                     await self._write_frame(frame)
                 for user in users:
-                    user.written()
+                    user.note_written()
                 self._drained.set()
 
     def _fill(self, frame: wire.SessionsResponse) -> list[SharedUser]:

@@ -262,13 +262,13 @@ class Worker:
         """Handle the replies that one turn of the backend produced for this stream. Never blocks."""
         for reply in batch:
             if isinstance(reply, Reply):
-                self._answered(reply)
+                self._handle_reply(reply)
         if self._closing:
             self._close()
         else:
             self._request_work()
 
-    def _answered(self, reply: Reply) -> None:
+    def _handle_reply(self, reply: Reply) -> None:
         waited = self._waiting.pop(reply.id, None)
         taken = self._taking[1] if self._taking is not None and self._taking[0] == reply.id else None
         part = waited if waited is not None else taken
@@ -276,10 +276,12 @@ class Worker:
             self._taking = None
         if part is None:
             return
+
         if reply.failure is not None:
             self._waiting[-part - 1] = part  # a placeholder that prevents polling the shard during the delay
             asyncio.get_running_loop().call_later(RETRY_S, self._ask_again, part)
             return
+
         handed = _decode(reply.payload)
         if handed.more:
             self._available[part] = None
@@ -301,6 +303,7 @@ class Worker:
             )
             leased.document.space, leased.document.key = self._space, work.key
             self._outgoing.append(leased)
+
         if handed.work:
             self._arrived.set()
 

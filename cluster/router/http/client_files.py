@@ -47,7 +47,7 @@ class ClientFiles:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
         path: str = scope.get("path", "")
-        if path == ICON and not self._site.hosted(scope["headers"]):
+        if path == ICON and not self._site.resolve_host(scope["headers"]):
             await send_whole(send, 204, [(b"cache-control", b"public, max-age=86400")])
             return
         known = path.startswith(PREFIX) and scope.get("method") in ("GET", "HEAD") and path in files()
@@ -57,7 +57,7 @@ class ClientFiles:
             await self._app(scope, receive, send)
             return
         packed = accepts_gzip(_header(scope, b"accept-encoding"))
-        body, version = _sent(path, packed)
+        body, version = _build_body(path, packed)
         tag = f'"{version}-gzip"' if packed else f'"{version}"'
         forever = scope.get("query_string", b"").removesuffix(b"-gzip") == b"v=" + version.encode()
         status = 304 if has_content(_header(scope, b"if-none-match"), tag) else 200
@@ -108,7 +108,7 @@ def files() -> dict[str, bytes]:
 
 
 @cache
-def _sent(path: str, packed: bool) -> tuple[bytes, str]:
+def _build_body(path: str, packed: bool) -> tuple[bytes, str]:
     """Return a file's response body and its version, which is a content hash."""
     content = files()[path]
     return gzip.compress(content, mtime=0) if packed else content, blake2b(content, digest_size=_TAG_BYTES).hexdigest()

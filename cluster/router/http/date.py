@@ -31,9 +31,9 @@ class DateMiddleware:
 
 def date() -> bytes:
     """The current time, formatted for the Date header."""
-    return _written(int(time.time()))
+    return _format_date(int(time.time()))
 
 
 @lru_cache(maxsize=1)
-def _written(seconds: int) -> bytes:
+def _format_date(seconds: int) -> bytes:
     return formatdate(seconds, usegmt=True).encode()

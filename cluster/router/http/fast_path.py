@@ -64,12 +64,13 @@ class FastPathHandler:
         began_s = asyncio.get_running_loop().time()
         parent = self._calls.traced(scope["headers"])
 
-        def answered(reply: Reply) -> None:
+        def on_reply(reply: Reply) -> None:
             if reply.failure is not None:
                 retry = partial(self._calls.run, operation, None, reply, began_s, parent=parent)
                 rest = exchange.go_on(self._advance(scope, steps, retry, parent, exchange))
                 rest.add_done_callback(lambda _: self._guard.leave(scope))
                 return
+
             self._guard.leave(scope)
             try:
                 step = steps.send(reply)
@@ -81,7 +82,7 @@ class FastPathHandler:
             else:
                 exchange.go_on(self._advance(scope, steps, partial(self._edge.perform, step, parent), parent, exchange))
 
-        if self._calls.start(operation, None, answered, parent):
+        if self._calls.start(operation, None, on_reply, parent):
             return True
         self._guard.leave(scope)
         return False

@@ -103,7 +103,7 @@ class Site:
         """Whether the server has TLS."""
         return self._names is not None
 
-    def hosted(self, headers: Headers) -> tuple[str, str] | None:
+    def resolve_host(self, headers: Headers) -> tuple[str, str] | None:
         """The host name of a request and the space to which it is assigned, or None if it is not assigned."""
         hosts = [value for name, value in headers if name == b"host"]
         host = _name_in(hosts[0]) if len(hosts) == 1 else ""
@@ -125,9 +125,9 @@ class Site:
         """Raise PermissionDenied if the request is addressed to another host."""
         hosts = [value for name, value in headers if name == b"host"]
         if self._names is None:
-            if len(hosts) != 1 or not (self._is_local(hosts[0]) or self.hosted(headers)):
+            if len(hosts) != 1 or not (self._is_local(hosts[0]) or self.resolve_host(headers)):
                 raise PermissionDenied(f"invalid Host header: this server accepts only {' and '.join(self._local)}")
-        elif len(hosts) != 1 or not (_name_in(hosts[0]) in self._names or self.hosted(headers)):
+        elif len(hosts) != 1 or not (_name_in(hosts[0]) in self._names or self.resolve_host(headers)):
             names = ", ".join(self._names)
             raise PermissionDenied(f"invalid Host header: this server accepts only these names: {names}", names=names)
 
@@ -164,7 +164,7 @@ class Site:
         return name in self._local and port.isdigit() if colon and not port.endswith("]") else port in self._local
 
     def _is_same_site(self, origin: bytes, headers: Headers) -> bool:
-        if hosted := self.hosted(headers):
+        if hosted := self.resolve_host(headers):
             return self.space_of(origin) == hosted[1] and self.serves(origin, headers)
         return not self.space_of(origin) and self._is_own(origin, headers)
 
@@ -345,7 +345,7 @@ class Guard:
             kinds = [value.partition(b";")[0].strip().lower() for name, value in headers if name == b"content-type"]
             if kinds != [b"application/json"]:
                 raise InvalidRequest("the Content-Type must be application/json")
-        if hosted := self.site.hosted(headers):
+        if hosted := self.site.resolve_host(headers):
             virtual_hosts.route(scope, *hosted)
 
     async def _body(self, scope: Scope, receive: Receive, stranger: Client | None) -> bytes:

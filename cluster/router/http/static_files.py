@@ -77,15 +77,15 @@ def static_answer(file: Reply, method: str, headers: Mapping[str, str]) -> Steps
     named, ranged = dict(lines), headers if method == "GET" else {}
     weak_tag = b"W/" + named.get(b"etag", b"").removeprefix(b"W/")
     if status == 304 and weak_tag.decode() in headers.get("if-none-match", ""):
-        return status, _replaced(lines, {b"etag": weak_tag}), body
+        return status, _replace_headers(lines, {b"etag": weak_tag}), body
     is_wanted = status == 200 and "range" not in ranged and accepts_gzip(headers.get("accept-encoding", ""))
     if is_wanted and is_compressible(named.get(b"content-type", b""), len(body)):
         compressed: bytes | None = yield Compress(body)
         if compressed is not None and len(compressed) < len(body):
             changed = {b"etag": weak_tag, b"content-encoding": b"gzip", b"content-length": b"%d" % len(compressed)}
-            return status, _replaced(lines, changed), compressed
+            return status, _replace_headers(lines, changed), compressed
     return in_part((status, lines, body), ranged)
 
 
-def _replaced(lines: Headers, changed: Mapping[bytes, bytes]) -> Headers:
+def _replace_headers(lines: Headers, changed: Mapping[bytes, bytes]) -> Headers:
     return [*(line for line in lines if line[0] not in changed), *changed.items()]

@@ -131,7 +131,7 @@ class SseWatches:
         over: asyncio.Future[None] = loop.create_future()
         proof = prove(lambda why: _end(over)) if prove is not None else None
         self._open.add(over)
-        leaving = asyncio.ensure_future(_gone(receive, over))
+        leaving = asyncio.ensure_future(_end_on_disconnect(receive, over))
         deltas = follow(self._backend, operation)
         following = asyncio.ensure_future(anext(deltas))
         begun = False
@@ -146,7 +146,7 @@ class SseWatches:
                     begun = True
                     await send({"type": "http.response.start", "status": 200, "headers": EVENT_HEADERS})
                 if begun:
-                    await self._send([b":\n\n"] if delta is None else encoded(delta), send)
+                    await self._send([b":\n\n"] if delta is None else encode_delta(delta), send)
                 del delta  # otherwise a full view stays in memory until the next change
                 if arrived:
                     following = asyncio.ensure_future(anext(deltas))
@@ -190,7 +190,7 @@ def _end(over: asyncio.Future[None]) -> None:
         over.set_result(None)
 
 
-async def _gone(receive: Receive, over: asyncio.Future[None]) -> None:
+async def _end_on_disconnect(receive: Receive, over: asyncio.Future[None]) -> None:
     """End the stream when its client disconnects. Over HTTP/2, the whole request is cancelled instead."""
     if (await receive())["type"] == "http.disconnect":
         _end(over)
@@ -205,7 +205,7 @@ def _position(text: str) -> wire.Position | None:
     return wire.Position(epoch=epoch, index=index) if max(epoch, index) <= NUMBER_MAX else None
 
 
-def encoded(delta: Delta) -> list[bytes]:
+def encode_delta(delta: Delta) -> list[bytes]:
     """Encode a delta as events, in pieces to avoid copying its body.
 
     A delta that changes nothing for this viewer only advances the event ID.

@@ -17,7 +17,7 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
 from cluster.router.auth.identity import key_of_call
 from cluster.router.auth.webhook_secrets import WebhookSecrets
-from cluster.router.auth.webhook_signatures import unverified
+from cluster.router.auth.webhook_signatures import verification_error
 
 
 def webhook_in(method: str, path: str | None) -> str:
@@ -34,10 +34,10 @@ def verified_operation(
     """
     endpoint = secrets.find(document.space, name)
     if endpoint is None:
-        raise unverified("unknown", "this node has no secret for it")
+        raise verification_error("unknown", "this node has no secret for it")
     id, event = endpoint.scheme.verify(endpoint.keys, headers, body, now_s)
     if endpoint.documents and document.key not in endpoint.documents:
-        raise unverified("document", "its secret is restricted to other documents")
+        raise verification_error("document", "its secret is restricted to other documents")
     media_type = headers.get("content-type", "").partition(";")[0].strip().lower()
     request = Request("POST", WEBHOOK_PATH + name, {}, {TYPE_HEADER: event} if event else {}, body, media_type)
     sender, payload = webhook_sender(document.space, name), delivery_payload(request, id)

@@ -134,7 +134,7 @@ class FrameParser:
                 is_whole = data[at] == _WHOLE_TEXT and data[at + 1] & _MASKED and end <= size
                 if is_whole and end - start <= self._message_bytes_max and not self._fragmented:
                     message = apply_mask(data[start:end], data[start - _MASK_BYTES : start])
-                    yield message if message.isascii() else self._validated(message)
+                    yield message if message.isascii() else self._validate_utf8(message)
                     at = end
                     continue
                 self._missing = end - at
@@ -151,8 +151,8 @@ class FrameParser:
         self._stopped = protocol.parser_exc is not None or self.is_closed
         for each in protocol.events_received():
             assert isinstance(each, Frame), "the handshake is over"
-            if (message := self._joined(each)) is not None:
-                yield self._validated(message)
+            if (message := self._assemble_message(each)) is not None:
+                yield self._validate_utf8(message)
         if isinstance(protocol.parser_exc, PayloadTooBig):
             raise TooLarge(f"a frame must be at most {self._message_bytes_max} bytes", limit="frame_bytes_max")
         if protocol.parser_exc is not None:
@@ -160,7 +160,7 @@ class FrameParser:
             self.violation = CloseCode.INVALID_DATA if is_bad_text else CloseCode.PROTOCOL_ERROR
             raise InvalidRequest(f"invalid WebSocket frame: {protocol.parser_exc}")
 
-    def _validated(self, message: bytes) -> bytes:
+    def _validate_utf8(self, message: bytes) -> bytes:
         """Return a message if it is valid UTF-8. The JSON decoder does not check the parts that it skips."""
         try:
             message.decode()
@@ -169,7 +169,7 @@ class FrameParser:
             raise InvalidRequest(f"cannot decode the frame: {error}") from None
         return message
 
-    def _joined(self, part: Frame) -> bytes | None:
+    def _assemble_message(self, part: Frame) -> bytes | None:
         """Add a frame to the current message, and return the message if it is complete."""
         if part.opcode is Opcode.BINARY:
             raise InvalidRequest("binary frames are not supported: send text frames")

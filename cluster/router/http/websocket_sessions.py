@@ -212,7 +212,7 @@ class WebSocketSessions:
             raise PermissionDenied("this origin is not allowed to connect: add it to the setting http_origins")
         return spaces
 
-    def resumed(self, name: bytes, caller: Caller) -> Session | None:
+    def resume_session(self, name: bytes, caller: Caller) -> Session | None:
         """Take over the session with this ID from its previous connection, or return None. Raises PermissionDenied."""
         earlier = self._resumable.get(name)
         if earlier is None or earlier.is_leaving:
@@ -377,15 +377,15 @@ class WebSocketConnection:
             self._backlog.close()
         self._end(returning=self._over or not self.is_leaving)
         if self._session is None:
-            self._gone()
+            self._abandon()
         else:
             self._timer = self._loop.call_later(self._limits.grace_ms / 1000, self._expire)
 
     def _expire(self) -> None:
         self._timer.cancel()  # a timer may keep its callback after it has fired
-        self._gone()
+        self._abandon()
 
-    def _gone(self) -> None:
+    def _abandon(self) -> None:
         """Stop waiting for the client to resume, and end its session."""
         self._end()
         self._sessions.forget(self, self._name)
@@ -413,7 +413,7 @@ class WebSocketConnection:
         """Release the session to the client's new connection, which usually arrives before this one is known to be lost."""
         session, self._session = self._session, None
         self.fail(failure_of(InvalidRequest("this session was resumed on another connection")))
-        self._gone()
+        self._abandon()
         return session
 
     # -- the session -------------------------------------------------------------------------------------------------
@@ -432,7 +432,7 @@ class WebSocketConnection:
             raise InvalidRequest("only the first frame may have metadata: to renew a token, use the member `token`")
         elif request.token and self._proof is not None:
             self._proof.renew(request.token)
-            self._greet(self._session.opened(self._dependencies(), self._proof))
+            self._greet(self._session.build_opened(self._dependencies(), self._proof))
         elif text == frames.HELLO:
             self._write(Opcode.TEXT, frames.HELLO)
         if self._throttle is not None:
@@ -453,7 +453,7 @@ class WebSocketConnection:
         if self.site:
             caller = caller.from_site(self.site, sessions.spaces_open_to(self.site))
         name = first.open.session if first.open.resumes else b""
-        earlier = sessions.resumed(name, caller)
+        earlier = sessions.resume_session(name, caller)
         self._caller = caller
         sessions.opened.add(self)
         if has_account(sessions.identity, caller):
@@ -465,7 +465,7 @@ class WebSocketConnection:
             self._backlog = Backlog(sessions.unfinished.untaken, self._transport, is_paused=not self._writable)
             self._backlog.wakes.add(self._count)
             self._transport, self._throttle = self._backlog.transport, AnonymousSessionThrottle(session, self._backlog)
-        self._greet(session.open(first, self._dependencies(), self._arrived, self._fail_soon, self._proof))
+        self._greet(session.open(first, self._dependencies(), self._on_events, self._fail_soon, self._proof))
         self._set_writable(self._writable)
         if name:
             self._name = name
@@ -494,7 +494,7 @@ class WebSocketConnection:
         opened.opened.takes_work = True
         self._write(Opcode.TEXT, frames.encode_message(opened))
 
-    def _arrived(self) -> None:
+    def _on_events(self) -> None:
         if not self._taking:
             self._flush()
 
@@ -503,7 +503,7 @@ class WebSocketConnection:
         while session is not None and session.waiting and self._writable and not self._over:
             events, size = session.take_events()
             self._send(frame_of([staying(event) for event in events] if self.stays else events))
-            session.written(size)
+            session.note_written(size)
         if self._throttle is not None:
             self._count()
 
@@ -558,7 +558,7 @@ class WebSocketConnection:
     def leave(self, reason: str, retry_after_ms: int) -> None:
         """Redirect the client to other gateways, and close the socket after a grace period."""
         if self._over:
-            self._gone()
+            self._abandon()
         else:
             self.is_leaving = True
             message = goaway(reason, self._dependencies().gateways if self.is_open else (), retry_after_ms)
@@ -624,7 +624,7 @@ class WebSocketConnection:
         if self._session is None:
             return
         if returning and self._sessions.keeps(self._name, self):
-            self._session.lost()
+            self._session.handle_disconnect()
         else:
             self._session.close()
             self._session = None

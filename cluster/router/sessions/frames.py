@@ -259,11 +259,11 @@ def _delta(delta: Delta) -> bytes:
     if delta.code:
         parts.append(b'"code":"%b"' % delta.code.encode())
     if delta.emitted:
-        parts.append(b'"events":[%b]' % b",".join(map(_emitted, delta.emitted)))
+        parts.append(b'"events":[%b]' % b",".join(map(_encode_emitted, delta.emitted)))
     return b'{"delta":{%b}}' % b",".join(parts)
 
 
-def _emitted(event: Emitted) -> bytes:
+def _encode_emitted(event: Emitted) -> bytes:
     position = _position(b"position", event.epoch, event.index)
     return b'{"name":%b,"payload":%b,%b}' % (_encode(event.name), event.payload, position)
 

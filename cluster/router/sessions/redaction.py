@@ -84,7 +84,7 @@ class RedactingBackend:
         """Audit a denial, and return the failure that the caller may see."""
         kind, space, key, who = asked
         if failure.reason == PermissionDenied.reason:
-            audit.refused(who, Kind(kind).name.capitalize(), f"{space}/{key}" if key else space)
+            audit.log_denial(who, Kind(kind).name.capitalize(), f"{space}/{key}" if key else space)
         if "by" in failure.details or not key:  # the gate admitted the caller, or no gate was involved
             return failure
         reasons, replacement = _REPLACEMENTS.get(Kind(kind), (_SHOW_A_DOCUMENT, ABSENT))
@@ -101,7 +101,7 @@ class _RedactingStream:
         self._asked: dict[int, PendingOperation] = {}
         """The operations that await a reply."""
         self._deliver = deliver
-        self._stream = stream = backend.open(self._answered)
+        self._stream = stream = backend.open(self._redact_batch)
         self._parents: Mapping[int, str] = {}
         """The `traceparent` of the next submitted operations, by operation ID."""
         self.follow = None if stream.follow is None else self._follow
@@ -127,7 +127,7 @@ class _RedactingStream:
     def _follow(self, parents: Mapping[int, str]) -> None:
         self._parents = parents
 
-    def _answered(self, batch: list[Reply | Delta]) -> None:
+    def _redact_batch(self, batch: list[Reply | Delta]) -> None:
         take = self._asked.pop
         for event in batch:
             if type(event) is Reply:

@@ -51,7 +51,7 @@ class ResumableSessions:
     def release(self, session: Session, *, is_lost: bool) -> None:
         """End a session whose stream is over. If the stream was lost, resumable watches stay open for the grace period."""
         if is_lost and session in self._names and session.watched:
-            session.lost()
+            session.handle_disconnect()
             self._expiries[session] = asyncio.get_running_loop().call_later(self._grace_s, self._end, session)
         else:
             self._end(session)
@@ -74,6 +74,6 @@ class ResumableSessions:
             expiry.cancel()
 
 
-def superseded() -> Unavailable:
+def superseded_error() -> Unavailable:
     """The error for a stream whose session has been taken over."""
     return Unavailable("this session was resumed on another stream")

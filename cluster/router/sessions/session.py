@@ -5,8 +5,8 @@ frame. An operation needs no coroutine, task or future.
 
 `Session` is independent of the transport: it takes frames and signals when there are events to write (see `grpc/session.py`).
 
-A session can outlive its connection. `lost` leaves everything open, and the client resumes on a new connection. No events are
-buffered meanwhile: the client resends unanswered operations, and reopens its watches at their last positions.
+A session can outlive its connection. `handle_disconnect` leaves everything open, and the client resumes on a new connection.
+No events are buffered meanwhile: the client resends unanswered operations, and reopens its watches at their last positions.
 
 Invariants
 - A stream's memory use is bounded: its open operations (until their replies are sent), its watches and their credit, and its
@@ -173,10 +173,10 @@ class Session:
         if self._stream is None:
             self._stream = self._backend.open(self._deliver, self._principal)
         else:
-            self.lost()
-        return self.opened(dependencies, proof)
+            self.handle_disconnect()
+        return self.build_opened(dependencies, proof)
 
-    def opened(self, dependencies: Dependencies, proof: StreamToken | None) -> wire.SessionResponse:
+    def build_opened(self, dependencies: Dependencies, proof: StreamToken | None) -> wire.SessionResponse:
         """Build the response that is sent when the session opens and after each token renewal. `proof` is the token, if any."""
         limits, now_ms = self._limits, self._clock_ms()
         opened = wire.Opened(
@@ -195,7 +195,7 @@ class Session:
         )
         return wire.SessionResponse(opened=opened)
 
-    def lost(self) -> None:
+    def handle_disconnect(self) -> None:
         """Handle the loss of the connection. Operations and watches stay open, so that the client can resume."""
         self.write_through = None
         self.left = {*self._open, *self._watches}
@@ -462,7 +462,7 @@ class Session:
         return self._outgoing_bytes
 
     def take_events(self, taken: int = 0) -> tuple[list[Reply | Delta], int]:
-        """Dequeue the events for the next frame, and return them with the size to pass to `written` after the write.
+        """Dequeue the events for the next frame, and return them with the size to pass to `note_written` after the write.
 
         taken: the bytes that other sessions already occupy in the frame. If it is not 0, no event may fit.
         """
@@ -499,7 +499,7 @@ class Session:
                 elif self._stream is not None:
                     event.payload = Stateless(_encode(self._stream.connection(self._principal, event.id)))
 
-    def written(self, size: int) -> None:
+    def note_written(self, size: int) -> None:
         """Record that a frame with `size` bytes of events has been written."""
         self._outgoing_bytes -= size
         self._taken_bytes += size

@@ -48,7 +48,7 @@ def payer_of(key: str) -> str:
     return f"/{key}"
 
 
-def raised(level_ms: float, now_ms: float, by_ms: float) -> float:
+def raise_level(level_ms: float, now_ms: float, by_ms: float) -> float:
     """Return an account's level after it has used another `by_ms`."""
     return now_ms + HALF_LIFE_MS * math.log2(2.0 ** ((level_ms - now_ms) / HALF_LIFE_MS) + by_ms)
 
@@ -69,7 +69,7 @@ class Account:
     def charge(self, now_ms: float, took_ms: float) -> None:
         """Add `took_ms` to the account's usage."""
         if took_ms > 0:
-            self.level_ms = raised(self.level_ms, now_ms, took_ms)
+            self.level_ms = raise_level(self.level_ms, now_ms, took_ms)
 
 
 class SpaceAccount(Account):
@@ -142,8 +142,8 @@ class FairShareAccounting:
             space = self.space(space_name, now_ms)
             account = space.principal(principal, now_ms)
             if not account.each_ms and not principal.startswith("/"):
-                space.each_ms = _averaged(space.each_ms, cost_ms / commands)
-            account.each_ms = _averaged(account.each_ms, cost_ms / commands)
+                space.each_ms = _update_average(space.each_ms, cost_ms / commands)
+            account.each_ms = _update_average(account.each_ms, cost_ms / commands)
             account.floor_ms = STEP_MS_MIN * steps / commands if steps > CHEAP_STEPS_MAX * commands else 0.0
             account.charge(now_ms, cost_ms)
             by_space[space] = by_space.get(space, 0.0) + cost_ms
@@ -168,5 +168,5 @@ class FairShareAccounting:
         return costs
 
 
-def _averaged(before_ms: float, newest_ms: float) -> float:
+def _update_average(before_ms: float, newest_ms: float) -> float:
     return before_ms + NEWEST * (newest_ms - before_ms) if before_ms else newest_ms

@@ -76,7 +76,7 @@ class _Slice:
         self.longest: tuple[float, Part] | None = None
         self.handlers: dict[Handler, tuple[float, int]] = {}
 
-    def handled(self, handler: Handler, took_s: float, calls: int) -> None:
+    def record_handler(self, handler: Handler, took_s: float, calls: int) -> None:
         before_s, before = self.handlers.get(handler, (0.0, 0))
         self.handlers[handler] = (before_s + took_s, before + calls)
         if len(self.handlers) > 2 * NAMES_MAX:
@@ -131,7 +131,7 @@ class RecentWork:
         if took_s < DIVIDED_S or len(commands) == 1 or not outcomes:
             self._add(now, took_s, (document, commands[0].principal, False))
             if outcomes:
-                now.handled((document[0], commands[0].channel), took_s, len(commands))
+                now.record_handler((document[0], commands[0].channel), took_s, len(commands))
             return now_s
         steps = [MESSAGE_STEPS + outcome.steps for outcome in outcomes]
         each_s = took_s / sum(steps)
@@ -141,7 +141,7 @@ class RecentWork:
             by_principal[command.principal] = by_principal.get(command.principal, 0) + count
             by_channel[command.channel].append(count)
         for channel, counts in by_channel.items():
-            now.handled((document[0], channel), sum(counts) * each_s, len(counts))
+            now.record_handler((document[0], channel), sum(counts) * each_s, len(counts))
         for principal, count in by_principal.items():
             self._add(now, count * each_s, (document, principal, False), max(steps) * each_s)
         return now_s
@@ -156,7 +156,7 @@ class RecentWork:
         if now.longest is None or longest_s > now.longest[0]:
             now.longest = (longest_s, part)
         if len(spent_s) > 2 * NAMES_MAX:
-            now.spent_s = _merged(spent_s)
+            now.spent_s = _merge_cheapest(spent_s)
 
     def summary(self) -> Summary:
         """Summarize the current window."""
@@ -166,14 +166,14 @@ class RecentWork:
         together = _Slice()
         for each in slices:
             for handler, (took_s, calls) in each.handlers.items():
-                together.handled(handler, took_s, calls)
+                together.record_handler(handler, took_s, calls)
             for part, spent_s in each.spent_s.items():
                 parts[part] = parts.get(part, 0.0) + spent_s
         longest = max([each.longest for each in slices if each.longest is not None], default=None)
         return Summary(now_s - since_s, sum(each.busy_s for each in slices), parts, longest, together.handlers)
 
 
-def _merged(spent_s: dict[Part, float]) -> dict[Part, float]:
+def _merge_cheapest(spent_s: dict[Part, float]) -> dict[Part, float]:
     """Shrink a table by merging its cheapest entries by space and principal, or by space alone."""
     longest_first = sorted(spent_s.items(), key=itemgetter(1), reverse=True)
     kept = dict(longest_first[:NAMES_MAX])

@@ -93,7 +93,7 @@ _FOLLOWS: Final = frozenset((CommandKind.ALARM, CommandKind.ANSWER, CommandKind.
 _decode = msgspec.json.Decoder(_CauseFields).decode
 
 
-def _named(payload: bytes) -> _CauseFields:
+def _decode_cause(payload: bytes) -> _CauseFields:
     try:
         return _decode(payload)
     except UNDECODABLE:
@@ -185,7 +185,7 @@ class Traces:
         for operation in operations:
             if operation.kind == Kind.DELIVER:
                 space, _, key = sender_in(operation.principal).partition("/")
-                context = self.causes.get((space, key, _named(operation.payload).item[1]))
+                context = self.causes.get((space, key, _decode_cause(operation.payload).item[1]))
                 if context is not None:
                     self.arrived(stream, [(operation.id, context)])
 
@@ -231,7 +231,7 @@ class Traces:
 
     def _cause_of(self, command: LogCommand) -> Context | None:
         """Return the context of the command that caused an alarm, an answer or the result of an outgoing message."""
-        named = _named(command.payload)
+        named = _decode_cause(command.payload)
         if command.kind == CommandKind.ANSWER:
             return self._asked.get(named.ask)
         if command.kind == CommandKind.SENT:

@@ -81,14 +81,15 @@ class EventBuffer:
             if len(self._events) >= EVENTS_MAX or self._bytes > EVENTS_BYTES_MAX:
                 return
             event = Emitted(emission.name, emission.body, live.epoch, live.index)
-            admitted = self._admitted(emission, instance, live.watchers)
+            admitted = self._evaluate_audience(emission, instance, live.watchers)
             self._events.append(_Pending(event, emission, instance, instance.rights_revision, admitted))
 
-    def _admitted(self, emission: Emission, instance: Instance, watchers: Watchers | None) -> dict[Principal, bool]:
+    def _evaluate_audience(self, emission: Emission, instance: Instance, watchers: Watchers | None) -> dict[Principal, bool]:
         """Evaluate which viewers may receive a new event, unless that is already known or the step budget is used up."""
         admitted: dict[Principal, bool] = {}
         if emission.audience is None or watchers is None:
             return admitted
+
         if emission.admits is None:  # only the gate applies
             if watchers.were_served_with(instance):
                 return admitted
@@ -98,6 +99,7 @@ class EventBuffer:
                     instance.rights_revision,
                 ):
                     return earlier.admitted
+
         for who in watchers.principals():
             if self._steps >= ASKING_STEPS_MAX:
                 break

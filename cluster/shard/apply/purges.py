@@ -18,7 +18,7 @@ from cluster.raft.lineage import Lineage
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument
 from cluster.shard.model.entries import CommandKind, Entry, LogCommand, floors_of
 from cluster.shard.model.epochs import epoch_after
-from cluster.shard.model.purge_summary import NO_FLOOR, PurgeBounds, PurgeRecord, merged
+from cluster.shard.model.purge_summary import NO_FLOOR, PurgeBounds, PurgeRecord, merge_floors
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
@@ -61,7 +61,7 @@ def apply(entry: Entry, index: LogIndex, cache: DocumentCache, history: HistoryS
         if blank.id.space not in deleted:
             delete = history.delete if blank.id in cached else history.delete_written
             delete(batch, blank.id)
-    cache.note_purged(PurgeRecord(merged(note.floors, floors), index, tuple(sorted({*note.unswept, *deleted}))), batch)
+    cache.note_purged(PurgeRecord(merge_floors(note.floors, floors), index, tuple(sorted({*note.unswept, *deleted}))), batch)
     return blanks
 
 

@@ -20,7 +20,7 @@ def encode_identity(cluster: str, archive_id: bytes) -> bytes:
     return seal(cluster, 0, archive_id, [])
 
 
-def located(archive_id: bytes, address: str) -> bytes:
+def bind_to_address(archive_id: bytes, address: str) -> bytes:
     """Combine the stored id with the store's address. A copy of an archive has the same stored id, but may be incomplete."""
     return blake2b(archive_id + address.encode(), digest_size=ID_BYTES).digest()
 

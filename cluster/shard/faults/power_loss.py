@@ -59,12 +59,12 @@ class AppliedBound:
         """Whether the replica may have applied this entry before the power loss."""
         return self._bound is None or index <= self._bound
 
-    def elected(self, raft: Raft) -> None:
+    def note_election(self, raft: Raft) -> None:
         """Use the last log index as the bound, because a newly elected leader has all committed entries."""
         if self._bound is None:
             self._bound = raft.last_index
 
-    def followed(self, raft: Raft, message: AppendEntries) -> None:
+    def note_leader_commit(self, raft: Raft, message: AppendEntries) -> None:
         """Use a leader's commit index as the bound, after Raft has processed the message.
 
         The commit index covers all earlier terms only if the entry at that index is from the leader's own term.

@@ -37,7 +37,7 @@ class Placement(Struct, frozen=True, array_like=True, gc=False):
 
 
 @lru_cache(maxsize=PLACES_SHARED_MAX)
-def _shared(replicas: tuple[Placement, ...]) -> tuple[Placement, ...]:
+def _intern(replicas: tuple[Placement, ...]) -> tuple[Placement, ...]:
     """Intern a tuple of placements to save memory."""
     return replicas
 
@@ -59,7 +59,7 @@ class Shard(Struct, frozen=True, array_like=True):
     configured: LogIndex = LogIndex(0)
 
     def __post_init__(self) -> None:
-        msgspec.structs.force_setattr(self, "replicas", _shared(self.replicas))
+        msgspec.structs.force_setattr(self, "replicas", _intern(self.replicas))
 
     def replica_on(self, node: NodeId) -> ReplicaId | None:
         """Return the ID of this shard's replica on `node`, if there is one."""

@@ -138,7 +138,7 @@ def not_to_lead(nodes: Nodes, maintained: str | None) -> frozenset[NodeId]:
     )
 
 
-def registered(nodes: Nodes, newcomer: RegisteredNode) -> Nodes:
+def register_node(nodes: Nodes, newcomer: RegisteredNode) -> Nodes:
     """Return the registry after a node has joined or reported its addresses. It is unchanged if nothing differs.
 
     Raises NodeRemoved if the name or directory was removed, IdentityFenced if the name belongs to another directory or the
@@ -147,6 +147,7 @@ def registered(nodes: Nodes, newcomer: RegisteredNode) -> Nodes:
     assert len(newcomer.directory) == DIRECTORY_BYTES, "a node that registers has a data directory"
     before = find(nodes, newcomer.node)
     same = next((each for each in nodes if each.directory == newcomer.directory), None)
+
     if same is not None and not same.belongs:
         raise NodeRemoved(
             f"this data directory was node {same.node}, which was removed from the cluster for good; "
@@ -162,6 +163,7 @@ def registered(nodes: Nodes, newcomer: RegisteredNode) -> Nodes:
             f"this data directory is node {same.node} of the cluster: start it under that name, or with an empty directory",
             node=same.node,
         )
+
     if before is None:
         if len(nodes) >= NODES_MAX:
             raise InvalidRequest(f"a cluster has at most {NODES_MAX} nodes, the removed ones included")

@@ -24,10 +24,10 @@ def of_msgpack(kind: type[T], error: type[ClusterError], why: str) -> Callable[[
 
 
 def _raising(decode: Callable[[bytes], T], error: type[ClusterError], why: str) -> Callable[[bytes], T]:
-    def decoded(data: bytes) -> T:
+    def decode_or_raise(data: bytes) -> T:
         try:
             return decode(data)
         except UNDECODABLE as cause:
             raise error(f"{why}: {cause}") from cause
 
-    return decoded
+    return decode_or_raise

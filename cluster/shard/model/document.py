@@ -143,7 +143,7 @@ def waiting_of(body: bytes) -> PendingWork:
         record = decode_record(body)
     except StorageDamaged:
         return NOT_WAITING
-    files = _sorted(files_of(record.state))
+    files = _sort_files(files_of(record.state))
     if record.frozen:
         return PendingWork(files=files, repair=record.alive and record.frozen == FREEZE_AFTER_POISON)
     if record.erased_ms:
@@ -157,7 +157,7 @@ def waiting_of(body: bytes) -> PendingWork:
     )
 
 
-def _sorted(files: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
+def _sort_files(files: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
     return tuple(sorted(files.items())) if files else ()
 
 
@@ -403,7 +403,7 @@ class LiveDocument:
         """The document's current pending work. A frozen document waits only for an operator, but still references its files."""
         instance = self.instance
         blobs = None if instance is None else instance.blobs
-        files = () if blobs is None else _sorted(blobs.files)
+        files = () if blobs is None else _sort_files(blobs.files)
         if self.frozen:
             return PendingWork(files=files, repair=self.awaits_repair)
         if self.erased_ms:
@@ -438,23 +438,23 @@ class LiveDocument:
         """Return the first pending message for each target. Messages from before a deletion come first."""
         outbox = None if self.instance is None else self.instance.outbox
         first = {} if outbox is None else outbox.first(alone=not self.parting)
-        found = {to: self._marked(item) for to, item in first.items()}
+        found = {to: self._mark_if_cut(item) for to, item in first.items()}
         return found | {item.to: item for item in reversed(self.parting)} if self.parting else found
 
     def items_news(self) -> dict[str, Item | None] | None:
         """Return the changes to `first_items` since either method was last called, or None if they are unknown."""
         outbox = None if self.instance is None else self.instance.outbox
         news = None if outbox is None else outbox.news()
-        return None if news is None else {to: item and self._marked(item) for to, item in news.items()}
+        return None if news is None else {to: item and self._mark_if_cut(item) for to, item in news.items()}
 
     def part(self) -> None:
         """Delete the document's state, but keep its outgoing messages that are still in flight."""
         if self.instance is not None and self.instance.outbox is not None:
-            self.parting += tuple(map(self._marked, self.instance.outbox.all()))
+            self.parting += tuple(map(self._mark_if_cut, self.instance.outbox.all()))
         self.instance = self.program = None
         self.imported = b""
 
-    def _marked(self, item: Item) -> Item:
+    def _mark_if_cut(self, item: Item) -> Item:
         """Return an outgoing message, flagged as `cut` if commands may have been lost since it was sent."""
         return item if self.uncut_epoch <= item.id[0] <= self.epoch else msgspec.structs.replace(item, cut=True)
 
@@ -515,7 +515,7 @@ class LiveDocument:
                 self.chain,
                 self.upgraded_index,
                 self.upgrade_failed,
-                *self._exchanged(),
+                *self._trailing_fields(),
             )
         )
 
@@ -525,12 +525,13 @@ class LiveDocument:
         packed = (self.pack,) if self.last_row is None else (self.pack, self.last_row)
         return _encoder.encode((*place, self.upgraded_index, self.upgrade_failed, (), 0, (), self.shown or b"", *packed))
 
-    def _exchanged(self) -> tuple[Any, ...]:
+    def _trailing_fields(self) -> tuple[Any, ...]:
         """Return the trailing fields of the checkpoint. Empty ones are omitted, so the bytes match those of releases before
         0.2.
         """
         heard = ((), 0) if self.heard is None else (self.heard.stored(), self.heard.forgets)
         shown = self.show()
+
         ending = (self.lifetime, self.ended_ms) if self.lifetime is not None or self.ended_ms else ()
         if self.created_epoch or ending:
             rare = (self.healed, self.aborted_ms, self.imported, self.erased_ms, self.created_epoch)
@@ -543,6 +544,7 @@ class LiveDocument:
             return (*heard, self.parting, shown or b"", "", None, self.healed, self.aborted_ms)
         if self.healed is not None:
             return (*heard, self.parting, shown or b"", "", None, self.healed)
+
         if shown:
             return (*heard, self.parting, shown)
         return () if self.heard is None and not self.parting else (*heard, self.parting)

@@ -88,11 +88,11 @@ class MessageChains:
             if not sends and name not in self._discounts:
                 continue
             for index, command in enumerate(ran.commands, ran.first_index):
-                hops = self._discounted(name, self._inherited(name, command))
+                hops = self._discount_hops(name, self._inherited_hops(name, command))
                 if hops and sends:
                     _put(self._commands, (name, ran.epoch, index), hops)
 
-    def _inherited(self, name: Name, command: LogCommand) -> int:
+    def _inherited_hops(self, name: Name, command: LogCommand) -> int:
         if command.kind == CommandKind.DELIVER:
             return self._arrived.get((name, command.principal), 0)
         if command.kind == CommandKind.SENT:
@@ -100,7 +100,7 @@ class MessageChains:
             return self._commands.get((name, epoch, index), 0) + 1
         return 0
 
-    def _discounted(self, name: Name, hops: int) -> int:
+    def _discount_hops(self, name: Name, hops: int) -> int:
         if hops < ORDINARY_HOPS:
             if name in self._discounts:
                 self._discounts[name] += ORDINARY_HOPS

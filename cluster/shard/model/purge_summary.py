@@ -38,7 +38,7 @@ class PurgeBounds(Struct, frozen=True, array_like=True):
 NO_FLOOR: Final = PurgeBounds()
 
 
-def merged(floors: Mapping[str, PurgeBounds], later: Mapping[str, PurgeBounds]) -> dict[str, PurgeBounds]:
+def merge_floors(floors: Mapping[str, PurgeBounds], later: Mapping[str, PurgeBounds]) -> dict[str, PurgeBounds]:
     """Return the floors, by space, that cover both arguments."""
     return {**floors, **{space: floors.get(space, NO_FLOOR).raised(floor) for space, floor in later.items()}}
 

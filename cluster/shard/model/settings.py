@@ -211,25 +211,25 @@ def parse(name: str, encoded: str) -> int | str | tuple[str, ...] | None:
     try:
         value = msgspec.json.decode(encoded)
     except (msgspec.DecodeError, RecursionError):
-        raise _refused(name, described, encoded) from None
+        raise _invalid_setting(name, described, encoded) from None
     if value is None:
         return None
     if name == PAGE_POLICY:
         if not isinstance(value, str):
-            raise _refused(name, described, value)
+            raise _invalid_setting(name, described, value)
         try:
             return checked_extension(value) or None
         except ValueError as error:
-            raise _refused(name, described._replace(legal=str(error)), value) from None
+            raise _invalid_setting(name, described._replace(legal=str(error)), value) from None
     if isinstance(described.legal, Range):
         number: Any = number_of(name, value) if isinstance(value, str) else value
         if number in described.legal:
             return int(number)
-        raise _refused(name, described, value)
+        raise _invalid_setting(name, described, value)
     listed = [part.strip() for part in value.split(",") if part.strip()] if isinstance(value, str) else value
     is_valid = _is_space if name == PAGE_SPACES else _is_origin
     if not isinstance(listed, list) or len(listed) > ORIGINS_MAX or not all(map(is_valid, listed)):
-        raise _refused(name, described, value)
+        raise _invalid_setting(name, described, value)
     return tuple(dict.fromkeys(each.lower() for each in listed))
 
 
@@ -245,6 +245,6 @@ def _is_space(value: Any) -> bool:
     return True
 
 
-def _refused(name: str, described: SettingDefinition, value: object) -> InvalidSetting:
+def _invalid_setting(name: str, described: SettingDefinition, value: object) -> InvalidSetting:
     text, legal = str(value)[:200], described.shape
     return InvalidSetting(f"{name} = {text} is not legal: {legal}", setting=name, value=text, legal=legal)

@@ -90,11 +90,11 @@ def put_back(
         is_first = not cache.awaits_history or erases(row.body)
         if is_first:  # the other replicas have deleted all earlier rows
             history.cut_before(batch, document, row)
-        body = returned(row, record, is_first=is_first)
+        body = encode_restored_row(row, record, is_first=is_first)
         history.append(batch, document, row.epoch, row.first_index, row.count, body)
 
 
-def returned(row: StoredCommands, record: bytes, *, is_first: bool = True) -> bytes:
+def encode_restored_row(row: StoredCommands, record: bytes, *, is_first: bool = True) -> bytes:
     """Return the stored form of a restored row. `is_first` means that no older rows are expected from other replicas."""
     plain = decode_row(row.body)
     if _begins(plain):

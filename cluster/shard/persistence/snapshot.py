@@ -29,7 +29,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import decode_head, waiting_of
 from cluster.shard.model.entries import Isolation, decode_first_row, is_cut, row_index
-from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord, merged
+from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord, merge_floors
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.changed_documents import ChangedDocuments
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
@@ -463,7 +463,7 @@ class StoredShard:
 
     def adopt_floors(self, floors: dict[str, PurgeBounds], batch: Batch) -> None:
         """Adopt the floors of an installed snapshot, through which this replica may have skipped purges."""
-        floors = merged(self._cache.purged.floors, floors)
+        floors = merge_floors(self._cache.purged.floors, floors)
         self._cache.note_purged(PurgeRecord(floors, unswept=tuple(sorted(floors))), batch)
 
     def write_history(self, pieces: list[Piece], after: bytes, turn: ReadyBuilder) -> None:

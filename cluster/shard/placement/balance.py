@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.shard.placement.draft import Draft, replaced
+from cluster.shard.placement.draft import Draft, replace_voter
 from cluster.shard.placement.plan import Cause
 from cluster.shard.placement.view import ShardNodes, ShardReport
 
@@ -94,7 +94,7 @@ class _MoveSearch:
 
 def _keeps_distance(draft: Draft, voters: tuple[NodeId, ...], leaving: NodeId, joining: NodeId) -> bool:
     """Return whether a move co-locates no more of a shard's voters than before."""
-    return draft.crowding(replaced(voters, leaving, joining)) <= draft.crowding(voters)
+    return draft.crowding(replace_voter(voters, leaving, joining)) <= draft.crowding(voters)
 
 
 def voter_to_replace(draft: Draft, report: ShardReport, learner: NodeId) -> NodeId | None:

@@ -21,7 +21,7 @@ from typing import Final
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.placement import balance, copysets
 from cluster.shard.placement.copysets import Copyset
-from cluster.shard.placement.draft import Draft, replaced
+from cluster.shard.placement.draft import Draft, replace_voter
 from cluster.shard.placement.plan import Cause, Move
 
 COST_FACTOR_MAX: Final = 4
@@ -79,7 +79,9 @@ class CopysetRebalancer:
         if joining in voters or joining not in destination:
             return None
         now = draft.crowding(voters)
-        able = [node for node in voters if node not in destination and draft.crowding(replaced(voters, node, joining)) <= now]
+        able = [
+            node for node in voters if node not in destination and draft.crowding(replace_voter(voters, node, joining)) <= now
+        ]
         return min(able, key=lambda node: (node == report.place.leader, node), default=None)
 
     def why(self, shard: ShardId, leaving: NodeId, joining: NodeId) -> str:

@@ -42,7 +42,7 @@ def find_cells(draft: Draft, nodes: list[NodeId], used: Counter[Copyset]) -> Gen
     existing ones.
     """
     factor = draft.view.settings.replication_factor
-    best = draft.crowding(_separated(draft, draft.targets, lambda node, chosen: ()))
+    best = draft.crowding(_choose_copyset(draft, draft.targets, lambda node, chosen: ()))
     shared: defaultdict[NodeId, Counter[NodeId]] = defaultdict(Counter)
     cells: list[Cell] = []
     free = set(nodes)
@@ -64,7 +64,7 @@ def find_cells(draft: Draft, nodes: list[NodeId], used: Counter[Copyset]) -> Gen
         # Use up the largest zones and hosts first, because nodes that are left over in one of them cannot form a cell.
         return -zones[views[node].zone], -affinity(node, chosen), -hosts[views[node].host]
 
-    while len(free) >= factor and draft.crowding(copyset := _separated(draft, free, preference)) == best:
+    while len(free) >= factor and draft.crowding(copyset := _choose_copyset(draft, free, preference)) == best:
         cells.append(list(copyset))
         free.difference_update(copyset)
         zones.subtract(views[node].zone for node in copyset)
@@ -90,7 +90,7 @@ def fill_cells(
     counts = pinned.copy()
 
     def offer(cell: Cell) -> tuple[list[int], int, Copyset, Cell]:
-        copyset = _separated(draft, cell, lambda node, chosen: (counts[node],))
+        copyset = _choose_copyset(draft, cell, lambda node, chosen: (counts[node],))
         growth = sum(counts[node] - draft.replicas[node] for node in cell)  # breaks ties in favor of fewer moves
         return sorted([counts[node] for node in copyset], reverse=True), growth, copyset, cell
 
@@ -127,7 +127,9 @@ def assign(
     return destinations
 
 
-def _separated(draft: Draft, nodes: Collection[NodeId], preference: Callable[[NodeId, Copyset], tuple[int, ...]]) -> Copyset:
+def _choose_copyset(
+    draft: Draft, nodes: Collection[NodeId], preference: Callable[[NodeId, Copyset], tuple[int, ...]]
+) -> Copyset:
     """Return a copyset of these nodes with the best co-location score. A greedy choice finds it, because zones contain hosts.
 
     preference: the sort key that breaks ties, given a node and those chosen so far.

@@ -66,7 +66,7 @@ def _pairs(counts: Iterable[int]) -> int:
     return sum(count * (count - 1) // 2 for count in counts)
 
 
-def replaced(voters: Iterable[NodeId], leaving: NodeId | None, joining: NodeId | None) -> tuple[NodeId, ...]:
+def replace_voter(voters: Iterable[NodeId], leaving: NodeId | None, joining: NodeId | None) -> tuple[NodeId, ...]:
     """Return the voters after `joining` replaces `leaving`. If either is None, a voter is only removed or only added."""
     rest = [voter for voter in voters if voter != leaving]
     return (*rest, joining) if joining is not None else tuple(rest)
@@ -313,7 +313,7 @@ class Draft:
         found = self._improvable.get(voters)
         if found is None:
             free = [node for node in self.targets if node not in voters and self.view.nodes[node].labels_known]
-            found = any(self.crowding(replaced(voters, leaving, node)) < now for leaving in voters for node in free)
+            found = any(self.crowding(replace_voter(voters, leaving, node)) < now for leaving in voters for node in free)
             self._improvable[voters] = found
         return found
 
@@ -323,7 +323,7 @@ class Draft:
         They are sorted by co-location score, then by the number of voters that would get a new partner, and then by replica
         count. Shards that lose the same node thus stay on few copysets.
         """
-        staying = replaced(report.voters, leaving, None)
+        staying = replace_voter(report.voters, leaving, None)
 
         def new_partners(node: NodeId) -> int:
             if not self.uses_copysets or self.replicas[node] >= PARTNER_LOAD_MAX * self.fair_share:

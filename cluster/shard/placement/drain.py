@@ -54,7 +54,7 @@ class RemainingNodes:
 def blocks_drain(nodes: Set[NodeId], shards: Iterable[Shard], others: RemainingNodes) -> list[Blocker]:
     """Return the shards that no other node could lead."""
     found = []
-    for shard, stay in _held(nodes, shards):
+    for shard, stay in _shards_with_voter_on(nodes, shards):
         if not stay & others.able:
             found.append(
                 Blocker(
@@ -71,7 +71,7 @@ def blocks_decommission(
 ) -> list[Blocker]:
     """Return the shards that would lose their quorum or have too few voters. `answering` has the live ones of `nodes`."""
     found = []
-    for shard, stay in _held(nodes, shards):
+    for shard, stay in _shards_with_voter_on(nodes, shards):
         voters = len(shard.replicas)
         living = len(stay & others.alive) + sum(place.node in answering for place in shard.replicas)
         wanted = min(others.replication_factor, voters)
@@ -88,7 +88,7 @@ def blocks_decommission(
     return found
 
 
-def _held(nodes: Set[NodeId], shards: Iterable[Shard]) -> list[tuple[Shard, frozenset[NodeId]]]:
+def _shards_with_voter_on(nodes: Set[NodeId], shards: Iterable[Shard]) -> list[tuple[Shard, frozenset[NodeId]]]:
     """The shards with a voter on one of the nodes, each with the nodes of its other voters."""
     return [
         (shard, frozenset(place.node for place in shard.replicas if place.node not in nodes))

@@ -127,7 +127,7 @@ def next_step(
     """
     if leaving == joining:
         raise InvalidRequest("the source and target of a move must be different nodes")
-    unsettled = _unsettled(status)
+    unsettled = _wait_if_unsettled(status)
     if unsettled is not None:
         return unsettled
     old = status.on(leaving)
@@ -170,7 +170,7 @@ def next_replacement(status: ConfigurationStatus, lost: ReplicaId, node: NodeId,
 
     wanted: whether the shard should have a replica on the node.
     """
-    unsettled = _unsettled(status)
+    unsettled = _wait_if_unsettled(status)
     if unsettled is not None:
         return unsettled
     voters = set(status.voters)
@@ -196,7 +196,7 @@ def next_replacement(status: ConfigurationStatus, lost: ReplicaId, node: NodeId,
     return Step(Action.DONE, "the replacement is a voter")
 
 
-def _unsettled(status: ConfigurationStatus) -> Step | None:
+def _wait_if_unsettled(status: ConfigurationStatus) -> Step | None:
     """Return a WAIT step if an earlier configuration change is still in progress."""
     if status.outgoing:
         return Step(Action.WAIT, "the shard is leaving joint consensus")

@@ -15,7 +15,7 @@ from itertools import combinations
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.map.nodes import MembershipState
-from cluster.shard.placement.draft import NOT_CROWDED, Draft, exposure, replaced
+from cluster.shard.placement.draft import NOT_CROWDED, Draft, exposure, replace_voter
 from cluster.shard.placement.leaders import leave_replica
 from cluster.shard.placement.plan import Cause, State
 from cluster.shard.placement.view import Liveness, ShardReport
@@ -57,8 +57,8 @@ def find_repair(draft: Draft, shard: ShardId, report: ShardReport) -> Repair | N
     found = _dead(draft, shard, report, voters) or _missing(draft, shard, report, voters)
     found = found or _too_many(draft, shard, report, voters)
     if found is None and _alive(draft, voters) == len(voters):
-        found = _crowded(draft, shard, report, voters) or _decommissioned(draft, shard, report, voters)
-        found = found or _exposed(draft, shard, report, voters)
+        found = _repair_crowding(draft, shard, report, voters) or _replace_decommissioning(draft, shard, report, voters)
+        found = found or _repair_exposure(draft, shard, report, voters)
     return found
 
 
@@ -192,20 +192,21 @@ def _removal_order(draft: Draft, report: ShardReport, voter: NodeId) -> tuple[bo
     """Return the sort key for choosing among excess voters. The lowest is removed."""
     view = draft.view.nodes.get(voter)
     active = view is not None and view.standing is not MembershipState.DECOMMISSIONING
-    rest = draft.crowding(replaced(report.voters, voter, None))
+    rest = draft.crowding(replace_voter(report.voters, voter, None))
     return not draft.away(voter), active, rest, report.status.leader == voter, -draft.replicas[voter], voter
 
 
-def _crowded(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
+def _repair_crowding(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
     now = draft.crowding(voters)
     if now == NOT_CROWDED or not draft.improvable(voters):
         return None
+
     learner = _usable_learner(draft, report)
     free = draft.candidates(report, None) + ([learner] if learner is not None else [])
     best = min(
         (
             (
-                draft.crowding(replaced(voters, leaving, joining)),
+                draft.crowding(replace_voter(voters, leaving, joining)),
                 not draft.must_not_lead(leaving),  # otherwise the leader might have to leave with no eligible successor
                 -draft.replicas[leaving],
                 leaving,
@@ -217,6 +218,7 @@ def _crowded(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[No
     )
     if best is None or best[0] >= now:
         return None
+
     leaving = best[-1]
     if not _safe(draft, voters, leaving, free[0]):
         return None
@@ -224,7 +226,7 @@ def _crowded(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[No
     return Repair(shard, Cause.SPREAD, leaving, True, learner, f"two voters share a {what}")
 
 
-def _decommissioned(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
+def _replace_decommissioning(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
     for voter in voters:
         view = draft.view.nodes.get(voter)
         if view is not None and view.standing is MembershipState.DECOMMISSIONING:
@@ -232,18 +234,20 @@ def _decommissioned(draft: Draft, shard: ShardId, report: ShardReport, voters: t
     return None
 
 
-def _exposed(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
+def _repair_exposure(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
     """Change the number of voters if one zone or host has half of them, and no exchange helps.
 
     Four voters on three hosts depend on one of the hosts, while five or three do not. The number stays within `_voters_wanted`.
     """
     fewest, most = _voters_wanted(draft, shard)
     why = f"one zone or host has at least half of its {len(voters)} voters"
+
     if len(voters) < most:
         helpful = [node for node in draft.targets if node not in voters and _separates(draft, report, None, node)]
         if helpful:
             learner = next((node for node in report.learners if node in helpful), None)
             return Repair(shard, Cause.SPREAD, None, True, learner, why)
+
     if any(draft.view.nodes[voter].liveness is not Liveness.ALIVE for voter in voters):
         return None
     for size in range(len(voters) - 1, fewest - 1, -1):
@@ -274,8 +278,8 @@ def _still_best(draft: Draft, report: ShardReport, repair: Repair, free: list[No
     """Return whether no other node would give a better co-location score than the one that already has the learner."""
     assert repair.learner is not None
     voters = report.voters
-    crowding_now = draft.crowding(replaced(voters, repair.leaving, repair.learner))
-    return not free or crowding_now <= draft.crowding(replaced(voters, repair.leaving, free[0]))
+    crowding_now = draft.crowding(replace_voter(voters, repair.leaving, repair.learner))
+    return not free or crowding_now <= draft.crowding(replace_voter(voters, repair.leaving, free[0]))
 
 
 def _less_exposed(draft: Draft, voters: tuple[NodeId, ...], than: tuple[NodeId, ...]) -> bool:
@@ -287,12 +291,12 @@ def _separates(draft: Draft, report: ShardReport, leaving: NodeId | None, joinin
     voters = report.voters
     if leaving is None:
         return _less_exposed(draft, (*voters, joining), voters)
-    return draft.crowding(replaced(voters, leaving, joining)) < draft.crowding(voters)
+    return draft.crowding(replace_voter(voters, leaving, joining)) < draft.crowding(voters)
 
 
 def _safe(draft: Draft, voters: tuple[NodeId, ...], leaving: NodeId | None, joining: NodeId | None) -> bool:
     """Whether a majority of the voters is alive after a move."""
-    after = replaced(voters, leaving, joining)
+    after = replace_voter(voters, leaving, joining)
     return _alive(draft, after) > len(after) // 2
 
 

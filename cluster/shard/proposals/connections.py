@@ -238,9 +238,9 @@ class Connections(LeaderTask):
         self._take_departures()
         key = _key_of(stream, operation)
         self._coming.pop(key, None)
-        self._opened(key, live)
+        self._record_open(key, live)
 
-    def _opened(self, key: Key, live: LiveDocument) -> None:
+    def _record_open(self, key: Key, live: LiveDocument) -> None:
         if not self._open:
             self._open = {}
             self._seen = {}
@@ -456,7 +456,7 @@ class Connections(LeaderTask):
         self._take_departures()
         for viewer in self._fanout.viewers(name):
             key = (*name, viewer.connection)
-            self._opened(key, live)
+            self._record_open(key, live)
             if key[2] not in (instance.connections or ()) and key not in self._busy and key not in self._coming:
                 self._come(key, viewer.stream, viewer.watch, None, viewer.who, live.code_hash)
                 self._coming[key].viewer = viewer

@@ -80,7 +80,7 @@ class DeliveryStateMachine:
             return DeliveryAction.ASK
         return DeliveryAction.GLANCE if self.fence is None else DeliveryAction.DELIVER
 
-    def glanced(self, memory: DedupState | None) -> DeliveryAction:
+    def on_glance(self, memory: DedupState | None) -> DeliveryAction:
         """Handle the response to GLANCE, which may be arbitrarily stale, or None if there was no response.
 
         It suffices if the target existed and had not received the item, because a stale fence makes the target reject the
@@ -105,7 +105,7 @@ class DeliveryStateMachine:
         self._dedup_state = memory
         return DeliveryAction.CONFIRM
 
-    def confirmed(self) -> DeliveryAction:
+    def on_confirmation(self) -> DeliveryAction:
         """Handle the confirmation that this replica is still the leader and that the item is still pending."""
         memory, self._dedup_state = self._dedup_state, None
         assert memory is not None, "the target has reported a fence"

@@ -237,7 +237,7 @@ class Proposer:
 
     def _tell_refused(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> None:
         """Notify everything that waits for these commands that they will not be logged."""
-        self.batcher.refused(commands)
+        self.batcher.handle_refused(commands)
         self._replica.read_server.release([(command.space, command.key) for command in commands])
         for task in self._replica.leader_tasks.running:
             task.refused(commands, now_ms, turn)
@@ -347,7 +347,7 @@ class Proposer:
             shares.began_ms = shares.clock()
         return proposed
 
-    def applied(self, proposed: InflightEntry, turn: ReadyBuilder) -> None:
+    def finish_proposal(self, proposed: InflightEntry, turn: ReadyBuilder) -> None:
         """Finish a local proposal after its entry has been applied and its responses have been produced."""
         self.proposals.applied(proposed)
         self._account_for(proposed.commands)

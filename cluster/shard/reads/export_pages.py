@@ -53,7 +53,7 @@ def page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes]], *, 
     packs: set[str] = set()
     size = 0
     for count, (key, body) in enumerate(rows, 1):
-        if (document := exported(cache, space, key, body)) is not None:
+        if (document := export_document(cache, space, key, body)) is not None:
             documents.append(document)
             size += len(document.state)
             if document.pack:
@@ -63,7 +63,7 @@ def page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes]], *, 
     return ExportPage(documents)
 
 
-def exported(cache: DocumentCache, space: str, key: str, body: bytes) -> ExportedDocument | None:
+def export_document(cache: DocumentCache, space: str, key: str, body: bytes) -> ExportedDocument | None:
     """Return a document's current state, or None if it does not exist. `body` is its stored checkpoint, which may be stale."""
     if (space, key) in cache.held:
         return ExportedDocument(key, problem="it is parked, or its replicas are being compared; see `moot status`")
@@ -72,6 +72,7 @@ def exported(cache: DocumentCache, space: str, key: str, body: bytes) -> Exporte
         return None
     if current.frozen == FREEZE_AFTER_DIVERGENCE:
         return ExportedDocument(key, problem="its replicas have diverged; choose one with `moot doc thaw`")
+
     if isinstance(current, DocumentCheckpoint):
         state = current.state
     else:

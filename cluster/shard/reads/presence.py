@@ -174,8 +174,7 @@ def _pointer(connection: str) -> bytes:
     return msgspec.json.encode(connection.replace("~", "~0").replace("/", "~1"))[1:-1]
 
 
-def joined(patch: Payload, more: bytes) -> Payload:
-    """Join two patches."""
+def join_patches(patch: Payload, more: bytes) -> Payload:
     if more == b"[]":
         return patch
     return Relayed(more if patch == b"[]" else patch[:-1] + b"," + more[1:])

@@ -67,7 +67,7 @@ from cluster.shard.reads.public_files import public_file
 from cluster.shard.reads.subscribers import Subscribers, caller_of
 from cluster.shard.reads.totals import Totals
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
-from cluster.shard.refusals import compared, failure_for_clients
+from cluster.shard.refusals import failure_for_clients, held_error
 
 if TYPE_CHECKING:
     from cluster.shard.read_server import ReadServer
@@ -281,7 +281,7 @@ class Reader:
 
     def _living(self, operation: Operation, now_ms: float, unanswered: DeferredReads) -> LiveDocument:
         if self._cache.held and (operation.space, operation.key) in self._cache.held:
-            raise compared()
+            raise held_error()
         live = self._cache.find(operation.space, operation.key)
         if live is not None:
             self._cache.check_links(live, operation)
@@ -462,7 +462,7 @@ class Reader:
         first.
         """
         if (operation.space, operation.key) in self._cache.held:
-            raise compared()
+            raise held_error()
         live = self._cache.find(operation.space, operation.key)
         if live is not None and live.instance is not None:
             self._cache.watch(live)
@@ -477,7 +477,7 @@ class Reader:
     def _answer_document(self, operation: Operation) -> Reply:
         """Serve another document's query about outbox items."""
         if (operation.space, operation.key) in self._cache.held:
-            raise compared()
+            raise held_error()
         live = self._cache.find(operation.space, operation.key)
         reply = items.answer(live, operation)
         reply.cause = cause_of(self._cache, live)

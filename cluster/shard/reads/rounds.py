@@ -50,7 +50,7 @@ class Round:
         if live.events is not None and (live.events.selective or watched.holds_back):
             watched.disperse()
         self.position = (live.epoch, live.index)
-        self.unclassified = watched.unclassified()
+        self.unclassified = watched.unclassified_viewers()
         self.viewers = [] if self.unclassified else watched.in_order()[::-1]
         self.shared: dict[DeltaKey, Encoded] = {}
 

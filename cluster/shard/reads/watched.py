@@ -143,7 +143,7 @@ class WatchedDocument:
                 viewer.sight = (own, _still_taken(instance, viewer.sight[1]))
             self._holders = Counter([viewer.held for viewer in self.viewers.values()])
 
-    def unclassified(self) -> list[Viewer]:
+    def unclassified_viewers(self) -> list[Viewer]:
         """Return the viewers that are in a class of their own until `refine` is called."""
         if self.instance is None or not self.instance.classes_vary:
             return NO_ITEMS
@@ -292,7 +292,7 @@ class WatchedDocument:
 
     # -- held views --------------------------------------------------------------------------------------------------
 
-    def moved(self, viewer: Viewer) -> None:
+    def note_view_switch(self, viewer: Viewer) -> None:
         """Record that a viewer has switched to the view that it may now see."""
         self._holders[viewer.sight] += 1
         self._release(viewer.held)

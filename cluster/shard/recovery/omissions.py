@@ -57,7 +57,7 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
             order = by_id[ranged[place - 1].shard]
         if order is not None and (copy.shard, copy.node) not in seen and _is_omitted(sources, copy, order):
             seen.add((copy.shard, copy.node))
-            by_id[order.shard] = _warned(order, copy)
+            by_id[order.shard] = _add_warning(order, copy)
     return tuple([_warned_of_history_gap(_warned_of_ancestors(sources, each)) for each in by_id.values()])
 
 
@@ -79,7 +79,9 @@ def _warned_of_ancestors(sources: Sources, order: ShardRecovery) -> ShardRecover
     newest, shard = max(ends, default=(kept, order.shard))
     if newest <= kept:
         return order
-    return order.warned(f"the archive has entries of shard {shard} up to {newest[2]} that may be in this range: they are lost")
+    return order.with_warning(
+        f"the archive has entries of shard {shard} up to {newest[2]} that may be in this range: they are lost"
+    )
 
 
 def _warned_of_history_gap(order: ShardRecovery) -> ShardRecovery:
@@ -90,7 +92,7 @@ def _warned_of_history_gap(order: ShardRecovery) -> ShardRecovery:
     after, last = order.history_gap
     if after >= last:
         return order
-    return order.warned(
+    return order.with_warning(
         f"the source on {order.source} has not received all command history of entries {after + 1} to {last}: it may be lost "
         "even if another survivor has it, and any erasures among those entries must be repeated"
     )
@@ -164,12 +166,12 @@ def _is_omitted(sources: Sources, copy: _Copy, order: ShardRecovery) -> bool:
     return sources.replicas(copy.shard)[copy.node].newness > newest
 
 
-def _warned(order: ShardRecovery, copy: _Copy) -> ShardRecovery:
+def _add_warning(order: ShardRecovery, copy: _Copy) -> ShardRecovery:
     place = copy.node or "the archive"
     if copy.node in order.forfeited:
         return order
     if copy.shard != order.shard:
         caution = f"{place} has entries of shard {copy.shard} in this range, up to {copy.last}: they are lost"
-        return order.warned(caution) if copy.node else order.abandoning(copy.shard, caution)
+        return order.with_warning(caution) if copy.node else order.abandoning(copy.shard, caution)
     has = f"{place} has entries up to {copy.last}"
-    return order if f"{has}," in order.caution else order.warned(f"{has}, but they cannot be used")
+    return order if f"{has}," in order.caution else order.with_warning(f"{has}, but they cannot be used")

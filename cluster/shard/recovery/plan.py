@@ -248,14 +248,14 @@ class ShardRecovery:
         """Return whether a split in this survivor's log moves the range of `child` to a new replica, which preserves it."""
         return any(self.start < each.at <= child.start for each in self.all_splits)
 
-    def warned(self, caution: str, *losses: str) -> ShardRecovery:
+    def with_warning(self, caution: str, *losses: str) -> ShardRecovery:
         """Return a copy with an additional warning, and the `other_losses` that it announces."""
         cautions = "; ".join(filter(None, [self.caution, caution]))
         return replace(self, caution=cautions, other_losses=self.other_losses.union(losses))
 
     def abandoning(self, shard: ShardId, caution: str) -> ShardRecovery:
         """Return a copy that gives up the archived commands of another shard, with this warning."""
-        return replace(self.warned(caution), abandoned=tuple(sorted({*self.abandoned, shard})))
+        return replace(self.with_warning(caution), abandoned=tuple(sorted({*self.abandoned, shard})))
 
 
 @dataclass(frozen=True, slots=True)

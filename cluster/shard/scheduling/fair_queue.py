@@ -14,7 +14,7 @@ from collections.abc import Hashable, Iterator
 from itertools import count
 from typing import Final, Generic, TypeVar
 
-from cluster.shard.accounting.fair_shares import Account, raised
+from cluster.shard.accounting.fair_shares import Account, raise_level
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, HandlerCost
 from cluster.shard.scheduling.scheduler import Claimant, Scheduler
 
@@ -175,7 +175,7 @@ class FairQueue(Generic[F]):
     def precharge(self, flow: F, now_ms: float, work_ms: float) -> None:
         """Count work that was dequeued but has not run yet, so that other flows are served in the meantime."""
         for member in (flow, self._spaces[flow.space]):
-            member.level_ms = raised(member.level_ms, now_ms, work_ms)
+            member.level_ms = raise_level(member.level_ms, now_ms, work_ms)
 
     def _activate(self, flow: F) -> bool:
         """Make a flow runnable. Return False if it has been removed."""

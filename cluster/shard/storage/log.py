@@ -270,7 +270,7 @@ class ShardLog:
         try:
             return decode(body)
         except msgspec.DecodeError as error:
-            raise self._damaged(f"cannot decode the metadata value of kind {kind}: {error}") from error
+            raise self._corruption_error(f"cannot decode the metadata value of kind {kind}: {error}") from error
 
     def _load_term_starts(self) -> None:
         start, end = keys.term_start(self._shard, 0), keys.term_start(self._shard, keys.INDEX_MAX)
@@ -280,7 +280,7 @@ class ShardLog:
             body = keys.unseal(_META, key, value)
             term = Term(_TERM.unpack(body)[0])
             if terms and term <= terms[-1]:
-                raise self._damaged(f"the term does not increase at index {keys.term_start_index(key)}")
+                raise self._corruption_error(f"the term does not increase at index {keys.term_start_index(key)}")
             starts.append(keys.term_start_index(key))
             terms.append(term)
         self._term_starts, self._terms = tuple(starts), tuple(terms)
@@ -290,7 +290,7 @@ class ShardLog:
         start, end = keys.log_entry(self._shard, self.first_index), keys.log_entry(self._shard, keys.INDEX_MAX)
         for key, _ in self._engine.scan(_LOG, start, end, limit=1):
             if keys.log_entry_index(key) != self.first_index:
-                raise self._damaged(f"first entry is {keys.log_entry_index(key)}, expected {self.first_index}")
+                raise self._corruption_error(f"first entry is {keys.log_entry_index(key)}, expected {self.first_index}")
             for last, _ in self._engine.scan(_LOG, start, end, limit=1, reverse=True):
                 return keys.log_entry_index(last)
         return self._snapshot.index
@@ -298,16 +298,20 @@ class ShardLog:
     def _check_terms(self) -> None:
         """Check that the terms in META are consistent with the entries in LOG."""
         if self._term_starts and self._term_starts[-1] > self._last_index:
-            raise self._damaged(f"the log ends at index {self._last_index}, but a term begins at index {self._term_starts[-1]}")
+            raise self._corruption_error(
+                f"the log ends at index {self._last_index}, but a term begins at index {self._term_starts[-1]}"
+            )
         self._check_first_term()
         if self._last_index > self._snapshot.index and self._hard_state.term < self._terms[-1]:
-            raise self._damaged(f"an entry has term {self._terms[-1]}, but the hard state has term {self._hard_state.term}")
+            raise self._corruption_error(
+                f"an entry has term {self._terms[-1]}, but the hard state has term {self._hard_state.term}"
+            )
 
     def _check_first_term(self) -> None:
         if self._last_index == self._snapshot.index:
             return
         if not self._term_starts or self._term_starts[0] > self.first_index or self._terms[0] < self._snapshot.term:
-            raise self._damaged(f"the term of entry {self.first_index} is not known")
+            raise self._corruption_error(f"the term of entry {self.first_index} is not known")
 
     def _entries(self, first: LogIndex, last: LogIndex) -> Iterator[tuple[LogIndex, Term, bytes]]:
         """Yield the verified entries first..last. Raises StorageDamaged if one is missing, corrupt or of the wrong term."""
@@ -320,19 +324,19 @@ class ShardLog:
                 if keys.log_entry_index(key) != expected:
                     break
                 if len(value) < _HEADER_BYTES:
-                    raise self._damaged(f"entry {expected} is truncated")
+                    raise self._corruption_error(f"entry {expected} is truncated")
                 checksum, term = unpack(value)
                 payload = value[_HEADER_BYTES:]
                 if checksum != crc32(payload, crc32(key[4:] + value[keys.CHECKSUM_BYTES : _HEADER_BYTES], seed)):
-                    raise self._damaged(f"checksum mismatch in entry {expected}")
+                    raise self._corruption_error(f"checksum mismatch in entry {expected}")
                 if term != self.term(expected):
-                    raise self._damaged(f"entry {expected} has term {term}, expected {self.term(expected)}")
+                    raise self._corruption_error(f"entry {expected} has term {term}, expected {self.term(expected)}")
                 yield expected, Term(term), payload
                 expected = LogIndex(expected + 1)
             if expected <= last and (expected - chunk_first) < SCAN_ENTRIES:
-                raise self._damaged(f"entry {expected} is missing")
+                raise self._corruption_error(f"entry {expected} is missing")
 
-    def _damaged(self, what: str) -> StorageDamaged:
+    def _corruption_error(self, what: str) -> StorageDamaged:
         return StorageDamaged(f"the Raft log of shard {self._shard} is corrupt: {what}", shard=self._shard)
 
 

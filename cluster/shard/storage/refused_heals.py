@@ -41,7 +41,7 @@ def forget(batch: Batch, document: DocumentId) -> None:
     batch.delete(Family.META, keys.checkpoint(_PREFIX, document))
 
 
-def stored(engine: Engine) -> list[RefusedHeal]:
+def read_markers(engine: Engine) -> list[RefusedHeal]:
     """Return all markers, including obsolete ones. Raises StorageDamaged."""
     return [
         RefusedHeal(keys.document_of(key[len(_PREFIX) :]), *_BODY.unpack(keys.unseal(Family.META, key, value)))

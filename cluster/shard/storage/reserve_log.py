@@ -94,15 +94,15 @@ class ReserveLog:
     def write(self, batch: Batch, mark: bytes) -> None:
         """Append a batch, preceded by its durability marker. Raises StorageFull, without effect, if it does not fit."""
         numbers = self._numbers
-        changes = [_RANGE_DELETION, numbers[Family.META], _sized(mark), _sized(mark)]
+        changes = [_RANGE_DELETION, numbers[Family.META], _prefix_length(mark), _prefix_length(mark)]
         count = 1
         for family, key, value, end in batch.operations:
             if value is not None:
-                changes += (_PUT, numbers[family], _sized(key), _sized(value))
+                changes += (_PUT, numbers[family], _prefix_length(key), _prefix_length(value))
             elif end is None:
-                changes += (_DELETION, numbers[family], _sized(key))
+                changes += (_DELETION, numbers[family], _prefix_length(key))
             elif key < end:
-                changes += (_RANGE_DELETION, numbers[family], _sized(key), _sized(end))
+                changes += (_RANGE_DELETION, numbers[family], _prefix_length(key), _prefix_length(end))
             else:
                 continue
             count += 1
@@ -150,7 +150,7 @@ def _name_ahead(newest: Path) -> Path:
     return newest.with_name(f"{int(newest.stem) + NUMBERS_AHEAD:06}.log")
 
 
-def _sized(text: bytes) -> bytes:
+def _prefix_length(text: bytes) -> bytes:
     """Prefix the bytes with their length as a varint."""
     length, head = len(text), bytearray()
     while length > 0x7F:

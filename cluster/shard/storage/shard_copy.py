@@ -34,7 +34,7 @@ def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Bat
     for (family, old), (_, new) in zip(keys.shard_prefixes(source), keys.shard_prefixes(target), strict=True):
         try:
             for pairs in _slices(engine, source, family, old, keys.after_prefix(old)):
-                yield _moved(family, pairs, new)
+                yield _move_to_prefix(family, pairs, new)
         except StorageDamaged as error:
             if family is Family.HISTORY:
                 lacks_history = True
@@ -49,12 +49,12 @@ def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Bat
         raise error_of(damage)
 
 
-def _moved(family: Family, pairs: Pairs, prefix: bytes) -> Batch:
+def _move_to_prefix(family: Family, pairs: Pairs, prefix: bytes) -> Batch:
     """Return a batch that stores pairs under another prefix of the same length."""
     batch = Batch()
     for key, value in pairs:
         moved = prefix + key[len(prefix) :]
-        batch.put(family, moved, _resealed(family, key, value, moved))
+        batch.put(family, moved, _reseal(family, key, value, moved))
     return batch
 
 
@@ -67,7 +67,7 @@ def _copy_current(engine: Engine, family: Family, source: ShardId, target: Shard
             keys.checkpoints_prefix(target, generation),
         )  # WAITS has the same
         for pairs in _slices(engine, source, family, old, keys.after_prefix(old)):
-            yield _moved(family, pairs, new)
+            yield _move_to_prefix(family, pairs, new)
         return True
     return False
 
@@ -131,7 +131,7 @@ def _mark_history_missing(shard: ShardId) -> Batch:
     return batch
 
 
-def _resealed(family: Family, key: bytes, value: bytes, moved: bytes) -> bytes:
+def _reseal(family: Family, key: bytes, value: bytes, moved: bytes) -> bytes:
     with suppress(StorageDamaged):
         return keys.seal(family, moved, keys.unseal(family, key, value))
     return b""  # too short to hold a checksum, so it is invalid under any key

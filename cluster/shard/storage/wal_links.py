@@ -72,7 +72,7 @@ class WalLinks:
 
             if self._inodes:  # a directory without any log does not open
                 unlink = os.unlink if wait else _unlink_in_background
-                for link in _numbered(self._directory, LINK):
+                for link in _list_numbered_files(self._directory, LINK):
                     if int(link.stem) < oldest:
                         unlink(link)
 
@@ -98,7 +98,7 @@ class WalLinks:
 
 def restore_logs(directory: Path) -> None:
     """Restore the deleted logs of a closed database."""
-    was_cleaned = not _numbered(directory, LOG)  # otherwise RocksDB may have deleted them
+    was_cleaned = not _list_numbered_files(directory, LOG)  # otherwise RocksDB may have deleted them
     for link in _orphans(directory):
         _restore(link)
         if was_cleaned:
@@ -107,7 +107,11 @@ def restore_logs(directory: Path) -> None:
 
 def link_logs(directory: Path, oldest: int = 0) -> dict[Path, int]:
     """Link each log from number `oldest` on. Returns their inodes, oldest first."""
-    inodes = {log: inode for log in _numbered(directory, LOG) if int(log.stem) >= oldest and (inode := _inode(log)) is not None}
+    inodes = {
+        log: inode
+        for log in _list_numbered_files(directory, LOG)
+        if int(log.stem) >= oldest and (inode := _inode(log)) is not None
+    }
     for log, inode in inodes.items():
         link = log.with_suffix(LINK)
         if _inode(link) != inode and not _is_orphan(link):
@@ -131,7 +135,7 @@ def unlink_flushed(directory: Path) -> None:
 
 
 def _orphans(directory: Path) -> list[Path]:
-    return [link for link in _numbered(directory, LINK) if _is_orphan(link)]
+    return [link for link in _list_numbered_files(directory, LINK) if _is_orphan(link)]
 
 
 def _is_orphan(link: Path) -> bool:
@@ -165,7 +169,7 @@ def _unlink_in_background(link: Path) -> None:
         threading.Thread(target=os.close, args=(file,), name="unlink", daemon=True).start()
 
 
-def _numbered(directory: Path, suffix: str) -> list[Path]:
+def _list_numbered_files(directory: Path, suffix: str) -> list[Path]:
     return sorted((path for path in directory.glob(f"*{suffix}") if path.stem.isdecimal()), key=by_age)
 
 

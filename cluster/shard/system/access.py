@@ -39,7 +39,7 @@ from cluster.foundation.access import (
     Role,
     SigningKey,
     origin_of,
-    represented,
+    represented_caller,
     selection_of,
 )
 from cluster.foundation.guests import GUEST_AUTHORITY
@@ -271,7 +271,7 @@ def check_sender(sender: Principal, access: Access, request: Struct) -> None:
 
     sender: see `cluster.foundation.access.on_behalf_of`.
     """
-    who = represented(sender)
+    who = represented_caller(sender)
     if who is None or not access.secure:
         return
     if access.allows(who, Role.OPERATOR):
@@ -287,10 +287,10 @@ def join(request: Join, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
     """Return the metadata after a node has registered, or the same object if nothing changes.
 
     Raises IdentityFenced if the key differs from the registered one, InvitationInvalid, or any error from
-    `cluster.shard.map.nodes.registered`.
+    `cluster.shard.map.nodes.register_node`.
     """
     newcomer = request.node_at(now_ms)
-    after = registry.registered(now.nodes, newcomer)
+    after = registry.register_node(now.nodes, newcomer)
     access = now.access
     known = access.node(request.node) or NodeAccess(newcomer.node)
     key = bytes.fromhex(request.key)
@@ -380,7 +380,7 @@ def _with_login(request: AddIssuer, now: ClusterMetadata, by: str, now_ms: int) 
     what = f"authority {request.name}: pages log in as {client}, and reach {reach}"
     return replace(
         now,
-        access=noted(now.access, AccessChange(now_ms, by, what, request.reason)),
+        access=append_change(now.access, AccessChange(now_ms, by, what, request.reason)),
         logins=(*(each for each in now.logins if each is not known), *((wanted,) if wanted is not None else ())),
         protocol=max(now.protocol, LIMITS_PROTOCOL_VERSION),
     )
@@ -396,7 +396,7 @@ def _with_claims(request: AddIssuer, now: ClusterMetadata, by: str, now_ms: int)
     what = f"authority {request.name}: documents learn {email}, and {groups}"
     return replace(
         now,
-        access=noted(now.access, AccessChange(now_ms, by, what, request.reason)),
+        access=append_change(now.access, AccessChange(now_ms, by, what, request.reason)),
         claims=(*(each for each in now.claims if each.authority != request.name), wanted),
         protocol=max(now.protocol, CLAIMS_PROTOCOL_VERSION),
     )
@@ -424,7 +424,7 @@ def _remove_authority(request: RemoveAuthority, now: ClusterMetadata, by: str, n
     noticed = AccessChange(now_ms, by, f"removed the authority {name}", request.reason)
     return replace(
         now,
-        access=noted(replace(access, authorities=others, grants=grants), noticed),
+        access=append_change(replace(access, authorities=others, grants=grants), noticed),
         removed_authorities=(*(each for each in now.removed_authorities if each.name != name), known),
         logins=tuple(each for each in now.logins if each.authority != name),
         claims=tuple(each for each in now.claims if each.authority != name),
@@ -440,7 +440,7 @@ def _restrict_code(request: RestrictCode, now: ClusterMetadata, by: str, now_ms:
     what = f"code of {request.space}: {'WebAssembly only' if request.wasm_only else 'any'}"
     return replace(
         now,
-        access=noted(now.access, AccessChange(now_ms, by, what, request.reason)),
+        access=append_change(now.access, AccessChange(now_ms, by, what, request.reason)),
         wasm_only=tuple(sorted(others | {request.space} if request.wasm_only else others)),
         protocol=max(now.protocol, LIMITS_PROTOCOL_VERSION),
     )
@@ -494,7 +494,9 @@ def decide(request: AccessRequest, before: Access, by: str, now_ms: int, rules: 
             open_ones = tuple(each for each in before.invitations if each.expires_ms > max(now_ms, request.cluster_ms))
             _check_room(open_ones, INVITATIONS_MAX, "invitations")
             invitation = Invitation(bytes.fromhex(request.secret), request.expires_ms, by)
-            return noted(replace(before, invitations=(*open_ones, invitation)), AccessChange(now_ms, by, "invited a node"))
+            return append_change(
+                replace(before, invitations=(*open_ones, invitation)), AccessChange(now_ms, by, "invited a node")
+            )
         case ReplaceSecrets(number=number):
             if number != before.secrets.number + 1:
                 raise InvalidRequest("the secrets were replaced by somebody else at the same moment; look: moot access changes")
@@ -504,7 +506,7 @@ def decide(request: AccessRequest, before: Access, by: str, now_ms: int, rules: 
             what = (
                 f"distrusted {request.distrusted}, and replaced the secrets" if request.distrusted else "replaced the secrets"
             )
-    return noted(after, AccessChange(now_ms, by, what, request.reason))
+    return append_change(after, AccessChange(now_ms, by, what, request.reason))
 
 
 def _without_tokens(request: RevokeTokens, before: Access, now_s: int, rules: Rules) -> Access:
@@ -589,7 +591,7 @@ def _other_issuer(known: Authority) -> InvalidRequest:
     )
 
 
-def noted(access: Access, change: AccessChange) -> Access:
+def append_change(access: Access, change: AccessChange) -> Access:
     """Return the access state with a change appended to its audit log."""
     return replace(access, changes=(*access.changes, change)[-CHANGES_KEPT_MAX:])
 

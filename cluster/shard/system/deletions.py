@@ -15,7 +15,7 @@ from cluster.errors import InvalidRequest, UnknownSpace
 from cluster.foundation.access import AccessChange, Role
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import RULES
-from cluster.shard.system.access import noted
+from cluster.shard.system.access import append_change
 
 DELETED_MAX: Final = 10_000
 
@@ -58,6 +58,6 @@ def decide(request: DeleteSpace, now: ClusterMetadata, by: str, now_ms: int) -> 
         balances=tuple(each for each in now.balances if each.space != name),
         wasm_only=tuple(each for each in now.wasm_only if each != name),
         hosts=tuple((host, space) for host, space in now.hosts if space != name),
-        access=noted(access, AccessChange(now_ms, by, f"deleted space {name}")) if access.secure else access,
+        access=append_change(access, AccessChange(now_ms, by, f"deleted space {name}")) if access.secure else access,
         deleted_spaces=(*now.deleted_spaces, name),
     )

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from cluster.errors import InvalidRequest
 from cluster.foundation.access import AccessChange
 from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shard.system.access import Reason, noted
+from cluster.shard.system.access import Reason, append_change
 
 SINCE_SEMANTICS: Final = 4
 """The first log version with host names."""
@@ -67,5 +67,5 @@ def decide(request: AssignHosts, now: ClusterMetadata, by: str, now_ms: int) -> 
         now,
         version=now.version + 1,
         hosts=tuple(sorted((others | dict.fromkeys(names, space)).items())),
-        access=noted(now.access, change) if now.access.secure else now.access,
+        access=append_change(now.access, change) if now.access.secure else now.access,
     )

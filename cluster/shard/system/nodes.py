@@ -116,7 +116,7 @@ def decide(request: NodeRequest, nodes: Nodes, epoch: int, shard_map: MapState |
     error from `cluster.shard.map.nodes`.
     """
     if isinstance(request, Register):
-        return registry.registered(nodes, request.node_at(now_ms))
+        return registry.register_node(nodes, request.node_at(now_ms))
     if request.expected not in (ANY_EPOCH, epoch):
         raise StaleRegistry("the nodes of the cluster changed meanwhile; look again", members_epoch=epoch)
     after = registry.with_standing(nodes, request.node, request.standing, now_ms)

@@ -258,7 +258,7 @@ class SystemProgram:
             check_space(request.space)
             if request.space == SYSTEM_SPACE:
                 raise InvalidPayload("the space name `system` is reserved")
-            bundle = _bundle_of(request) if isinstance(request, Deploy) else self._joined(request)
+            bundle = _bundle_of(request) if isinstance(request, Deploy) else self._reassemble_bundle(request)
             program = self._checked = self._loader.load(bundle)
             request = replace(request, version=int(program.schema().get("version", 0)))
             if isinstance(request, DeployParts):
@@ -282,7 +282,7 @@ class SystemProgram:
             return access.encode(request)
         return msgspec.json.encode(request)
 
-    def _joined(self, request: DeployParts) -> bytes:
+    def _reassemble_bundle(self, request: DeployParts) -> bytes:
         """Reassemble a bundle from its parts. Raises InvalidBundle."""
         parts = [self._bundles.get(bytes.fromhex(part)) for part in request.parts]
         whole = b"".join(part for part in parts if part is not None)
@@ -544,7 +544,7 @@ class SystemInstance(Instance):
             self.metadata = now = replace(now, version=version, settings=after, protocol=protocol)
             if now.access.secure:
                 (newest,) = (each.changes[-1] for each in after if each.space == request.space)
-                noted = access.noted(now.access, replace(newest, what=f"settings of {request.space}: {newest.what}"))
+                noted = access.append_change(now.access, replace(newest, what=f"settings of {request.space}: {newest.what}"))
                 self.metadata = replace(self.metadata, access=noted)
         return {"version": self.metadata.version, "changed": changed}
 

@@ -90,13 +90,13 @@ def decide(request: Recover, now: ClusterMetadata, now_ms: int) -> ClusterMetada
         version=now.version + skipped,
         members_epoch=now.members_epoch + skipped,
         nodes=registry.without(now.nodes, registered, now_ms),
-        shard_map=_moved(now.shard_map, rows, skipped) if now.shard_map is not None else None,
+        shard_map=_move_to_survivors(now.shard_map, rows, skipped) if now.shard_map is not None else None,
         isolated=_still_there(now.isolated, rows),
-        recoveries=_trimmed((*now.recoveries, kept), now.semantics),
+        recoveries=_trim_log((*now.recoveries, kept), now.semantics),
     )
 
 
-def _trimmed(recoveries: tuple[Recovery, ...], semantics: int) -> tuple[Recovery, ...]:
+def _trim_log(recoveries: tuple[Recovery, ...], semantics: int) -> tuple[Recovery, ...]:
     """Drop the oldest record of a full log. The system shard's last recovery stays, or it would count as unfinished."""
     newest = recoveries[-RECOVERIES_KEPT_MAX:]
     if semantics >= SYSTEM_RECORD_SEMANTICS and recorded_system_fork(recoveries) and not recorded_system_fork(newest):
@@ -117,7 +117,7 @@ def _above(now: ClusterMetadata, request: Recover) -> ClusterMetadata:
     )
 
 
-def _moved(before: MapState, rows: tuple[RecoveredShard, ...], skipped: int) -> MapState:
+def _move_to_survivors(before: MapState, rows: tuple[RecoveredShard, ...], skipped: int) -> MapState:
     """Return the shard map with each survivor as its shard's only replica, regardless of what the lost majorities reported."""
     found = {row.shard: row for row in rows if row.replica}
     shards = []

@@ -50,13 +50,15 @@ def decide(request: Configure, known: tuple[SpaceSettings, ...], by: str, now_ms
     changed = {name: value for name, value in given.items() if value is not UNSET and value != getattr(before, name)}
     if not changed:
         return known
-    change = AccessChange(now_ms, by, ", ".join(f"{name} {_shown(value)}" for name, value in changed.items()), request.reason)
+    change = AccessChange(
+        now_ms, by, ", ".join(f"{name} {_format_value(value)}" for name, value in changed.items()), request.reason
+    )
     changes = (*before.changes, change)[-CHANGES_KEPT_MAX:]
     by_space[request.space] = msgspec.structs.replace(before, **changed, changes=changes)
     return tuple(by_space[name] for name in sorted(by_space))
 
 
-def _shown(value: int | str | tuple[str, ...] | None) -> str:
+def _format_value(value: int | str | tuple[str, ...] | None) -> str:
     if value is None:
         return "as usual"
     return f"= {value}" if isinstance(value, int | str) else f"= {', '.join(value) or 'none'}"

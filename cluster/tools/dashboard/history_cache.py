@@ -76,15 +76,15 @@ class CachedHistory:
             raise InvalidRequest(f"the history of {self.target} has no command number {step}")
         try:
             self._cursor.go_to(max(step - 1, 0))
-            before = self._shown(who)
+            before = self._state_for(who)
         except (PermissionDenied, ReplayDiffers):
             before = None
         self._cursor.go_to(step)
-        after = self._shown(who)
+        after = self._state_for(who)
         changed = [] if before is None or after is None else [each["path"] for each in diff(before, after, ordered=False)]
         return {"step": step, "value": after, "changed": changed}
 
-    def _shown(self, who: Principal | None) -> Row | None:
+    def _state_for(self, who: Principal | None) -> Row | None:
         """Return the state at the cursor, or None if the document does not exist there. Raises PermissionDenied."""
         instance = self._cursor.instance
         return None if instance is None else shown(instance, who)
@@ -106,12 +106,12 @@ class CachedHistory:
 class HistoryCache:
     """A cache of the histories of the most recently viewed documents.
 
-    places, speaker: see `MetricsPoller`.
+    places, find_gateway: see `MetricsPoller`.
     """
 
-    def __init__(self, places: Callable[[], Sequence[NodeRoute]], speaker: Callable[[], Awaitable[NodeRoute]]) -> None:
+    def __init__(self, places: Callable[[], Sequence[NodeRoute]], find_gateway: Callable[[], Awaitable[NodeRoute]]) -> None:
         self._places = places
-        self._speaker = speaker
+        self._find_gateway = find_gateway
         self._known: dict[DocumentId, CachedHistory] = {}
         self.running = asyncio.Lock()
         """Held while document code runs, so that only one history is replayed at a time."""
@@ -141,7 +141,7 @@ class HistoryCache:
         async with self.running:
             past = self._known.get(target) or (await self._newest(target))[0]
             if past.why_not:
-                read = await ask_documents(await self._speaker(), "Read", document=_named(target))
+                read = await ask_documents(await self._find_gateway(), "Read", document=_request_fields(target))
                 found = msgspec.json.encode({"step": step, "value": msgspec.Raw(read.view), "changed": []})
             else:
                 found = await asyncio.to_thread(lambda: msgspec.json.encode(past.at(step, who)))
@@ -162,7 +162,7 @@ class HistoryCache:
         past = self._known.pop(target, None)
         if past is not None:
             try:
-                inspected = await past.ask("InspectDocument", document=_named(target))
+                inspected = await past.ask("InspectDocument", document=_request_fields(target))
                 if await _extend(past, inspected):
                     self._known[target] = past
                     return past, inspected
@@ -170,25 +170,27 @@ class HistoryCache:
                 pass  # the document may have moved to another node
         places = await gateways(self._places())
         ask = await holder_among(places, target)
-        inspected = await ask("InspectDocument", document=_named(target))
-        past = await _opened(target, places, ask, inspected)
+        inspected = await ask("InspectDocument", document=_request_fields(target))
+        past = await _open_history(target, places, ask, inspected)
         self._known[target] = past
         while len(self._known) > DOCUMENTS_KEPT_MAX:
             del self._known[next(iter(self._known))]
         return past, inspected
 
 
-async def _opened(target: DocumentId, places: Mapping[str, NodeRoute], ask: Ask, inspected: Any) -> CachedHistory:
+async def _open_history(target: DocumentId, places: Mapping[str, NodeRoute], ask: Ask, inspected: Any) -> CachedHistory:
     if inspected.position.index > COMMANDS_MAX:
         why_not = (
             f"its history has more than {COMMANDS_MAX:,} commands; for earlier states, use moot doc show {target} --at INDEX"
         )
         return await _recent(target, ask, why_not)
+
     found = await best_export(places, target)
     if isinstance(found.content, HistoryGap):
         past = await _recent(target, found.ask, found.content.message)
         past.has_gap = True
         return past
+
     can_run = can_start(found.content) and (found.content["commands"] or "record" in found.content)
     return CachedHistory(
         target, found.ask, found.content, "" if can_run else "the beginning of its history is no longer retained"
@@ -226,7 +228,7 @@ async def _extend(past: CachedHistory, inspected: Any) -> bool:
     return True
 
 
-def _named(target: DocumentId) -> dict[str, str]:
+def _request_fields(target: DocumentId) -> dict[str, str]:
     return {"space": target.space, "key": target.key}
 
 

@@ -101,7 +101,7 @@ class MetricsPoller:
         round_s = max(ROUND_S, self.status.get("shards_total", 0) / SHARDS_PER_SECOND)
         await asyncio.sleep(max(0.1, began_s + round_s - time.monotonic()))
 
-    async def speaker(self) -> NodeRoute:
+    async def find_gateway(self) -> NodeRoute:
         """Return a responsive node. Raises ClusterError if there is none."""
         heard = [self._ways[node] for node in self._counted if node in self._ways]
         return heard[0] if heard else next(iter((await gateways(self.places())).values()))

@@ -52,7 +52,7 @@ from cluster.tools.rpc.next_steps import next_step
 from cluster.tools.rpc.rows import Row, row_of
 from cluster.tools.status.load import added_up
 from cluster.tools.status.status import Processes
-from cluster.tools.web_pages import PAGE_RULES, PageServer, broken, event, one, refused
+from cluster.tools.web_pages import PAGE_RULES, PageServer, event, handle_http_error, handle_internal_error, one
 
 MODULES: Final = ("dashboard", "cluster", "busy", "charts", "scale", "documents", "spaces", "parts", "actions")
 FILES: Final = {
@@ -103,7 +103,7 @@ class DashboardServer:
         self._changed = asyncio.Event()
         self._streams = 0
         self._readings = MetricsPoller(places, local, self._notify, lambda: self._streams > 0)
-        self._pasts = HistoryCache(places, self._readings.speaker)
+        self._pasts = HistoryCache(places, self._readings.find_gateway)
         calls: dict[str, Call] = {
             "live": self._live,
             "shards": self._shards,
@@ -115,10 +115,14 @@ class DashboardServer:
             "why": self._why,
         }
         routes = [Route(path, _file, methods=["GET"]) for path in FILES]
-        routes += [Route(f"/api/{name}", self._checked(call), methods=["GET"]) for name, call in calls.items()]
+        routes += [Route(f"/api/{name}", self._guard(call), methods=["GET"]) for name, call in calls.items()]
         orders: dict[str, Call] = {"line": self._line, "do": self._do}
-        routes += [Route(f"/api/{name}", self._checked(call), methods=["POST"]) for name, call in orders.items()]
-        handlers: dict[Any, Any] = {ClusterError: _failed, HTTPException: refused, Exception: broken}
+        routes += [Route(f"/api/{name}", self._guard(call), methods=["POST"]) for name, call in orders.items()]
+        handlers: dict[Any, Any] = {
+            ClusterError: _error_response,
+            HTTPException: handle_http_error,
+            Exception: handle_internal_error,
+        }
         self._app = Starlette(routes=routes, exception_handlers=handlers)
 
     async def serve(self, listening: socket.socket) -> None:
@@ -145,7 +149,7 @@ class DashboardServer:
         self._changed.set()
         self._changed = asyncio.Event()
 
-    def _checked(self, call: Call) -> Call:
+    def _guard(self, call: Call) -> Call:
         async def answer(request: Request) -> Response:
             if self._key:
                 shown = request.headers.get("authorization", "").removeprefix("Bearer ")
@@ -197,7 +201,7 @@ class DashboardServer:
         status = self._readings.status
         if not status.get("reachable"):
             raise InvalidRequest("no node has reported the cluster's status yet")
-        listed = await ask_one(await self._readings.speaker(), "ListShards")
+        listed = await ask_one(await self._readings.find_gateway(), "ListShards")
         return JSONResponse(shards_page(listed, status, one(request, "find").strip(), SHOWN_MAX))
 
     async def _spaces(self, request: Request) -> Response:
@@ -223,23 +227,24 @@ class DashboardServer:
     # -- documents ---------------------------------------------------------------------------------------------------
 
     async def _documents(self, request: Request) -> Response:
-        names, more = await self._listed(request)
+        names, more = await self._list_documents(request)
         return JSONResponse({"documents": names, "more": more})
 
     async def _search(self, request: Request) -> Response:
         text = one(request, "text")
         if not text:
             raise InvalidRequest("the search text must not be empty")
-        names, more = await self._listed(request)
+        names, more = await self._list_documents(request)
         found = await search(await gateways(self._places()), list(map(DocumentId.parse, names)), text, self._pasts.running)
         return JSONResponse({**found, "more": more or found["read"] < len(names)})
 
-    async def _listed(self, request: Request) -> tuple[list[str], bool]:
+    async def _list_documents(self, request: Request) -> tuple[list[str], bool]:
         """Return the first documents whose keys have the requested prefix, and whether there are more."""
         space, prefix = one(request, "space"), one(request, "prefix")
         check_space(space)
+
         found: list[str] = []
-        token, place = "", await self._readings.speaker()
+        token, place = "", await self._readings.find_gateway()
         while len(found) <= DOCUMENTS_SHOWN_MAX:
             page = await ask_documents(
                 place, "List", space=space, key_prefix=prefix, page_size=DOCUMENTS_SHOWN_MAX + 1, page_token=token
@@ -266,11 +271,11 @@ class DashboardServer:
     # -- changes -----------------------------------------------------------------------------------------------------
 
     async def _line(self, request: Request) -> Response:
-        actions, order = await self._ordered(request)
+        actions, order = await self._parse_order(request)
         return JSONResponse({"line": actions.line(order.action, order.fields)})
 
     async def _do(self, request: Request) -> Response:
-        actions, order = await self._ordered(request)
+        actions, order = await self._parse_order(request)
         result = await actions.run(order.action, order.fields)
         if isinstance(result, dict) and "error" in result:
             failed = result["error"]
@@ -279,7 +284,7 @@ class DashboardServer:
             return JSONResponse({"error": body}, status_code=409)
         return JSONResponse({"told": result})
 
-    async def _ordered(self, request: Request) -> tuple[Actions, _ActionRequest]:
+    async def _parse_order(self, request: Request) -> tuple[Actions, _ActionRequest]:
         if self._actions is None:
             raise PermissionDenied("this dashboard was started with --read-only")
         try:
@@ -326,7 +331,7 @@ async def _file(request: Request) -> Response:
     return Response(content, media_type=kind)
 
 
-async def _failed(request: Request, error: Exception) -> Response:
+async def _error_response(request: Request, error: Exception) -> Response:
     assert isinstance(error, ClusterError)
     only_asked = request.method == "GET" and isinstance(error, OutcomeUnknown)  # a read has no outcome to check
     step = "" if only_asked or isinstance(error, PermissionDenied) else next_step(error)

@@ -320,16 +320,16 @@ class DevelopmentNode:
         who = principal_of(who)
         arguments = arguments or self._arguments_of(who, document)
 
-        def shown(name: str) -> BlobReply | LargeBlobReply:
+        def read_view(name: str) -> BlobReply | LargeBlobReply:
             reply = self.ask(Operation(0, Kind.READ.value, document.space, document.key, who, name, arguments))
             if reply.failure is not None:
                 raise error_of(reply.failure)
             return shown_blob(reply.payload)
 
-        whole = shown(hash)
+        whole = read_view(hash)
         if isinstance(whole, BlobReply):
             return whole.data, whole.media_type
-        parts = [shown(f"{hash}/{number + 1}") for number in range(part_count(whole.size))]
+        parts = [read_view(f"{hash}/{number + 1}") for number in range(part_count(whole.size))]
         return b"".join([part.data for part in parts if isinstance(part, BlobReply)]), whole.media_type
 
     def ask(self, operation: Operation) -> Reply:

@@ -60,7 +60,7 @@ class DevelopmentStream:
         self._simulated = simulated
         self._deliver = deliver
         self._is_worker = False
-        self._number = simulated.open_stream(self._explained)
+        self._number = simulated.open_stream(self._attach_frames)
 
     def submit(self, operations: list[Operation]) -> None:
         """Run operations and refresh the UI."""
@@ -87,7 +87,7 @@ class DevelopmentStream:
         self._run([], [])
         self._deliver = lambda events: None
 
-    def _explained(self, events: list[Reply | Delta]) -> None:
+    def _attach_frames(self, events: list[Reply | Delta]) -> None:
         for event in events:
             if event.failure is not None and (frames := self._simulated.frames_of(error_of(event.failure))):
                 event.failure = msgspec.structs.replace(event.failure, details={**event.failure.details, "frames": frames})

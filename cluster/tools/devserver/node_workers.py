@@ -45,7 +45,9 @@ class DevelopmentNodeWorkers:
         self._stop.set()
         if file is not None:
             self._stop = asyncio.Event()
-            workers = NodeWorkers(file, self._node.spaces, CONCURRENCY, self._access, self._loaded, self._report, STDERR)
+            workers = NodeWorkers(
+                file, self._node.spaces, CONCURRENCY, self._access, self._report_functions, self._report, STDERR
+            )
             task = asyncio.ensure_future(self._run(workers, self._stop))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
@@ -65,6 +67,6 @@ class DevelopmentNodeWorkers:
     async def _access(self, principal: str) -> dict[str, Any]:
         return {"url": self._url}
 
-    def _loaded(self, functions: Mapping[str, str]) -> None:
+    def _report_functions(self, functions: Mapping[str, str]) -> None:
         for name, principal in functions.items():
             self._report(f"{name} answers for {principal}")

@@ -78,7 +78,7 @@ from cluster.tools.devserver.live_backend import DevelopmentBackend
 from cluster.tools.devserver.node_workers import DevelopmentNodeWorkers
 from cluster.tools.devserver.viewer import Viewer, error_body
 from cluster.tools.devserver.workers import DevelopmentWorkers
-from cluster.tools.web_pages import PAGE_RULES, PageServer, broken, event, one, refused
+from cluster.tools.web_pages import PAGE_RULES, PageServer, event, handle_http_error, handle_internal_error, one
 
 TICK_MS: Final = 50
 LOOK_MS: Final = 400
@@ -229,7 +229,11 @@ class DevelopmentServer:
             Route("/api/arguments", self._arguments, methods=["POST"]),
             Route("/api/restart", self._restart, methods=["POST"]),
         ]
-        handlers: dict[Any, Any] = {ClusterError: self._failed, HTTPException: refused, Exception: broken}
+        handlers: dict[Any, Any] = {
+            ClusterError: self._error_response,
+            HTTPException: handle_http_error,
+            Exception: handle_internal_error,
+        }
         self._app = Starlette(routes=routes, exception_handlers=handlers)
 
     async def serve(self, listening: socket.socket) -> None:
@@ -322,25 +326,25 @@ class DevelopmentServer:
         return JSONResponse(self._node.code())
 
     async def _send(self, request: Request) -> Response:
-        call = await _decoded(request, SendBody)
+        call = await _decode_body(request, SendBody)
         kind = KINDS.get(call.kind)
         if kind is None:
             raise InvalidRequest(f"kind must be one of {', '.join(KINDS)}, not {call.kind!r}")
         payload = msgspec.json.encode(call.parameters)
         if kind != Kind.CREATE:
-            return await self._submitted(call, kind, call.channel, payload)
+            return await self._submit_and_wait(call, kind, call.channel, payload)
         try:
             return JSONResponse(self._node.create(call.who, self._node.document(call.space, call.key), payload))
         finally:
             self._notify()
 
     async def _answer(self, request: Request) -> Response:
-        call = await _decoded(request, AnswerBody)
+        call = await _decode_body(request, AnswerBody)
         payload = msgspec.json.encode({"ask": call.ask, "value": call.value})
-        return await self._submitted(call, Kind.ANSWER, "", payload)
+        return await self._submit_and_wait(call, Kind.ANSWER, "", payload)
 
     async def _arguments(self, request: Request) -> Response:
-        call = await _decoded(request, ArgumentsBody)
+        call = await _decode_body(request, ArgumentsBody)
         try:
             self._node.look(call.who, self._node.document(call.space, call.key), call.arguments)
         finally:
@@ -358,10 +362,11 @@ class DevelopmentServer:
         headers = {"content-disposition": f'attachment; filename="{hash[:12]}"'}
         return Response(data, media_type="application/octet-stream", headers=headers)
 
-    async def _submitted(self, call: SendBody | AnswerBody, kind: Kind, channel: str, payload: bytes) -> Response:
+    async def _submit_and_wait(self, call: SendBody | AnswerBody, kind: Kind, channel: str, payload: bytes) -> Response:
         """Submit an operation and wait for its result."""
         document = self._node.document(call.space, call.key)
         connection, ticket = self._node.submit(call.who, document, kind, channel, payload)
+
         try:
             for _ in range(ANSWER_TIMEOUT_MS // TICK_MS):
                 answer = self._node.reply(connection, ticket)
@@ -388,14 +393,16 @@ class DevelopmentServer:
         if not step.isascii() or not step.isdigit() or len(step) > 9:
             raise InvalidRequest(f"step must be a number, not {step!r}")
         given = request.query_params.get("arguments")
-        arguments = None if given is None else _parsed(given.encode(), dict[str, dict[str, dict[str, Any]]], "the arguments")
+        arguments = (
+            None if given is None else _parse_json(given.encode(), dict[str, dict[str, dict[str, Any]]], "the arguments")
+        )
         return JSONResponse(self._node.past(self._document(request), int(step), _principals(request), arguments))
 
     async def _asks(self, request: Request) -> Response:
         return JSONResponse({"asks": self._node.asks(self._document(request), _principals(request))})
 
     async def _restart(self, request: Request) -> Response:
-        await _decoded(request, EmptyBody)
+        await _decode_body(request, EmptyBody)
         try:
             self._node.start_over()
         finally:
@@ -454,7 +461,7 @@ class DevelopmentServer:
                 viewer.readers -= 1
                 self._node.leave(viewer)
 
-    async def _failed(self, request: Request, error: Exception) -> Response:
+    async def _error_response(self, request: Request, error: Exception) -> Response:
         assert isinstance(error, ClusterError)
         body = error_body(error, self._node.frames_of(error))
         return JSONResponse({"error": body}, status_code=STATUSES.get(error.reason, 409))
@@ -464,12 +471,12 @@ def _unix_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-async def _decoded(request: Request, kind: Any) -> Any:
+async def _decode_body(request: Request, kind: Any) -> Any:
     """Decode the request body as the given type. Raises InvalidRequest."""
-    return _parsed(await request.body(), kind, "the body")
+    return _parse_json(await request.body(), kind, "the body")
 
 
-def _parsed(data: bytes, kind: Any, what: str) -> Any:
+def _parse_json(data: bytes, kind: Any, what: str) -> Any:
     try:
         return msgspec.json.decode(data, type=kind)
     except (msgspec.DecodeError, RecursionError, UnicodeDecodeError) as error:

@@ -162,10 +162,10 @@ class DevelopmentWorkers(NodeTaskBackend):
         self._after(partial(asyncio.wrap_future, thread), step)
 
     def _after(self, wait: Callable[[], Awaitable[object]], step: Step) -> None:
-        async def waited() -> None:
+        async def wait_then_step() -> None:
             await wait()
             self._begin(step())
 
-        task = asyncio.ensure_future(waited())
+        task = asyncio.ensure_future(wait_then_step())
         self._waiting.add(task)
         task.add_done_callback(self._waiting.discard)

@@ -49,7 +49,7 @@ def by_name(who: str) -> Mapping[str, Any]:
     return {"principal": who or principal_of("")}
 
 
-def way_of_node(data_dir: Path, listed: Sequence[str] = (), ca: str = "") -> NamedCluster:
+def access_to_node(data_dir: Path, listed: Sequence[str] = (), ca: str = "") -> NamedCluster:
     """Return the connection details for a node on this machine. Commands act as that node. Raises WrongUsage."""
     from cluster.tools.local.node_secrets import NodeSecrets
 
@@ -62,7 +62,7 @@ def way_of_node(data_dir: Path, listed: Sequence[str] = (), ca: str = "") -> Nam
     return NamedCluster(listed or node.addresses, lambda who: {"token": node.token(who), **trusted})
 
 
-def way_of_local(local: LocalCluster) -> NamedCluster:
+def access_to_local(local: LocalCluster) -> NamedCluster:
     """Return the connection details for a cluster created by `moot up`. In a secure one, commands act as one of its nodes."""
     if not local.secure:
         return NamedCluster(local.addresses, by_name, local)

@@ -364,7 +364,7 @@ class LocalCluster:
 
     def use_webhook_secrets(self, file: Path) -> None:
         """Set `webhook_secrets` for every later start of a node or router."""
-        with self._locked():
+        with self._lock_and_refresh():
             self._registry.settings["webhook_secrets"] = str(file.absolute())
             self._save()
 
@@ -373,7 +373,7 @@ class LocalCluster:
 
         near: the first of the preferred ports. If the nodes' ports start there, those of new routers follow them.
         """
-        with self._locked():
+        with self._lock_and_refresh():
             self._stop(self.routers[count:])
             del self.routers[count:]
             has_http = any(node.http_port for node in self.nodes)
@@ -431,7 +431,7 @@ class LocalCluster:
                 self._await_exit(node, process, EXIT_TIMEOUT_S)
             except ProcessStuck:
                 self.kill(node)
-        with self._locked():
+        with self._lock_and_refresh():
             self.nodes[:] = [other for other in self.nodes if other is not node]
             self._registry.highest = max(self._registry.highest, node.number)
             self._save()
@@ -545,7 +545,7 @@ class LocalCluster:
         """
         if webhook_secrets := self._registry.settings.get("webhook_secrets"):  # moot.toml may predate this setting
             flags = (*flags, "--webhook-secrets", str(webhook_secrets))
-        with self._locked():
+        with self._lock_and_refresh():
             if self.process(node) is not None:
                 return False
             self.check_ports(node)
@@ -660,7 +660,7 @@ class LocalCluster:
             yield
 
     @contextlib.contextmanager
-    def _locked(self) -> Iterator[None]:
+    def _lock_and_refresh(self) -> Iterator[None]:
         """Hold the lock, and reload the process IDs that other commands have written."""
         with self._alone():
             self.refresh()
@@ -709,7 +709,7 @@ def forget_removed(names: Collection[str], folder: Path) -> None:
         local.forget(node)
 
 
-def exited(local: LocalCluster) -> str:
+def describe_exit(local: LocalCluster) -> str:
     """Describe a node process that exited unexpectedly, with the end of its log. Returns "" if there is none."""
     for node in local.nodes:
         if node.pid and local.process(node) is None:

@@ -52,7 +52,7 @@ def choose_ports(owners: int, each: int, near: int = 0, *, kept: Iterable[int] =
 
 
 @contextlib.contextmanager
-def preferred(near: int) -> Iterator[int]:
+def reserve_preferred(near: int) -> Iterator[int]:
     """Reserve the preferred port range while a cluster starts. Yields `near`, or 0 if another command has reserved it.
 
     Ports appear free until the nodes listen, so two clusters that start concurrently would otherwise choose the same ones.
@@ -63,10 +63,12 @@ def preferred(near: int) -> Iterator[int]:
     except OSError:  # the lock file is unavailable, so proceed without coordination
         yield near
         return
+
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         near = 0
+
     try:
         yield near
     finally:

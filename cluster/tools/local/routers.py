@@ -8,7 +8,7 @@ from typing import Final
 
 from cluster.errors import ClusterError, MemberRequired
 from cluster.foundation.command_errors import CommandFailed
-from cluster.tools.local.connections import way_of_local
+from cluster.tools.local.connections import access_to_local
 from cluster.tools.local.local_cluster import LocalCluster, LocalNode, last_words
 from cluster.tools.rpc.calls import ask_one
 
@@ -17,7 +17,7 @@ POLL_S: Final = 0.05
 
 async def wait_for_router(local: LocalCluster, router: LocalNode, timeout_s: float) -> None:
     """Wait until a router serves clients. Raises CommandFailed if it exits or the time runs out."""
-    deadline, place = time.monotonic() + timeout_s, way_of_local(local).at(router.address)
+    deadline, place = time.monotonic() + timeout_s, access_to_local(local).at(router.address)
     while local.process(router) is not None and time.monotonic() < deadline:
         try:
             await ask_one(place, "ListNodes")

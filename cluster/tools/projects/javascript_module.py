@@ -60,7 +60,7 @@ def main() -> int:
     module = Path(compile[-1])
     try:
         with tempfile.TemporaryDirectory() as temporary:
-            built = joined(parts_of(module.read_bytes()), Path(temporary), merge, optimise, EXPORTED)
+            built = join_parts(parts_of(module.read_bytes()), Path(temporary), merge, optimise, EXPORTED)
     except NotJoined as error:
         print(f"the module is still a component, so calls will be slower: {error}", file=sys.stderr)
         return 0
@@ -94,18 +94,18 @@ def _core_modules(component: bytes) -> Iterator[bytes]:
             yield from _core_modules(content)
 
 
-def joined(parts: dict[str, bytes], folder: Path, merge: str, optimise: str, exported: tuple[str, ...]) -> bytes:
+def join_parts(parts: dict[str, bytes], folder: Path, merge: str, optimise: str, exported: tuple[str, ...]) -> bytes:
     """Merge the parts of a component into one module that exports only `exported`. Raises NotJoined."""
     stubs: dict[str, str] = {}
     (folder / "memory").write_bytes(_without_customs(parts["memory"]))
     for role in ("runtime", "world"):
-        (folder / role).write_bytes(_linked(role, parts, stubs))
+        (folder / role).write_bytes(_link_imports(role, parts, stubs))
     (folder / "stubs").write_bytes(wasmtime.wat2wasm(f"(module {' '.join(stubs.values())})"))
     modules = [each for role in ("runtime", "memory", "world", "stubs") for each in (str(folder / role), role)]
     features = [f"--enable-{name}" for name in FEATURES]
     whole, small = folder / "whole", folder / "small"
     _run(merge, *modules, *features, "--skip-export-conflicts", "-o", str(whole))
-    whole.write_bytes(_closed(whole.read_bytes(), exported))
+    whole.write_bytes(_restrict_exports(whole.read_bytes(), exported))
     _run(optimise, str(whole), *features, *PASSES, "-o", str(small))
     return small.read_bytes()
 
@@ -117,7 +117,7 @@ def _run(*command: str) -> None:
         raise NotJoined(f"{command[0]}: {ended.stderr[-200:].decode(errors='replace').strip()}")
 
 
-def _linked(role: str, parts: dict[str, bytes], stubs: dict[str, str]) -> bytes:
+def _link_imports(role: str, parts: dict[str, bytes], stubs: dict[str, str]) -> bytes:
     """Rewrite a module's imports to name the part that provides each. Unresolved functions get a stub in `stubs`."""
     # compiling the code section would take seconds
     heads = core_module(each for each in sections(parts[role]) if each[0] in (TYPES, IMPORTS))
@@ -125,6 +125,7 @@ def _linked(role: str, parts: dict[str, bytes], stubs: dict[str, str]) -> bytes:
     bases = [name.partition(":")[0] for name in _exports(parts["memory"]) if name.endswith(":memory_base")]
     own = next(name for name in bases if name.startswith("wit-dylib") is (role == "world"))
     functions = _exports(parts["runtime"]) if role == "world" else {}
+
     linked = []
     for module, name, kind, rest in _imports(dict(sections(parts[role]))[IMPORTS]):
         if kind != _FUNCTION:
@@ -139,6 +140,7 @@ def _linked(role: str, parts: dict[str, bytes], stubs: dict[str, str]) -> bytes:
             result = "".join(f"(result {each})" for each in types[module, name].results)
             stubs[found[1]] = f'(func (export "{found[1]}") {given} {result} unreachable)'
         linked.append(sized(found[0].encode()) + sized(found[1].encode()) + rest)
+
     imports = written(len(linked)) + b"".join(linked)
     changed = ((kind, imports if kind == IMPORTS else content) for kind, content in sections(parts[role]))
     return _without_customs(core_module(changed))
@@ -176,8 +178,7 @@ def _exports(module: bytes) -> dict[str, bytes]:
     return found
 
 
-def _closed(module: bytes, exported: tuple[str, ...]) -> bytes:
-    """Return the module with only the given exports."""
+def _restrict_exports(module: bytes, exported: tuple[str, ...]) -> bytes:
     exports = _exports(module)
     kept = written(len(exported)) + b"".join(sized(name.encode()) + exports[name] for name in exported)
     return core_module((kind, kept if kind == EXPORTS else content) for kind, content in sections(module))

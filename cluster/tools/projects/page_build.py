@@ -21,12 +21,14 @@ def build_pages(project: Path) -> None:
         if not has_build_script(project):
             return
     except InvalidBundle as error:
-        raise _failed(error.message, "correct the file") from None
+        raise _build_error(error.message, "correct the file") from None
     if shutil.which("npm") is None:
-        raise _failed("the project has a build script, but `npm` was not found", "install Node.js")
+        raise _build_error("the project has a build script, but `npm` was not found", "install Node.js")
     if subprocess.run(["npm", "run", "build"], cwd=project, stdin=subprocess.DEVNULL, stdout=STDERR, check=False).returncode:
-        raise _failed("npm run build failed", "fix the errors above" if (project / "node_modules").is_dir() else "npm install")
+        raise _build_error(
+            "npm run build failed", "fix the errors above" if (project / "node_modules").is_dir() else "npm install"
+        )
 
 
-def _failed(what: str, next_step: str) -> WrongUsage:
+def _build_error(what: str, next_step: str) -> WrongUsage:
     return WrongUsage(what, state="nothing was deployed", next_step=next_step)

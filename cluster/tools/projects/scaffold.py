@@ -102,35 +102,35 @@ def project_files(name: str, template: Template) -> dict[str, bytes]:
     """Return the files of a Python project, by relative path. The first one is the document type."""
     if template is Template.WEB:
         return _page_files(name, template, ("index.html", "main.ts")) | {
-            "tests/page.test.js": _written(name, "web/page.test.js")
+            "tests/page.test.js": _render_template(name, "web/page.test.js")
         }
     if template is Template.NOTES:
         components = ("main.tsx", "Library.tsx", "Note.tsx", "Editor.tsx", "Assistant.tsx")
         return _page_files(name, template, ("index.html", *components, "client.ts", "storage.ts", "style.css")) | {
-            f"{name}/workers.py": _written(name, "notes/workers.txt"),
-            "workers.ts": _written(name, "notes/workers.ts"),
+            f"{name}/workers.py": _render_template(name, "notes/workers.txt"),
+            "workers.ts": _render_template(name, "notes/workers.ts"),
         }
     return {
-        f"{name}.py": _written(name, template.document),
-        f"tests/test_{name}.py": _written(name, f"{template}_test.txt"),
-        "pyproject.toml": _written(name, "pyproject.txt").replace(REQUIREMENT, requirement().encode()),
-        "README.md": _written(name, "readme.txt"),
+        f"{name}.py": _render_template(name, template.document),
+        f"tests/test_{name}.py": _render_template(name, f"{template}_test.txt"),
+        "pyproject.toml": _render_template(name, "pyproject.txt").replace(REQUIREMENT, requirement().encode()),
+        "README.md": _render_template(name, "readme.txt"),
     }
 
 
 def _page_files(name: str, template: Template, pages: tuple[str, ...]) -> dict[str, bytes]:
     """Return the files of a Python project with a Vite page. The document is a package so that it can contain `static/`."""
-    project = _written(name, "pyproject.txt").replace(REQUIREMENT, requirement(template.extra).encode())
+    project = _render_template(name, "pyproject.txt").replace(REQUIREMENT, requirement(template.extra).encode())
     return {
-        f"{name}/__init__.py": _written(name, template.document),
+        f"{name}/__init__.py": _render_template(name, template.document),
         f"{name}/static/index.html": UNBUILT,
-        f"tests/test_{name}.py": _written(name, f"{template}/test.txt"),
-        **{f"web/{file}": _written(name, f"{template}/{file}") for file in pages},
-        **{file: _written(name, f"{template}/{file}") for file in ("package.json", "vite.config.js")},
-        "tsconfig.json": _written(name, "web/tsconfig.json"),
+        f"tests/test_{name}.py": _render_template(name, f"{template}/test.txt"),
+        **{f"web/{file}": _render_template(name, f"{template}/{file}") for file in pages},
+        **{file: _render_template(name, f"{template}/{file}") for file in ("package.json", "vite.config.js")},
+        "tsconfig.json": _render_template(name, "web/tsconfig.json"),
         **_client_files(),
         "pyproject.toml": project.replace(f'"{name}.py"'.encode(), f'"{name}"'.encode()),
-        "README.md": _written(name, f"{template}/readme.txt"),
+        "README.md": _render_template(name, f"{template}/readme.txt"),
     }
 
 
@@ -138,11 +138,11 @@ def typescript_files(name: str) -> dict[str, bytes]:
     """Return the files of a TypeScript counter project, including a page and this release's client library."""
     plain = ("package.json", "tsconfig.json", "static/index.html", "static/page.ts", "static/tsconfig.json")
     return {
-        f"{name}.ts": _written(name, "typescript/document.ts"),
-        f"{name}.test.ts": _written(name, "typescript/test.ts"),
-        **{file: _written(name, f"typescript/{file}") for file in plain},
+        f"{name}.ts": _render_template(name, "typescript/document.ts"),
+        f"{name}.test.ts": _render_template(name, "typescript/test.ts"),
+        **{file: _render_template(name, f"typescript/{file}") for file in plain},
         **_client_files(),
-        "README.md": _written(name, "typescript/readme.txt"),
+        "README.md": _render_template(name, "typescript/readme.txt"),
     }
 
 
@@ -151,13 +151,13 @@ def party_files(name: str) -> dict[str, bytes]:
     pages = ("index.html", "main.tsx", "Home.tsx", "Room.tsx", "client.ts", "style.css", "tsconfig.json")
     plain = ("package.json", "vite.config.js", "vitest.config.js", *(f"web/{file}" for file in pages))
     return {
-        f"{name}.ts": _written(name, Template.PARTY.document),
-        f"{name}.test.ts": _written(name, "party/test.ts"),
-        **{file: _written(name, f"party/{file}") for file in plain},
-        "tsconfig.json": _written(name, "typescript/tsconfig.json"),
+        f"{name}.ts": _render_template(name, Template.PARTY.document),
+        f"{name}.test.ts": _render_template(name, "party/test.ts"),
+        **{file: _render_template(name, f"party/{file}") for file in plain},
+        "tsconfig.json": _render_template(name, "typescript/tsconfig.json"),
         **_client_files(),
-        "AGENTS.md": _written(name, "party/agents.txt"),
-        "README.md": _written(name, "party/readme.txt"),
+        "AGENTS.md": _render_template(name, "party/agents.txt"),
+        "README.md": _render_template(name, "party/readme.txt"),
     }
 
 
@@ -172,21 +172,21 @@ def guest_files(name: str, lang: Language) -> dict[str, bytes]:
     """
     guest = GUESTS[lang]
     source = f"{name}{guest.suffix}"
-    test = _written(name, "counter_test.txt").replace(f"from {name} import".encode(), b"from document import")
-    readme = _written(name, "wasm/readme.txt").replace(b"SOURCE", source.encode())
+    test = _render_template(name, "counter_test.txt").replace(f"from {name} import".encode(), b"from document import")
+    readme = _render_template(name, "wasm/readme.txt").replace(b"SOURCE", source.encode())
     built = resources.files(TEMPLATES).joinpath(f"wasm/counter{guest.suffix}.wasm")
     return {
-        "document.json": _written(name, "wasm/document.json"),
-        source: _written(name, f"wasm/counter{guest.suffix}{TEXT if guest.suffix == '.py' else ''}"),
+        "document.json": _render_template(name, "wasm/document.json"),
+        source: _render_template(name, f"wasm/counter{guest.suffix}{TEXT if guest.suffix == '.py' else ''}"),
         **({} if guest.install else {f"{name}.wasm": built.read_bytes()}),
         guest.library: resources.files("cluster.documents.wasm.engine").joinpath(guest.library).read_bytes(),
         f"tests/test_{name}.py": test,
-        "pyproject.toml": _written(name, "wasm/pyproject.txt").replace(REQUIREMENT, requirement("wasm").encode()),
+        "pyproject.toml": _render_template(name, "wasm/pyproject.txt").replace(REQUIREMENT, requirement("wasm").encode()),
         "README.md": readme.replace(b"FIRST\n", "".join(f"{step}\n" for step in guest.first_steps).encode()),
     }
 
 
-def _written(name: str, file: str) -> bytes:
+def _render_template(name: str, file: str) -> bytes:
     """Return a template file with the project name and the edition substituted."""
     text = template_text(file).replace('"EDITION"', f'"{NEWEST}"')
     return text.replace("template", name).replace("Template", class_of(name)).encode()

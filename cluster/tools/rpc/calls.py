@@ -103,7 +103,7 @@ class NodeRoute:
     """
 
     address: str
-    way: ClusterAccess = field(compare=False, repr=False)
+    access: ClusterAccess = field(compare=False, repr=False)
     node: str = ""
 
     def passed_on(self, node: str) -> NodeRoute:
@@ -116,7 +116,7 @@ class NodeRoute:
 
 def start_advice(places: Sequence[NodeRoute]) -> str:
     """Return the next step if none of these nodes responds."""
-    return places[0].way.start_advice if places else START_NODES
+    return places[0].access.start_advice if places else START_NODES
 
 
 async def ask_one(place: NodeRoute, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
@@ -131,7 +131,7 @@ async def ask_documents(place: NodeRoute, method: str, *, timeout_s: float = 2.0
 
 async def _call(place: NodeRoute, module: Any, service: str, method: str, fields: Mapping[str, Any], timeout_s: float) -> Any:
     descriptor = module.DESCRIPTOR.services_by_name[service].methods_by_name[method]
-    return await place.way.call(place, descriptor, GetMessageClass(descriptor.input_type)(**fields), timeout_s)
+    return await place.access.call(place, descriptor, GetMessageClass(descriptor.input_type)(**fields), timeout_s)
 
 
 async def ask_all(places: Mapping[str, NodeRoute], method: str, **fields: Any) -> dict[str, Any]:
@@ -146,12 +146,12 @@ async def ask_all(places: Mapping[str, NodeRoute], method: str, **fields: Any) -
     return dict(zip(places, await asyncio.gather(*map(one, places.values())), strict=True))
 
 
-def _credentials(way: ClusterAccess) -> Credentials:
+def _credentials(access: ClusterAccess) -> Credentials:
     """Return the default principal's credentials. They are cached so that a token command runs only once."""
     loop = asyncio.get_running_loop()
-    known = _known.get(id(way))
+    known = _known.get(id(access))
     if known is None or known[0] is not loop:
-        known = _known[id(way)] = loop, way, Credentials(**way.proof(""))
+        known = _known[id(access)] = loop, access, Credentials(**access.proof(""))
     return known[2]
 
 

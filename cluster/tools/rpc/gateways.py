@@ -57,7 +57,7 @@ async def _place_of(node: str, announced: str, through: NodeRoute, cluster: str)
             return False
         return bool(status.node_id == node and status.cluster_id == cluster)
 
-    straight, around = through.way.at(announced), through.passed_on(node)
+    straight, around = through.access.at(announced), through.passed_on(node)
     direct, indirect = await asyncio.gather(leads(straight), leads(around))
     return around if indirect and not direct else straight
 

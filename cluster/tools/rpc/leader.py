@@ -123,7 +123,7 @@ class ShardLeader:
             nobody = f"{self._address} does not lead shard {self.shard}, and no leader is known"
             self.trouble = self._unreached.get(self._hinted, f"{self._hinted} reportedly leads" if self._hinted else nobody)
             said = error.details.get("leader_gateway_address", "")
-            self._advance(self._places.get(self._hinted) or (self._address.way.at(said) if said else None))
+            self._advance(self._places.get(self._hinted) or (self._address.access.at(said) if said else None))
             return None
         except (Unavailable, OutcomeUnknown) as error:
             self._in_doubt |= error.applied is Applied.UNKNOWN and not fields.get("dry_run")

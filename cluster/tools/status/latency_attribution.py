@@ -87,7 +87,7 @@ def long_work(rows: Sequence[dict[str, Any]]) -> Iterator[tuple[str, str]]:
             continue
         whose = principal or "several principals"
         what = f"a read by {whose} of" if reads else f"a message from {whose} to"
-        yield f"{_nodes(where)} stalled for {took}: {what} {name}", _bound(name, reads)
+        yield f"{_nodes(where)} stalled for {took}: {what} {name}", _suggest_remedy(name, reads)
 
 
 def _nodes(rows: Sequence[dict[str, Any]]) -> str:
@@ -104,7 +104,7 @@ def _most(rows: Sequence[dict[str, Any]], kind: str) -> tuple[str, float]:
 
 def _document(name: str, rows: Sequence[dict[str, Any]]) -> tuple[str, str]:
     most = max((each for row in rows for each in row["documents"] if each["name"] == name), key=lambda each: each["ms"])
-    return f"{name}{_by(most['principal'], most['reads'])}", _bound(name, most["reads"])
+    return f"{name}{_by(most['principal'], most['reads'])}", _suggest_remedy(name, most["reads"])
 
 
 def _principal(name: str, rows: Sequence[dict[str, Any]]) -> tuple[str, str]:
@@ -122,7 +122,7 @@ def _by(principal: str | None, reads: bool) -> str:
     return f", {'read' if reads else 'sent'} by {principal}"
 
 
-def _bound(name: str, reads: bool) -> str:
+def _suggest_remedy(name: str, reads: bool) -> str:
     space = name.partition("/")[0]
     if reads:
         return f"make its views smaller, or split the document; to see its readers: moot space usage {space}"

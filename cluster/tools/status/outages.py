@@ -23,14 +23,14 @@ def outages(model: ClusterModel) -> Iterator[Finding]:
     """Yield the errors about nodes, disks, replicas and shards, causes first."""
     halted = {row["shard"] for row in model.data["halted"]}
     yield from _missing_directories(model)
-    yield from _caused(_nodes_down(model), [*_quorum(model), *_leaderless(model, model.leaderless - halted)])
+    yield from _mark_consequences(_nodes_down(model), [*_quorum(model), *_leaderless(model, model.leaderless - halted)])
     yield from _full_disks(model)
-    yield from _caused(_halts(model), [*_blocked(model), *_leaderless(model, model.leaderless & halted)])
+    yield from _mark_consequences(_halts(model), [*_report_blocked(model), *_leaderless(model, model.leaderless & halted)])
     yield from _replays(model)
-    yield from _caused(_peer_problems(model), _lagging(model))
+    yield from _mark_consequences(_peer_problems(model), _lagging(model))
 
 
-def _caused(causes: Iterable[Finding], consequences: Iterable[Finding]) -> list[Finding]:
+def _mark_consequences(causes: Iterable[Finding], consequences: Iterable[Finding]) -> list[Finding]:
     found = list(causes)
     return found + [each | {"consequence": bool(found)} for each in consequences]
 
@@ -46,7 +46,7 @@ def _nodes_down(model: ClusterModel) -> Iterator[Finding]:
     """Report the nodes that are down or silent. A host whose nodes are all down for no known reason is one finding."""
     absent = model.down | model.silent
     for host, nodes in model.hosts(model.nodes):
-        explained = {node: _explained(model, node) for node in nodes if node in absent}
+        explained = {node: _explain_absence(model, node) for node in nodes if node in absent}
         if len(explained) == len(nodes) > 1 and not any(explained.values()):
             text = f"host {host} ({', '.join(nodes)}) {'is down' if model.silent.isdisjoint(nodes) else 'does not answer'}"
             yield _error("node", text, remedies.for_down_nodes(model, nodes, host))
@@ -62,7 +62,7 @@ def _absence(row: Row) -> str:
     return f"{row['node_id']} {what}"
 
 
-def _explained(model: ClusterModel, node: NodeId) -> Finding | None:
+def _explain_absence(model: ClusterModel, node: NodeId) -> Finding | None:
     """Return the finding for an absent node if the reason for its absence is known."""
     row, data = model.nodes[node], model.data
     runs = row.get("process") in (None, "running")
@@ -73,6 +73,7 @@ def _explained(model: ClusterModel, node: NodeId) -> Finding | None:
         return _error("clock", text, "set it (chrony, timedatectl); the node does not need a restart")
     if row["state"] == "alive" and row["files_short"]:
         return out_of_files(node)
+
     maintenance = data["maintenance"] or {}
     if row["labels"].get("host") == maintenance["host"] if maintenance.get("host") else node == maintenance.get("node_id"):
         return _error("node", f"{_absence(row)}, under maintenance", "start it again")
@@ -132,7 +133,7 @@ def _leaderless(model: ClusterModel, shards: Set[int]) -> Iterator[Finding]:
         yield _error("leader", f"{numbers(sorted(shards))}: no leader", remedies.for_leaderless(model, shards))
 
 
-def _blocked(model: ClusterModel) -> Iterator[Finding]:
+def _report_blocked(model: ClusterModel) -> Iterator[Finding]:
     for shard in model.blocked:
         text = f"shard {shard} is blocked: no up-to-date voter is healthy"
         yield _error("leader", text, remedies.for_blocked_shard(model, shard))

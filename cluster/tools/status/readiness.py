@@ -25,7 +25,7 @@ async def is_healthy(addresses: Sequence[NodeRoute]) -> str:
             status = await ask_one(address, "GetStatus")
         except ClusterError as error:
             return f"{address} does not answer: {error.message}"
-        own = address.way.cluster_id
+        own = address.access.cluster_id
         if own and status.cluster_id != own:
             return f"{address} belongs to another cluster, {status.cluster_id}"
         if status.data_directory_missing:

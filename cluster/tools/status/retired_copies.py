@@ -30,13 +30,17 @@ def retired_findings(rows: Sequence[Row]) -> Iterator[tuple[str, str, str]]:
         own = [row for row in rows if row["node_id"] == node]
         if uncovered := [row for row in own if row["uncovered"]]:
             text = f"{_keeps(node, uncovered)} with data that no replica has{_expiry(uncovered)}"
-            yield "warning", text, f"keep it longer, or give it up now: moot shards retired keep|give-up {_named(uncovered[0])}"
+            yield (
+                "warning",
+                text,
+                f"keep it longer, or give it up now: moot shards retired keep|give-up {_format_arguments(uncovered[0])}",
+            )
         if waiting := [row for row in own if not row["uncovered"]]:
             text = f"{_keeps(node, waiting)} until enough replicas have the data{_expiry(waiting)}"
             yield "note", text, f"keep the disk of {node} meanwhile: moot shards retired list"
 
 
-def _named(row: Row) -> str:
+def _format_arguments(row: Row) -> str:
     return f"{row['shard']} --node {row['node_id']}"
 
 

@@ -119,7 +119,11 @@ class _Writer:
         listed = f"({', '.join(names)}{',' if len(names) == 1 else ''})"
         events = self._events()
         every = [*self._enums(), *records, *self.windows, *view, *arguments, *refusals, *events]
-        every += ["", *([""] if names else []), f"REFUSALS: {self._used('Final')}[tuple[type[Exception], ...]] = {listed}"]
+        every += [
+            "",
+            *([""] if names else []),
+            f"REFUSALS: {self._use_import('Final')}[tuple[type[Exception], ...]] = {listed}",
+        ]
         every += ['"""The refusal classes, to pass as `connect(refusals=REFUSALS)`."""', ""]
         return "\n".join([*self._head(), *every, *handle]) + "\n"
 
@@ -142,7 +146,7 @@ class _Writer:
     def _enums(self) -> list[str]:
         lines = []
         for name, values in self.enums.values():
-            lines += ["", f"{name} = {self._used('Literal')}[{', '.join(map(_literal, values))}]"]
+            lines += ["", f"{name} = {self._use_import('Literal')}[{', '.join(map(_literal, values))}]"]
         return lines
 
     # types
@@ -162,28 +166,28 @@ class _Writer:
         if "prefixItems" in schema:
             return f"tuple[{', '.join(self._type(each, member) for each in schema['prefixItems'])}]"
         if kind == "array":
-            many = self._used("Sequence") if self._takes_two(schema) else "list"
+            many = self._use_import("Sequence") if self._takes_two(schema) else "list"
             return f"{many}[{self._type(schema.get('items', {}), member)}]"
         if is_blob(schema):
-            return self._used("Blob" if self.sending else "BlobReference")
+            return self._use_import("Blob" if self.sending else "BlobReference")
         if kind == "object":
             return self._object(schema, member)
         if kind == "string":
             return self._string(schema)
         scalar = {"null": "None", "boolean": "bool", "number": "float"}.get(str(kind))
-        return scalar or self._used("Any")
+        return scalar or self._use_import("Any")
 
     def _string(self, schema: Schema) -> str:
         if schema.get("contentEncoding") == "base64":
             return "bytes"
         known = FORMATS.get(schema.get("format", ""))
-        return self._used(known.__name__) if known else "str"
+        return self._use_import(known.__name__) if known else "str"
 
     def _object(self, schema: Schema, member: str) -> str:
         if "properties" not in schema:
             key = schema.get("propertyNames", {})
             name = "int" if is_integer_text(key) else self._type(key, f"{member}_key") if "enum" in key else "str"
-            many = self._used("Mapping") if self._takes_two(schema) else "dict"
+            many = self._use_import("Mapping") if self._takes_two(schema) else "dict"
             return f"{many}[{name}, {self._type(schema['additionalProperties'], member)}]"
         window = self.names.take(f"{self.handle}{member[:1].upper()}{member[1:]}Window")
         members = {name: (self._type(each, member), required) for name, (each, required) in window_members(schema).items()}
@@ -209,7 +213,7 @@ class _Writer:
         self.sending = False
         return kind
 
-    def _used(self, name: str) -> str:
+    def _use_import(self, name: str) -> str:
         """Mark an import as used, and return its local name."""
         self.uses.add(name)
         return self.imported[name]
@@ -219,9 +223,10 @@ class _Writer:
     def _typed_dict(self, name: str, members: dict[str, tuple[str, bool]], description: str) -> list[str]:
         """Generate a TypedDict. `members` maps each name to its type and whether it is required."""
         types = {
-            each: kind if required else f"{self._used('NotRequired')}[{kind}]" for each, (kind, required) in members.items()
+            each: kind if required else f"{self._use_import('NotRequired')}[{kind}]"
+            for each, (kind, required) in members.items()
         }
-        used, base = {*USED, *self.records.names()}, self._used("TypedDict")
+        used, base = {*USED, *self.records.names()}, self._use_import("TypedDict")
         if any("date" in kind.replace("datetime", "") for kind in types.values()):
             used.add("date")
         # In a class body, these names would be invalid, or shadow types that later members use.
@@ -266,22 +271,22 @@ class _Writer:
             lines += [
                 "",
                 "",
-                f"class {self.events[name]}({self._used('NamedTuple')}):",
+                f"class {self.events[name]}({self._use_import('NamedTuple')}):",
                 _docstring(f"An emitted {name} event."),
                 "",
             ]
             lines += [
-                f"    name: {self._used('Literal')}[{_literal(name)}]",
+                f"    name: {self._use_import('Literal')}[{_literal(name)}]",
                 f"    value: {self._type(schema, name)}",
-                f"    position: {self._used('Position')}",
+                f"    position: {self._use_import('Position')}",
             ]
-        return [*lines, "", "", f"{self.event}: {self._used('TypeAlias')} = {' | '.join(self.events.values())}"]
+        return [*lines, "", "", f"{self.event}: {self._use_import('TypeAlias')} = {' | '.join(self.events.values())}"]
 
     def _refusal(self, name: str, refusal: Schema) -> list[str]:
         lines = [
             "",
             "",
-            f"class {self.refusals[name]}({self._used('TypedRefusal')}):",
+            f"class {self.refusals[name]}({self._use_import('TypedRefusal')}):",
             _docstring(refusal["description"] or name),
         ]
         given = refusal["arguments"].get("prefixItems")
@@ -302,7 +307,7 @@ class _Writer:
 
     def _handle(self) -> list[str]:
         text = self.schema["description"] or f"A document of the type {self.schema['document']}."
-        base = self._used("HandleWithArguments" if self.arguments else "Handle")
+        base = self._use_import("HandleWithArguments" if self.arguments else "Handle")
         shown = f"{self.view}, {self.arguments}" if self.arguments else self.view
         lines = ["", f"class {self.handle}({base}[{shown}]):", _docstring(text), ""]
         channels = {"": self.schema["construct"], **self.schema["channels"]}
@@ -317,7 +322,11 @@ class _Writer:
             known = ", ".join(f"{_literal(name)}: ({self.events[name]}, {kind})" for name, kind in kinds.items())
             lines += [f"    event_types = {{{known}}}", ""]
             lines += _signature(
-                "events", ["self", f"watch: {self._used('TypedWatch')}[{self.view}]"], f"list[{self.event}]", "    ", "def"
+                "events",
+                ["self", f"watch: {self._use_import('TypedWatch')}[{self.view}]"],
+                f"list[{self.event}]",
+                "    ",
+                "def",
             )
             lines += [
                 _docstring("Return the events of the watch's last consumed change.", 8),

@@ -22,10 +22,10 @@ class Records:
     def __init__(self, schema: Schema, names: Names) -> None:
         self._definitions: dict[str, Schema] = schema["$defs"]
         handlers = [schema["construct"], *schema["channels"].values(), *schema["answers"].values()]
-        sent = self._reached([*(each["parameters"] for each in handlers), *arguments_of(schema).values()], sent=True)
+        sent = self._reachable_records([*(each["parameters"] for each in handlers), *arguments_of(schema).values()], sent=True)
         views = [{key: part for key, part in view.items() if key != "arguments"} for view in schema["views"].values()]
         shown = [schema[part] for part in ("fields", "presence", "events", "refusals")]
-        seen = self._reached([*(each["result"] for each in handlers), *views, *shown], sent=False)
+        seen = self._reachable_records([*(each["result"] for each in handlers), *views, *shown], sent=False)
         two = sent & seen & self._with_users(name for name in self._definitions if self._differs(name))
         self._only_sent = sent - seen
         self.seen = {name: names.take(name) for name in self._definitions}
@@ -66,7 +66,7 @@ class Records:
         members = self._members(name, sent=True).values()
         return any((required and "visible" in kind) or _has_blob(kind) for kind, required in members)
 
-    def _reached(self, parts: object, *, sent: bool) -> set[str]:
+    def _reachable_records(self, parts: object, *, sent: bool) -> set[str]:
         """Return the records that these parts of the schema reference, directly or transitively."""
         inside = {name: _named_in([kind for kind, _ in self._members(name, sent=sent).values()]) for name in self._definitions}
         return _closure(_named_in(parts), inside)

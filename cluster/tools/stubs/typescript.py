@@ -241,15 +241,17 @@ class _Writer:
 
     def _document(self) -> list[str]:
         lines = ["", *_comment(self.schema["description"], ""), f"export interface {self.document} {{"]
-        lines.append(f"  create({self._given(self.schema['construct'])}): Promise<void>;")
+        lines.append(f"  create({self._render_params(self.schema['construct'])}): Promise<void>;")
         lines.append(f"  read({f'args?: {self.arguments}' if self.arguments else ''}): Promise<{self.view}>;")
         lines.append("  delete(): Promise<void>;")
         for channel, description in self.schema["channels"].items():
             lines += _comment(description.get("description", ""), "  ")
-            lines.append(f'  {_method(channel)}({self._given(description)}): Promise<{self.messages}["{channel}"]["result"]>;')
+            lines.append(
+                f'  {_method(channel)}({self._render_params(description)}): Promise<{self.messages}["{channel}"]["result"]>;'
+            )
         return [*lines, "}"]
 
-    def _given(self, description: Schema) -> str:
+    def _render_params(self, description: Schema) -> str:
         if not description["parameters"]["properties"]:
             return ""
         mark = "" if description["parameters"]["required"] else "?"

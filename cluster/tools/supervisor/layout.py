@@ -88,7 +88,7 @@ def _directory(machine: NodeConfig, number: int) -> str:
 
 
 def _derive(machine: NodeConfig, number: int, count: int) -> NodeConfig:
-    def shifted(port: int) -> int:
+    def shift_port(port: int) -> int:
         return port + PORT_STEP * (number - 1) if port else 0
 
     public_host, _, public_port = machine.advertise_clients.rpartition(":")
@@ -100,15 +100,15 @@ def _derive(machine: NodeConfig, number: int, count: int) -> NodeConfig:
             processes=str(count),
             labels={"host": machine.node_id, **machine.labels},
             shared_client_port=machine.client_port,
-            client_port=shifted(machine.client_port) + PORT_STEP,
-            peer_port=shifted(machine.peer_port),
-            gossip_port=shifted(machine.gossip_port),
-            http_port=shifted(machine.http_port),
-            metrics_port=shifted(machine.metrics_port),
+            client_port=shift_port(machine.client_port) + PORT_STEP,
+            peer_port=shift_port(machine.peer_port),
+            gossip_port=shift_port(machine.gossip_port),
+            http_port=shift_port(machine.http_port),
+            metrics_port=shift_port(machine.metrics_port),
             advertise=machine.advertised_host,
-            advertise_peer_port=shifted(machine.advertise_peer_port),
-            advertise_gossip_port=shifted(machine.advertise_gossip_port),
-            advertise_clients=f"{public_host}:{shifted(int(public_port)) + PORT_STEP}" if public_host else "",
+            advertise_peer_port=shift_port(machine.advertise_peer_port),
+            advertise_gossip_port=shift_port(machine.advertise_gossip_port),
+            advertise_clients=f"{public_host}:{shift_port(int(public_port)) + PORT_STEP}" if public_host else "",
         )
     except ConfigurationInvalid as error:
         raise ConfigurationInvalid(

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final, TextIO
 
-from cluster.tools.transfer.rows import BAD_BYTES, Cell, Row, declared_name, folded
+from cluster.tools.transfer.rows import BAD_BYTES, Cell, Row, declared_name, fold_name
 from cluster.tools.transfer.text_input import UNDECODED, bad_input, lines_of
 
 DELIMITERS: Final = ",;\t|"
@@ -46,12 +46,12 @@ def csv_header(text: TextIO, key: str, declared: Collection[str]) -> CsvHeader:
             with suppress(csv.Error):
                 reader = csv.reader(lines[skipped:], delimiter=delimiter, skipinitialspace=True)
                 columns = [name.strip() for name in next(reader)]
-                if any(columns) and folded(key) in map(folded, columns):
+                if any(columns) and fold_name(key) in map(fold_name, columns):
                     raw = "".join(lines[skipped : skipped + reader.line_num])
                     is_spaced = raw.count(f"{delimiter} ") >= max(len(columns) - 1, 1)
                     is_quoted = raw.count('"') >= 2 * len(columns)
                     header = CsvHeader(skipped + 1, skipped + reader.line_num, delimiter, is_spaced, is_quoted, columns)
-                    if any(declared_name(name, declared) for name in columns if folded(name) != folded(key)):
+                    if any(declared_name(name, declared) for name in columns if fold_name(name) != fold_name(key)):
                         return header
                     candidates.append(header)
     if not candidates:
@@ -67,13 +67,13 @@ def csv_rows(text: TextIO, header: CsvHeader) -> Iterator[Row]:
     csv.field_size_limit(CELL_CHARACTERS_MAX)
     record: list[str] = []
 
-    def recorded() -> Iterator[str]:
+    def record_lines() -> Iterator[str]:
         for line in islice(lines_of(text), header.last_line, None):
             record.append(line if record else line.removeprefix("\ufeff"))  # where two files were joined
             yield record[-1]
 
     columns = header.columns
-    reader = csv.reader(recorded(), delimiter=header.delimiter, skipinitialspace=header.is_spaced, strict=True)
+    reader = csv.reader(record_lines(), delimiter=header.delimiter, skipinitialspace=header.is_spaced, strict=True)
     needed = max(place for place, name in enumerate(columns, 1) if name)
     while True:
         number = header.last_line + reader.line_num + 1

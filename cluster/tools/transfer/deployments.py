@@ -38,14 +38,14 @@ async def code_records(admin: Admin, space: str, used: set[str]) -> AsyncIterato
         if used <= {each.code for each in timeline_of(shown)}:
             break
         await backoff.wait(CodeMissing(f"the node does not know all deployments of {space}"))
-    needed = _needed(timeline_of(shown), used)
+    needed = _needed_suffix(timeline_of(shown), used)
     for code in dict.fromkeys(each.code for each in needed):
         yield Code(code, (await insist(admin, "GetBundle", code_hash=bytes.fromhex(code))).bundle)
     others = {name: value for name, value in (await settings_of(admin, space)).items() if name not in shown.settings}
     yield Space(needed, dict(sorted(shown.settings.items())), others)
 
 
-def _needed(timeline: list[Deployment], used: set[str]) -> list[Deployment]:
+def _needed_suffix(timeline: list[Deployment], used: set[str]) -> list[Deployment]:
     """Return the shortest suffix that contains all used code, and starts with a deployment that applies to every key."""
     missing = set(used)
     for place, each in reversed(list(enumerate(timeline))):

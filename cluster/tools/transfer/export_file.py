@@ -123,10 +123,10 @@ def records_of(text: TextIO) -> Iterator[tuple[int, Record]]:
             try:
                 yield number, _decode(line)
             except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-                raise _damaged(number, str(error)) from None
+                raise _damage_error(number, str(error)) from None
 
 
-def _damaged(line: int, cause: str) -> WrongUsage:
+def _damage_error(line: int, cause: str) -> WrongUsage:
     return bad_input(f"line {line}: the export is damaged: {cause}", "copy or export it again")
 
 
@@ -144,7 +144,7 @@ def verify(text: TextIO) -> Summary:
     records = records_of(text)
     line, header = next(records, (1, None))
     if not isinstance(header, Header):
-        raise _damaged(line, "the header is missing")
+        raise _damage_error(line, "the header is missing")
     if header.version != FORMAT:
         raise bad_input(f"the export has version {header.version}, and this release reads version {FORMAT}", "upgrade `moot`")
     space, used, codes = None, set[str](), set[str]()
@@ -152,14 +152,14 @@ def verify(text: TextIO) -> Summary:
     digest = hashlib.sha256()
     for line, record in records:
         if offset != (record.offset if isinstance(record, Chunk) else 0):
-            raise _damaged(line, "a chunk of a file is missing")
+            raise _damage_error(line, "a chunk of a file is missing")
         match record:
             case Chunk():
                 digest.update(record.data)
                 chunks, offset = chunks + 1, offset + len(record.data)
                 if offset == record.size:
                     if digest.hexdigest() != record.hash:
-                        raise _damaged(line, "the file does not match its hash")
+                        raise _damage_error(line, "the file does not match its hash")
                     digest, offset = hashlib.sha256(), 0
             case Document():
                 documents += 1
@@ -168,19 +168,19 @@ def verify(text: TextIO) -> Summary:
                 omitted += 1
             case Code():
                 if code_hash(record.bundle).hex() != record.hash:
-                    raise _damaged(line, "the code does not match its hash")
+                    raise _damage_error(line, "the code does not match its hash")
                 codes.add(record.hash)
             case Space():
                 space = record
             case End():
                 if record != End(documents, omitted, chunks):
                     found = f"{documents} documents, {omitted} omitted and {chunks} chunks"
-                    raise _damaged(line, f"the file has {found}, which does not match its end record")
+                    raise _damage_error(line, f"the file has {found}, which does not match its end record")
                 if space is None or not used <= {each.code for each in space.deployments} <= codes:
-                    raise _damaged(line, "code is missing")
+                    raise _damage_error(line, "code is missing")
                 if (following := next(records, None)) is not None:
-                    raise _damaged(following[0], "it continues after its end record")
+                    raise _damage_error(following[0], "it continues after its end record")
                 return Summary(space, used, record)
             case _:
-                raise _damaged(line, "it has a second header")
-    raise _damaged(line, "it is truncated: the end record is missing")
+                raise _damage_error(line, "it has a second header")
+    raise _damage_error(line, "it is truncated: the end record is missing")

@@ -58,7 +58,7 @@ async def import_export(
                     report.refuse(line, record.key, f"it is missing from the export: {record.reason}")
                 elif isinstance(record, Document):
                     try:
-                        document = _imported(record)
+                        document = _convert_record(record)
                     except RejectedError as error:
                         report.refuse(line, record.key, error.message)
                     else:
@@ -67,7 +67,7 @@ async def import_export(
                     chunks.truncate()
 
 
-def _imported(record: Document) -> Imported:
+def _convert_record(record: Document) -> Imported:
     check_key(record.key)
     state = state_json.decode(bytes(record.state))
     check_size(state)

@@ -12,7 +12,7 @@ from typing import Any, Final, TextIO
 
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.text_files import json_of
-from cluster.tools.transfer.rows import BAD_BYTES, KEY, NESTED, Row, folded
+from cluster.tools.transfer.rows import BAD_BYTES, KEY, NESTED, Row, fold_name
 from cluster.tools.transfer.text_input import LINE_CHARACTERS_MAX, UNDECODED, bad_input, lines_of
 
 _COMMENTS: Final = ("//", "#", "/*")
@@ -114,7 +114,7 @@ def _has_records(text: TextIO, key: str) -> bool:
     scanner = _Scanner(text)
     with suppress(WrongUsage):
         for _ in scanner.items("{", "}"):
-            if folded(scanner.name()) in (folded(key), NESTED) or scanner.peek() != "{":
+            if fold_name(scanner.name()) in (fold_name(key), NESTED) or scanner.peek() != "{":
                 return False
             scanner.value()
         return True

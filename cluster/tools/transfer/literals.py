@@ -29,11 +29,11 @@ def postgresql_array(text: str) -> list[Any]:
     def as_json(token: re.Match[str]) -> str:
         return _IN_JSON.get(token[0]) or json.dumps(token[0] if token[1] is None else re.sub(r"(?s)\\(.)", r"\1", token[1]))
 
-    def typed(items: list[Any]) -> list[Any]:
-        return [typed(each) if isinstance(each, list) else None if each is None else Element(each) for each in items]
+    def wrap_elements(items: list[Any]) -> list[Any]:
+        return [wrap_elements(each) if isinstance(each, list) else None if each is None else Element(each) for each in items]
 
     try:
-        return typed(json.loads(_ARRAY_TOKEN.sub(as_json, text)))
+        return wrap_elements(json.loads(_ARRAY_TOKEN.sub(as_json, text)))
     except ValueError:
         raise ValueError(f'expected an array such as ["a", "b c"] or {{a,"b c"}}, got {text[:40]!r}') from None
 
@@ -50,7 +50,7 @@ def structure(text: str) -> Any:
         raise
 
 
-def unwrapped(value: dict[str, Any]) -> Any:
+def unwrap_scalar(value: dict[str, Any]) -> Any:
     """Return the scalar in a Firestore timestamp or in MongoDB's Extended JSON. Other objects are returned unchanged."""
     match {name.removeprefix("_"): each for name, each in value.items()}:
         case {"seconds": int(seconds), "nanoseconds": int(nanoseconds)}:

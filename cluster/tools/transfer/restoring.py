@@ -40,7 +40,7 @@ from cluster.errors import (
 )
 from cluster.foundation.session.identity import IDENTITY_BYTES
 from cluster.ids import DocumentId, Position, Principal
-from cluster.shard.apply.forks import disarmed
+from cluster.shard.apply.forks import disarm
 from cluster.shard.storage.files import PART_BYTES, part_count
 from cluster.tools.transfer.calls import Admin, Backoff, insist
 
@@ -178,7 +178,7 @@ class Restorer:
             except RejectedError as error:
                 if not (isinstance(error, FileGone) or _requires_upgrade(error)):
                     raise
-            state, kept = carry_over(program, target, disarmed(snapshot.state), await self._program(snapshot))
+            state, kept = carry_over(program, target, disarm(snapshot.state), await self._program(snapshot))
             snapshot = snapshot._replace(code_hash=current.code_hash, state=state)
         patch = _preview(program, current, snapshot, kept)
         if not patch and not self.thaw:

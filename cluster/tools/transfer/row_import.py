@@ -35,9 +35,9 @@ from cluster.tools.transfer.conventions import Convention, Conventions
 from cluster.tools.transfer.csv_rows import CsvHeader, check_not_escaped, csv_header, csv_rows, has_row_numbers
 from cluster.tools.transfer.deployments import plan_of, timeline_of
 from cluster.tools.transfer.json_rows import json_layout, json_lines
-from cluster.tools.transfer.literals import unwrapped
+from cluster.tools.transfer.literals import unwrap_scalar
 from cluster.tools.transfer.nulls import Nulls
-from cluster.tools.transfer.rows import KEY, NESTED, Cell, Columns, Row, declared_name, folded
+from cluster.tools.transfer.rows import KEY, NESTED, Cell, Columns, Row, declared_name, fold_name
 from cluster.tools.transfer.text_input import bad_input
 from cluster.tools.transfer.values import INVALID, Omitted, ValueConverter, accepts
 
@@ -193,7 +193,7 @@ class _Source:
                 raise InvalidPayload(f"a spreadsheet has rounded the key to {value}; format the column as text")
         elif isinstance(value, dict):
             with suppress(ValueError):
-                value = unwrapped(value)
+                value = unwrap_scalar(value)
         if type(value) not in (str, int):
             raise InvalidPayload(f"expected the key as a string or an integer in {self._key!r}; use --key for another member")
         check_key(key := str(value))
@@ -231,13 +231,13 @@ def _check_mapped(options: RowOptions, present: Collection[str], declared: Colle
 
 def _occurring(rows: Iterator[Row], names: set[str]) -> set[str]:
     """Return the members of a JSON file's rows that match one of the names."""
-    wanted = set(map(folded, names))
+    wanted = set(map(fold_name, names))
     found: set[str] = set()
     for row in rows:
         members = dict(row.values)
         if isinstance(nested := members.get(NESTED), dict):
             members |= nested
-        found.update(each for each in members if folded(each) in wanted)
+        found.update(each for each in members if fold_name(each) in wanted)
     return found
 
 

@@ -32,7 +32,7 @@ class Row(NamedTuple):
 
 
 @lru_cache(maxsize=1024)
-def folded(name: str) -> str:
+def fold_name(name: str) -> str:
     """Normalize a column's name, so that `First Name` matches `first_name`."""
     return re.sub(r"[\s_-]+", "", unicodedata.normalize("NFKC", name)).casefold()
 
@@ -41,7 +41,7 @@ def declared_name(name: str, declared: Collection[str]) -> str | None:
     """Return the declared name that equals `name` or, failing that, the only one that equals it after folding."""
     if name in declared:
         return name
-    similar = [each for each in declared if folded(each) == folded(name)]
+    similar = [each for each in declared if fold_name(each) == fold_name(name)]
     return similar[0] if len(similar) == 1 else None
 
 
@@ -67,12 +67,12 @@ class Columns:
 
     def key_of(self, values: list[tuple[str, Any]]) -> Any:
         """Return the value in the key column, or None."""
-        found = [(name, value) for name, value in self._flattened(values) if self._is_key(name)]
+        found = [(name, value) for name, value in self._flatten(values) if self._is_key(name)]
         return min(found, key=lambda each: each[0] != self._key)[1] if found else None
 
     def match(self, values: list[tuple[str, Any]]) -> dict[str, Any]:
         """Return a row's values by declared name. Raises InvalidPayload, or KeyError with an unknown column."""
-        flattened = self._flattened(values)
+        flattened = self._flatten(values)
         matched: dict[str, Any] = {}
         envelope = {}
         key = self.key_of(values)
@@ -93,7 +93,7 @@ class Columns:
             raise InvalidPayload(f"a value is required for {', '.join(missing)}")
         return matched
 
-    def _flattened(self, values: list[tuple[str, Any]]) -> list[tuple[str, Any]]:
+    def _flatten(self, values: list[tuple[str, Any]]) -> list[tuple[str, Any]]:
         nested = next((value for name, value in values if name == NESTED), None)
         if NESTED in self._declared or not isinstance(nested, dict):
             return values
@@ -111,11 +111,11 @@ class Columns:
     def _is_key(self, column: str) -> bool:
         if self._key in self._present and column in self._declared:
             return column == self._key
-        return folded(column) == folded(self._key)
+        return fold_name(column) == fold_name(self._key)
 
     def _is_ignored(self, column: str) -> bool:
         is_declared = declared_name(column, self._declared) is not None
         return any(
-            column == each or (folded(column) == folded(each) and not (is_declared and each in self._present))
+            column == each or (fold_name(column) == fold_name(each) and not (is_declared and each in self._present))
             for each in self._ignored
         )

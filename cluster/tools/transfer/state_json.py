@@ -19,13 +19,13 @@ from cluster.errors import InvalidRequest
 
 def encode(state: bytes) -> bytes:
     """Return the JSON text of a stored state."""
-    return msgspec.json.encode(_tagged(msgspec.msgpack.decode(state)))
+    return msgspec.json.encode(_add_tags(msgspec.msgpack.decode(state)))
 
 
 def decode(text: bytes) -> bytes:
     """Return the stored state that a JSON text describes. Raises InvalidRequest."""
     try:
-        return msgspec.msgpack.encode(_untagged(msgspec.json.decode(text, type=dict)))
+        return msgspec.msgpack.encode(_remove_tags(msgspec.json.decode(text, type=dict)))
     except (msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError) as error:
         raise InvalidRequest(f"invalid state: {error}") from None
 
@@ -34,13 +34,13 @@ def _is_tag(members: dict[str, Any]) -> bool:
     return len(members) == 1 and next(iter(members)).startswith("$")
 
 
-def _tagged(value: Any) -> Any:
+def _add_tags(value: Any) -> Any:
     if isinstance(value, dict):
         if all(isinstance(key, str) for key in value) and not _is_tag(value):
-            return {key: _tagged(item) for key, item in value.items()}
-        return {"$map": _tagged(list(value.items()))}
+            return {key: _add_tags(item) for key, item in value.items()}
+        return {"$map": _add_tags(list(value.items()))}
     if isinstance(value, list | tuple):
-        return list(map(_tagged, value))
+        return list(map(_add_tags, value))
     if isinstance(value, bytes):
         with suppress(UnicodeDecodeError):
             if (text := value.decode()).isprintable():
@@ -49,16 +49,17 @@ def _tagged(value: Any) -> Any:
     return {"$int": str(value)} if isinstance(value, int) and abs(value) > JSON_INT_MAX else value
 
 
-def _untagged(value: Any) -> Any:
+def _remove_tags(value: Any) -> Any:
     if isinstance(value, list):
-        return tuple(map(_untagged, value))  # it may be the key of a map
+        return tuple(map(_remove_tags, value))  # it may be the key of a map
     if not isinstance(value, dict):
         return value
     if not _is_tag(value):
-        return {key: _untagged(item) for key, item in value.items()}
+        return {key: _remove_tags(item) for key, item in value.items()}
+
     match value:
         case {"$map": list(pairs)}:
-            return dict(_untagged(pairs))
+            return dict(_remove_tags(pairs))
         case {"$utf8": str(text)}:
             return text.encode()
         case {"$base64": str(text)}:

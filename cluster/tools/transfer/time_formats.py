@@ -75,14 +75,14 @@ def _as_written(value: RawTime, conventions: Conventions, sample: str) -> dateti
         return _unix(value, conventions.unix_time)
     text, order = value.strip().upper(), conventions.date_order
     if re.fullmatch(r"(19|20)\d{6}", text) and not conventions.unix_time:
-        return _parsed(text)
+        return _parse_date(text)
     if PLAIN_NUMBER.fullmatch(text):
         return _unix(Decimal(text), conventions.unix_time)
     if match := _NUMERIC.fullmatch(text):
         first, separator, second, last, clock = match.groups("")
         if len(first) == 4:
             with suppress(ValueError):
-                return _parsed(f"{first}-{second:0>2}-{last:0>2}{clock}")
+                return _parse_date(f"{first}-{second:0>2}-{last:0>2}{clock}")
         elif readings := _readings(first, second, last, clock, conventions):
             return order.choose(readings, sample, "dmy" if separator == "." else "")
     elif _MONTH_NAME.search(text):
@@ -90,7 +90,7 @@ def _as_written(value: RawTime, conventions: Conventions, sample: str) -> dateti
             day_and_month, year, clock = match.groups("")
             text = day_and_month + _full_year(year, conventions.years_from) + clock
         with suppress(ValueError):
-            return _parsed(text)
+            return _parse_date(text)
     raise ValueError(f"expected a valid date or time such as 2030-01-31 or 2030-01-31 12:00+01:00, got {value[:40]!r}")
 
 
@@ -102,7 +102,7 @@ def _readings(first: str, second: str, last: str, clock: str, conventions: Conve
         if conventions.date_order.given in ("", name) and len(year) > 1 and len(day) <= 2:
             written = f"{_full_year(year, conventions.years_from)}-{month:0>2}-{day:0>2}{clock}"
             with suppress(ValueError):
-                readings[name] = _parsed(written)
+                readings[name] = _parse_date(written)
     return readings
 
 
@@ -122,7 +122,7 @@ def _unix(amount: int | Decimal, unit: str) -> datetime:
 
 
 @lru_cache(maxsize=1024)
-def _parsed(text: str) -> datetime:
+def _parse_date(text: str) -> datetime:
     """Parse a date that starts with its year or names its month, and is followed by an optional time. Raises ValueError."""
     with suppress(ValueError):
         return datetime.fromisoformat(text)

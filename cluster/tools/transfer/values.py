@@ -35,7 +35,7 @@ from cluster.documents.state.values.tally import TallyType
 from cluster.documents.state.values.text import TextType
 from cluster.errors import InvalidName
 from cluster.tools.transfer.conventions import Conventions
-from cluster.tools.transfer.literals import Element, postgresql_array, structure, unwrapped
+from cluster.tools.transfer.literals import Element, postgresql_array, structure, unwrap_scalar
 from cluster.tools.transfer.nulls import NULL_MARKERS, TypedCell
 from cluster.tools.transfer.number_formats import PLAIN_NUMBER, currency_of, may_be_rounded, number
 from cluster.tools.transfer.rows import Cell, declared_name
@@ -139,7 +139,7 @@ class ValueConverter:
         if isinstance(value, Element):
             return self._text(kind, str(value)) if kind is not None else str(value)
         if isinstance(value, dict) and not isinstance(kind, MembersType | DictType | BlobType | None):
-            value = unwrapped(value)
+            value = unwrap_scalar(value)
         match kind, value:
             case _, bool() | None:
                 return value

@@ -36,7 +36,7 @@ def test_cells_that_cannot_be_measured_are_refused(tmp_path, arguments, told):
 )
 def test_cells_are_measured_only_on_request(tmp_path, monkeypatch, arguments, benchmark, chosen):
     measured = Mock(return_value={"runaways": [], "longest_wait_ms": 0, "longest_wait_budgets": 0})
-    monkeypatch.setattr("cluster.cli.bench.commands.measured", measured)
+    monkeypatch.setattr("cluster.cli.bench.commands.run_benchmark", measured)
     assert called("bench", "runaways", *arguments.split(), cwd=tmp_path).code == 0
     measured.assert_called_once_with(benchmark, None, **chosen)
 

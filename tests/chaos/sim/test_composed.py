@@ -77,7 +77,7 @@ def test_a_seed_passes(offset):
 @pytest.mark.parametrize(
     ("owner", "name", "result", "violation"),
     [
-        (restore, "audited", [], "silently omits"),
+        (restore, "audit_omissions", [], "silently omits"),
         (restore, "hidden_from_restore", {}, "corruption makes"),
         (RetainedObjects, "has_base", False, "retention has made"),
     ],

@@ -24,7 +24,7 @@ def test_only_a_silent_omission_is_a_violation(monkeypatch):
     assert not outcome.failed, verdict(outcome)
     with mutant.planted():
         check(*finished)
-        monkeypatch.setattr(restore, "audited", lambda archive, catalog, ending, metadata: ending.left_out)
+        monkeypatch.setattr(restore, "audit_omissions", lambda archive, catalog, ending, metadata: ending.left_out)
         monkeypatch.setattr(omissions._Audit, "short_of", lambda *arguments: ())
         with pytest.raises(Violation, match="silently omits"):
             check(*finished)

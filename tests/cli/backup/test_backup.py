@@ -17,7 +17,7 @@ from typer.testing import CliRunner, Result
 from cluster.cli.app import app
 from cluster.cli.archive_options import ArchiveLocation
 from cluster.cli.backup.plan import cut_fields, say_cut
-from cluster.cli.backup.restore_target import claimed
+from cluster.cli.backup.restore_target import claim_directory
 from cluster.errors import ConfigurationInvalid, InvalidRequest, StorageFull, Unavailable
 from cluster.foundation.humanize import moment
 from cluster.ids import NodeId, ShardId
@@ -323,14 +323,14 @@ def test_a_restore_keeps_a_directory_that_another_has_filled_meanwhile(
         (tmp_path / "other").rename(target)
         return 2
 
-    monkeypatch.setattr(ArchiveLocation, "numbered", overtaken)
+    monkeypatch.setattr(ArchiveLocation, "record_restore", overtaken)
     refused = moot("restore", archive, target)
     assert load_cluster_file(target) == cluster
     assert (refused.exit_code, "is not empty" in refused.output) == (4, True)
 
 
 def test_two_restores_never_share_a_directory(archive: Path, tmp_path: Path) -> None:
-    with claimed(tmp_path / "n1"):
+    with claim_directory(tmp_path / "n1"):
         refused = moot("restore", archive, tmp_path / "n1")
     assert (refused.exit_code, "another restore" in refused.output) == (4, True)
     assert list((tmp_path / "n1").iterdir()) == []
@@ -339,7 +339,7 @@ def test_two_restores_never_share_a_directory(archive: Path, tmp_path: Path) -> 
 
 def test_an_interrupted_restore_deletes_only_its_own_files(archive: Path, tmp_path: Path) -> None:
     outer = tmp_path / "moot"
-    with suppress(KeyboardInterrupt), claimed(outer):
+    with suppress(KeyboardInterrupt), claim_directory(outer):
         (outer / "store").mkdir()
         assert moot("restore", archive, outer / "n1").exit_code == 0
         raise KeyboardInterrupt

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.cli.local.commands import _made
+from cluster.cli.local.commands import _open_or_create
 from cluster.errors import HandlerRefused
 from cluster.tools.local.examples import deploy_examples
 
@@ -46,6 +46,6 @@ async def test_a_refused_example_is_an_error() -> None:
 def test_a_new_cluster_has_one_shard_per_node_by_default(
     tmp_path: Path, nodes: int | None, shards: int | None, expected: int
 ) -> None:
-    _made(tmp_path, nodes, shards, secure=False, near=0)
-    reopened = _made(tmp_path, None, None, secure=False, near=0)
+    _open_or_create(tmp_path, nodes, shards, secure=False, near=0)
+    reopened = _open_or_create(tmp_path, None, None, secure=False, near=0)
     assert reopened._registry.shards == expected

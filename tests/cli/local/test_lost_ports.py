@@ -6,8 +6,8 @@ import shutil
 import pytest
 
 from cluster.cli.local.commands import _ready
-from cluster.tools.local.connections import way_of_local
-from cluster.tools.local.local_cluster import AddressTaken, LocalCluster, exited
+from cluster.tools.local.connections import access_to_local
+from cluster.tools.local.local_cluster import AddressTaken, LocalCluster, describe_exit
 from cluster.tools.status.readiness import wait_healthy
 
 
@@ -21,7 +21,7 @@ async def test_up_fails_if_its_node_has_lost_its_port(tmp_path):
     try:
         loser.start(node, ("--config", str(gate)))
         winner.start(winner.nodes[0])
-        await wait_healthy(way_of_local(winner).places, 60, dead=lambda: exited(winner))
+        await wait_healthy(access_to_local(winner).places, 60, dead=lambda: describe_exit(winner))
         winner.check_listeners(*winner.nodes)
 
         with pytest.raises(AddressTaken, match=r"another cluster, .*winner"):

@@ -19,14 +19,14 @@ FOREVER_S = 1e6
 async def test_streams_open_a_few_at_a_time_and_each_frees_a_slot(monkeypatch: pytest.MonkeyPatch) -> None:
     """If thousands opened at once, all of them would time out and start again."""
     monkeypatch.setattr(connect_limiter, "HELD_S", FOREVER_S)
-    turns = [asyncio.ensure_future(ConnectLimiter.of_this_loop().turn()) for _ in range(OPENING_MAX + 2)]
+    turns = [asyncio.ensure_future(ConnectLimiter.of_this_loop().acquire()) for _ in range(OPENING_MAX + 2)]
     begun = [await turn for turn in turns[:OPENING_MAX]]
     assert [turn.done() for turn in turns[OPENING_MAX:]] == [False, False]
-    begun[0].over()
-    begun[0].over()
+    begun[0].release()
+    begun[0].release()
     begun.append(await turns[OPENING_MAX])
     assert not turns[-1].done(), "one that is over twice lets only one begin"
-    begun[1].over()
+    begun[1].release()
     await turns[-1]
 
 
@@ -34,7 +34,7 @@ async def test_hung_gateways_do_not_block_other_clients_for_long(monkeypatch: py
     monkeypatch.setattr(connect_limiter, "HELD_S", 0.001)
     own = ConnectLimiter.of_this_loop()
     for _ in range(5 * OPENING_MAX):
-        await own.turn()
+        await own.acquire()
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         await client.create("text", "a")
 
@@ -45,14 +45,14 @@ async def test_a_clients_timeout_starts_when_it_gets_a_slot(monkeypatch: pytest.
     clock = loop.time
     monkeypatch.setattr(loop, "time", lambda: clock() + passed_s)
     async with gateways() as cluster:
-        before = [await own.turn() for _ in range(OPENING_MAX)]
+        before = [await own.acquire() for _ in range(OPENING_MAX)]
         opening = connect(cluster.addresses[0], principal=ALICE)
         waiting = asyncio.ensure_future(opening.__aenter__())
         await eventually(lambda: len(own._free._waiters or ()) == 1)
         passed_s = 3600.0
         await asyncio.sleep(0.001)  # whatever was due within the hour has happened
         assert not waiting.done()
-        before[0].over()
+        before[0].release()
         await (await waiting).create("text", "a")
         await opening.__aexit__(None, None, None)
 

@@ -110,14 +110,14 @@ async def test_users_of_older_gateways_have_a_stream_each(monkeypatch: pytest.Mo
     """In a cluster that is being upgraded they go from one kind to the other."""
     async with gateways(2) as cluster:
         old, new = cluster.running
-        original = Session.opened
+        original = Session.build_opened
 
         def opened(session: Session, *given: Any) -> wire.SessionResponse:
             response = original(session, *given)
             response.opened.takes_users = session._backend is not old._entrance.backend
             return response
 
-        monkeypatch.setattr(Session, "opened", opened)
+        monkeypatch.setattr(Session, "build_opened", opened)
         async with connect(*cluster.addresses, principal=SHOP, settings=QUICK, in_order=True) as client:
             await client.create("text", "a")
             await asyncio.gather(*(say(client, user) for user in range(100)))
@@ -326,7 +326,7 @@ async def test_users_of_a_secure_cluster_bring_their_own_tokens() -> None:
         gateway.ahead_s = 1000
         for proof in list(gateway.identity.streams):
             if proof.caller.principal != "bob@staff":
-                proof._expired()
+                proof._expire()
         await eventually(lambda: (ann.address, client.address) == ("", ""))
         for expired in (ann, client, client.acting_as(token=passing)):
             with pytest.raises(Unauthenticated, match="expired") as raised:

@@ -16,7 +16,7 @@ from cluster.documents.handlers.alarms import waits_of
 from cluster.documents.runtime import LINK_CHANNEL, Code, Settings
 from cluster.errors import InvalidBundle, InvalidPayload, NotArmed
 from cluster.ids import DocumentId, Position, Principal
-from cluster.shard.apply.forks import disarmed
+from cluster.shard.apply.forks import disarm
 from tests.documents.conftest import Stage, loaded
 from tests.documents.handlers.linked import SOURCE, Linked
 
@@ -182,7 +182,7 @@ def test_only_documents_with_link_handlers_are_woken_and_a_dump_records_that(roo
 
 def test_a_fork_is_woken_like_its_original() -> None:
     room = seated(Linked("Room", source=TOLD))
-    forked = room.program.load(DocumentId("room", "two"), disarmed(room.instance.dump()))
+    forked = room.program.load(DocumentId("room", "two"), disarm(room.instance.dump()))
     assert waits_of(forked.dump()).has_link_handlers
 
 

@@ -16,7 +16,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId
 from cluster.node.archive import retention
 from cluster.node.archive.object_store import ObjectStore
-from cluster.node.archive.retention import delete_outdated, judged
+from cluster.node.archive.retention import delete_outdated, judge_objects
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.archiving.identity.known_timelines import KnownHistory
 from cluster.node.node import Node
@@ -100,7 +100,7 @@ def folder(written: Written, tmp_path: Path) -> ObjectStore:
 
 def outdated(written: Written, folder: ObjectStore) -> list[str]:
     """What the last days do not need."""
-    return [name for name, is_outdated in judged(folder, CLUSTER, KEPT, written.now_ms, KNOWN) if is_outdated]
+    return [name for name, is_outdated in judge_objects(folder, CLUSTER, KEPT, written.now_ms, KNOWN) if is_outdated]
 
 
 def check_sound(catalog: Catalog) -> None:
@@ -154,7 +154,7 @@ def test_an_erased_key_leaves_the_archive(monkeypatch: pytest.MonkeyPatch, tmp_p
 
     traces = set(filter(mentions, store.objects))
     assert {name.partition("/")[0] + "/" for name in traces} == {BASES, LOGS, ERASED}
-    verdicts = judged(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, world.wall_ms + DAYS * DAY_MS, KNOWN)
+    verdicts = judge_objects(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, world.wall_ms + DAYS * DAY_MS, KNOWN)
     assert traces <= {name for name, is_outdated in verdicts if is_outdated}
 
 
@@ -178,7 +178,7 @@ def test_unneeded_packs_are_deleted_and_cold_documents_can_be_restored(monkeypat
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(body)
     now_ms = world.wall_ms + world.nodes[NODE].clock_ahead_ms
-    verdicts = judged(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, now_ms, KNOWN)
+    verdicts = judge_objects(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, now_ms, KNOWN)
     names = [name for name, is_outdated in verdicts if is_outdated]
     assert any(name.startswith(PACKS) for name in names)
     for name in names:
@@ -250,7 +250,7 @@ def test_nothing_is_deleted_while_another_history_exists(
 def assert_refused(written: Written, folder: ObjectStore, why: str) -> None:
     """Retention gives up before it finds anything outdated."""
     with pytest.raises(ArchiveDamaged, match=why):
-        any(is_outdated for _, is_outdated in judged(folder, CLUSTER, KEPT, written.now_ms, KNOWN))
+        any(is_outdated for _, is_outdated in judge_objects(folder, CLUSTER, KEPT, written.now_ms, KNOWN))
 
 
 def test_a_hint_keeps_an_old_file_for_as_long_as_a_new_one_would_stay(written: Written, folder: ObjectStore) -> None:
@@ -293,10 +293,10 @@ def test_large_files_are_deleted_some_days_after_their_last_document(tmp_path: P
         path.write_bytes(body)
     folder = ObjectStore(str(tmp_path), CLUSTER)
     now_ms = world.wall_ms + world.nodes[NODE].clock_ahead_ms
-    held = list(judged(folder, CLUSTER, DAYS - 1, now_ms, KNOWN))
+    held = list(judge_objects(folder, CLUSTER, DAYS - 1, now_ms, KNOWN))
     assert not any(name.startswith(FILES) for name, is_outdated in held if is_outdated), "a moment of these days has it"
     for _ in range(2):  # the first time, bases are still there that name it
-        for name in [name for name, is_outdated in judged(folder, CLUSTER, KEPT, now_ms, KNOWN) if is_outdated]:
+        for name in [name for name, is_outdated in judge_objects(folder, CLUSTER, KEPT, now_ms, KNOWN) if is_outdated]:
             folder.delete(name)
     assert {name.split("/")[1] for name in folder.names(FILES)} == {kept}
     assert gone != kept
@@ -456,5 +456,5 @@ def test_a_large_file_stays_while_its_shard_gets_no_base(tmp_path: Path) -> None
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(body)
     now_ms = world.wall_ms + world.nodes[NODE].clock_ahead_ms
-    verdicts = judged(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, now_ms, KNOWN)
+    verdicts = judge_objects(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, now_ms, KNOWN)
     assert [is_outdated for name, is_outdated in verdicts if name.startswith(FILES + hash)] == [False]

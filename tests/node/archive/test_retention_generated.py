@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from cluster.node.archive.retention import judged
+from cluster.node.archive.retention import judge_objects
 from cluster.node.core.archiving.identity.known_timelines import KnownHistory
 from cluster.node.restore.catalog.catalog import Archive, read_catalog
 from cluster.raft.lineage import UNFORKED, Lineage, next_timeline
@@ -133,7 +133,9 @@ def test_every_moment_of_the_window_is_restored_as_before(first: int) -> None:
         before = history.ends()
         recovered_ms = max([at_ms for at_ms, _, _ in history.recoveries], default=0)
         timelines = {shard.id: shard.lineage.timeline for shard in history.shards}
-        verdicts = judged(history.folder, CLUSTER, KEPT, history.now_ms, KnownHistory(max(timelines), timelines, recovered_ms))
+        verdicts = judge_objects(
+            history.folder, CLUSTER, KEPT, history.now_ms, KnownHistory(max(timelines), timelines, recovered_ms)
+        )
         outdated = [name for name, is_outdated in verdicts if is_outdated]
         for name in outdated:
             del history.folder.objects[name]

@@ -66,7 +66,7 @@ def answers_to(node: SimulatedNode, monkeypatch: pytest.MonkeyPatch) -> list[Rep
     def answered(number: int, node: NodeId, deltas: list[Delta], replies: list[Reply], now_ms: float) -> None:
         answers.extend(replies)
 
-    monkeypatch.setattr(node.core.clients.streams, "answered", answered)
+    monkeypatch.setattr(node.core.clients.streams, "handle_responses", answered)
     return answers
 
 

@@ -129,7 +129,7 @@ async def test_a_joining_node_is_registered_and_starts_with_the_metadata_and_no_
     async with a_cluster(tmp_path) as (n1, address):
         config = configured(tmp_path / "d", join=(address,), labels={"zone": "z9"})
         found = await asyncio.wait_for(bootstrap(config), 20)
-        held = [one for one in node_metadata.held(found.engine, NodeId("n2"), n1.core.routing.map).values() if one.replica]
+        held = [one for one in node_metadata.read_held(found.engine, NodeId("n2"), n1.core.routing.map).values() if one.replica]
         store = node_metadata.own_store(found.engine, lambda size: b"?" * size)
         assert node_metadata.directory(found.engine) == n1.core.metadata.encode()
         assert not node_metadata.is_blank(found.engine)

@@ -49,14 +49,14 @@ def test_denials_do_not_flood_the_log_or_hide_authentication_failures(
     now_s = 1_000.0
     monkeypatch.setattr(audit.time, "monotonic", lambda: now_s)
     for number in range(1_000):
-        audit.refused("mallory@acme", "Read", f"chat/{number}")
+        audit.log_denial("mallory@acme", "Read", f"chat/{number}")
         audit.admin_call("mallory@acme", "10.0.0.7", "DeploySpace", {"space": f"s{number}"}, "PERMISSION_DENIED")
     audit.failed_proof("10.0.0.7", "Read", "expired")
     audit.refused_peer("n3", "10.0.0.9", "UNPROVEN")
     audit.refused_site("10.0.0.9", "https://evil.example")
     assert len(caplog.records) == audit.REFUSALS_PER_SECOND + 3
     now_s += 1
-    audit.refused("mallory@acme", "Read", "chat/another")
+    audit.log_denial("mallory@acme", "Read", "chat/another")
     assert f"{2_000 - audit.REFUSALS_PER_SECOND} more refusals" in caplog.text
 
 

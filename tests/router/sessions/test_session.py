@@ -601,7 +601,7 @@ class Reader:
         taken = 0
         for _ in range(frames):
             events, size = self.session.take_events()
-            self.session.written(size)
+            self.session.note_written(size)
             taken += len(events)
         return taken
 

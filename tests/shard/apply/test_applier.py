@@ -217,4 +217,4 @@ def test_only_an_outvoted_replica_records_that_it_refused_a_heal() -> None:
     heal = heal_of(majority.live("a"), 2)
     for parts, expected in [(majority, []), (outvoted, [refused_heals.RefusedHeal(A, 1, 2)])]:
         parts.apply(heal, heal)
-        assert refused_heals.stored(parts.engine) == expected
+        assert refused_heals.read_markers(parts.engine) == expected

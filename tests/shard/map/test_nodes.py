@@ -19,13 +19,13 @@ def node(name: str, number: int, port: int = 7000, since_ms: int = 0) -> Registe
 def cluster(*names: str) -> Nodes:
     nodes: Nodes = ()
     for number, name in enumerate(names, 1):
-        nodes = registry.registered(nodes, node(name, number))
+        nodes = registry.register_node(nodes, node(name, number))
     return nodes
 
 
 def test_registering_again_from_the_same_directory_changes_nothing() -> None:
     nodes = cluster("n1", "n2")
-    assert registry.registered(nodes, node("n2", 2)) is nodes
+    assert registry.register_node(nodes, node("n2", 2)) is nodes
 
 
 def test_nodes_are_kept_by_name() -> None:
@@ -34,27 +34,27 @@ def test_nodes_are_kept_by_name() -> None:
 
 def test_a_new_address_is_accepted_from_the_registered_directory_and_keeps_the_node_state() -> None:
     nodes = registry.with_standing(cluster("n1", "n2"), "n2", MembershipState.DRAINING, 7)
-    moved = registry.get(registry.registered(nodes, node("n2", 2, port=9000, since_ms=50)), "n2")
+    moved = registry.get(registry.register_node(nodes, node("n2", 2, port=9000, since_ms=50)), "n2")
     assert (moved.peer_port, moved.standing, moved.since_ms) == (9000, MembershipState.DRAINING, 7)
 
 
 def test_a_wiped_disk_is_refused_under_the_old_name() -> None:
     """The most reported accident of Raft systems; nats-server#2792."""
     with pytest.raises(IdentityFenced, match="moot node decommission n2"):
-        registry.registered(cluster("n1", "n2"), node("n2", 9))
+        registry.register_node(cluster("n1", "n2"), node("n2", 9))
 
 
 def test_one_directory_is_never_two_nodes() -> None:
     with pytest.raises(IdentityFenced, match="n2"):
-        registry.registered(cluster("n1", "n2"), node("n3", 2))
+        registry.register_node(cluster("n1", "n2"), node("n3", 2))
 
 
 def test_an_initial_node_reports_its_directory_once() -> None:
     unknown = RegisteredNode(NodeId("n1"), MembershipState.ACTIVE, b"", "127.0.0.1", 7000, 7001, 7002)
-    told = registry.registered((unknown,), node("n1", 1))
+    told = registry.register_node((unknown,), node("n1", 1))
     assert registry.get(told, "n1").directory == bytes([1]) * 16
     with pytest.raises(IdentityFenced):
-        registry.registered(told, node("n1", 2))
+        registry.register_node(told, node("n1", 2))
 
 
 def test_neither_the_name_nor_the_directory_of_a_removed_node_can_be_reused() -> None:
@@ -63,7 +63,7 @@ def test_neither_the_name_nor_the_directory_of_a_removed_node_can_be_reused() ->
     nodes = registry.with_standing(nodes, "n2", MembershipState.REMOVED, 2)
     for newcomer in (node("n2", 2), node("n2", 9), node("n9", 2)):
         with pytest.raises(NodeRemoved):
-            registry.registered(nodes, newcomer)
+            registry.register_node(nodes, newcomer)
     for standing in (MembershipState.ACTIVE, MembershipState.DRAINING, MembershipState.DECOMMISSIONING):
         with pytest.raises(NodeRemoved):
             registry.with_standing(nodes, "n2", standing, 3)
@@ -91,4 +91,4 @@ def test_the_registry_is_bounded() -> None:
         for number in range(1, NODES_MAX + 1)
     )
     with pytest.raises(InvalidRequest, match=str(NODES_MAX)):
-        registry.registered(full, node("z", 255))
+        registry.register_node(full, node("z", 255))

@@ -18,7 +18,7 @@ from cluster.shard.model.cluster_metadata import HeldAlarms
 from cluster.shard.model.document import DocumentCheckpoint
 from cluster.shard.model.entries import RULES, SEMANTICS, CommandKind, Entry, FirstRow, HistoryRow, Isolation, LogCommand
 from cluster.shard.model.outbox_queries import DedupState, TargetStatus
-from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord, merged
+from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord, merge_floors
 
 COMMAND = LogCommand(CommandKind.SEND, "s", "a", "go", b"{}", "ann@acme", b"", 0, 0, b"code")
 ENTRY = Entry(SEMANTICS, 5, bytes(range(32)), [COMMAND] * 3)
@@ -85,7 +85,7 @@ def test_causes_are_unknown_only_for_exchanges_in_old_entries() -> None:
 
 
 def test_merged_purge_bounds_cover_both_sides() -> None:
-    floors = merged({"a": PurgeBounds(1, 5, 3)}, {"a": PurgeBounds(2, 4, 6, True), "b": PurgeBounds()})
+    floors = merge_floors({"a": PurgeBounds(1, 5, 3)}, {"a": PurgeBounds(2, 4, 6, True), "b": PurgeBounds()})
     assert floors == {"a": PurgeBounds(2, 5, 6, True), "b": PurgeBounds(0, 0, 0, False)}
 
 

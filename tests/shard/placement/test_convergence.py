@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.shard.map.nodes import MembershipState
-from cluster.shard.placement.draft import crowding, replaced
+from cluster.shard.placement.draft import crowding, replace_voter
 from cluster.shard.placement.view import Liveness
 from tests.seeds import stride
 from tests.shard.placement.executor import Executor, made, nodes
@@ -90,7 +90,7 @@ def test_at_the_fixpoint_no_single_swap_would_improve_the_spread(cluster: Execut
         for leaving in shard.voters:
             for joining in able:
                 if joining not in shard.voters:
-                    assert crowding(cluster.nodes, replaced(shard.voters, leaving, joining)) >= now
+                    assert crowding(cluster.nodes, replace_voter(shard.voters, leaving, joining)) >= now
 
 
 @given(clusters(labels=False))

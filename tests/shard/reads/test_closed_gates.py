@@ -110,7 +110,7 @@ class Room:
             self.live.push_change(outcome, 1 << 20)
             events.note_events(self.live, outcome.emitted or [])
         turn = ReadyBuilder()
-        self.fanout.changed(self.live)
+        self.fanout.note_change(self.live)
         self.fanout.flush(turn)
         return [delta for part in (*turn.earlier, turn.deltas) for deltas in part.values() for delta in deltas]
 

@@ -273,7 +273,7 @@ def test_serving_pauses_when_the_slice_is_over_after_streams_that_are_answered(
     live.push_change(Outcome(Code.OK, b"", b"", 5, 16, 1), 1 << 20)
     turn = ReadyBuilder()
     turn.reply(writer, Reply(1, live.epoch, live.index))
-    parts.fanout.changed(live)
+    parts.fanout.note_change(live)
     served: list[StreamKey] = []
     while parts.fanout.unserved:
         parts.fanout.flush(turn, lambda: True)

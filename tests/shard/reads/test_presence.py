@@ -18,7 +18,7 @@ from cluster.shard.reads.presence import (
     TOTAL_BYTES_MAX,
     PresenceValues,
     connection_name,
-    joined,
+    join_patches,
     with_member,
 )
 
@@ -107,10 +107,10 @@ def test_a_connection_is_named_by_its_principal_and_its_slot_at_the_gateway() ->
 
 
 def test_patches_and_views_are_joined_without_decoding_them() -> None:
-    assert joined(b"[]", b"[]") == b"[]"
-    assert joined(b'[{"a":1}]', b"[]") == b'[{"a":1}]'
-    assert joined(b"[]", b'[{"b":1}]') == b'[{"b":1}]'
-    assert joined(b'[{"a":1}]', b'[{"b":1}]') == b'[{"a":1},{"b":1}]'
+    assert join_patches(b"[]", b"[]") == b"[]"
+    assert join_patches(b'[{"a":1}]', b"[]") == b'[{"a":1}]'
+    assert join_patches(b"[]", b'[{"b":1}]') == b'[{"b":1}]'
+    assert join_patches(b'[{"a":1}]', b'[{"b":1}]') == b'[{"a":1},{"b":1}]'
     assert with_member(b"{}", "c", b"{}") == b'{"c":{}}'
     assert with_member(b'{"a":1}', "c", b"{}") == b'{"c":{},"a":1}'
 

@@ -142,7 +142,7 @@ class Watched:
         outcome = live.instance.run(invocation)
         assert outcome.code is self.twin.run(invocation).code is Code.OK, outcome
         live.push_change(outcome, 1 << 20)
-        self.fanout.changed(live)
+        self.fanout.note_change(live)
         for name in PEOPLE:
             self.may_know[name] += self.twin.view(Principal.parse(name)).decode()
 

@@ -111,13 +111,13 @@ def test_events_reach_every_viewer_with_credit_even_if_its_node_is_slow(monkeypa
     parts = Crowded(limits=WatchGroupLimits(4, 1, 1))
     parts.change()
     assert parts.change() == {}
-    changed = Fanout.changed
+    changed = Fanout.note_change
 
     def ring(fanout: Fanout, live: LiveDocument) -> None:
         note_events(live, [Emission("Rang", b"{}", None)])
         changed(fanout, live)
 
-    monkeypatch.setattr(Fanout, "changed", ring)
+    monkeypatch.setattr(Fanout, "note_change", ring)
     sent = parts.change()
     assert sorted(sent) == sorted(parts.streams)
     assert all([event.name for event in deltas[0].emitted or ()] == ["Rang"] for deltas in sent.values())

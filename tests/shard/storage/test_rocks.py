@@ -27,7 +27,7 @@ from cluster.shard.storage.files import PART_BYTES, RECEIPT_BYTES, FileStore, St
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.log import ShardLog
 from cluster.shard.storage.reserve import RESERVE_FILE, Reserve
-from cluster.shard.storage.rocks import SCRUB_PAUSE_MS, SHRINK_PAUSE_MS, RocksEngine, RocksSettings, _typed
+from cluster.shard.storage.rocks import SCRUB_PAUSE_MS, SHRINK_PAUSE_MS, RocksEngine, RocksSettings, _convert_error
 from tests.preloading import preload_library
 from tests.router.serving import eventually
 
@@ -591,7 +591,7 @@ def test_a_stall_that_cannot_end_because_a_flush_did_not_fit_is_a_full_disk(
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT])
 def test_a_quota_is_a_full_disk_too(number: int) -> None:
-    error = _typed(Exception(f"IO error: {os.strerror(number)}: While appending to file: 000004.log"), "write")
+    error = _convert_error(Exception(f"IO error: {os.strerror(number)}: While appending to file: 000004.log"), "write")
     assert isinstance(error, StorageFull)
 
 

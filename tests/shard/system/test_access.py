@@ -19,7 +19,7 @@ from cluster.foundation.access import (
     Role,
     caller_of,
     on_behalf_of,
-    represented,
+    represented_caller,
 )
 from cluster.ids import NodeId, Principal
 from cluster.shard.map.nodes import MembershipState
@@ -209,9 +209,9 @@ def test_an_observer_is_no_operator() -> None:
 
 def test_a_caller_keeps_its_identity_when_the_cluster_acts_on_its_behalf() -> None:
     sender = Principal.parse(str(on_behalf_of("alice@staff")))
-    assert str(represented(sender)) == "alice@staff"
+    assert str(represented_caller(sender)) == "alice@staff"
     assert caller_of(str(sender)) == "alice@staff"
-    assert represented(OPERATOR) is None
+    assert represented_caller(OPERATOR) is None
     assert caller_of(str(OPERATOR)) == "operator@moot"
 
 

@@ -16,7 +16,7 @@ from cluster.examples.chat import Room
 from cluster.ids import DocumentId, Principal
 from cluster.replay.timeline import at, end, shown
 from cluster.tools.dashboard import poller, search
-from cluster.tools.dashboard.history_cache import COMMANDS_MAX, CachedHistory, _opened
+from cluster.tools.dashboard.history_cache import COMMANDS_MAX, CachedHistory, _open_history
 from cluster.tools.dashboard.poller import parts_of, percentile
 from cluster.tools.dashboard.server import FILES
 from cluster.tools.dashboard.shards import shards_page
@@ -245,7 +245,7 @@ async def test_a_long_history_lists_its_retained_commands() -> None:
         commands = [admin_pb2.HistoryCommand(position=each, kind=admin_pb2.COMMAND_KIND_MESSAGE) for each in places]
         return admin_pb2.ReadHistoryResponse(commands=commands, earliest_index=earliest, position=position, epochs=[1])
 
-    past = await _opened(DocumentId("chat", "lobby"), {}, node, admin_pb2.InspectDocumentResponse(position=position))
+    past = await _open_history(DocumentId("chat", "lobby"), {}, node, admin_pb2.InspectDocumentResponse(position=position))
     assert [row["position"]["index"] for row in past.commands] == [*range(earliest, last + 1)]
 
 

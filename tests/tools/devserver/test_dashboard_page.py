@@ -13,7 +13,7 @@ import pytest
 from chaos.live.processes import LiveCluster
 from cluster.tools.dashboard import poller
 from cluster.tools.dashboard.actions import Actions
-from cluster.tools.local.connections import way_of_local
+from cluster.tools.local.connections import access_to_local
 from cluster.tools.local.examples import example
 from cluster.tools.status.status import overview_data
 from tests.cli.scripted import scripted
@@ -116,7 +116,7 @@ async def test_a_page_shows_that_it_is_stale_until_the_next_status_arrives(
 async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", 3, shards=2) as live:
         await live.deploy("chat", example("chat"))
-        way = way_of_local(live.local)
+        way = access_to_local(live.local)
         async with (
             dashboard(lambda: way.places, live.local, actions=Actions(["--data", str(live.local.folder)])) as page,
             browsing(page.url, tmp_path, ready="document.querySelectorAll('#shards tbody tr').length === 3") as tab,

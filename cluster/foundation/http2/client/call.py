@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.foundation.http2.endpoint import Stream
 from cluster.foundation.http2.headers import ResponseHead
-from cluster.foundation.http2.messages import PREFIX, PREFIX_BYTES, CallFailed, MessageReader, Outcome, framed
+from cluster.foundation.http2.messages import PREFIX, PREFIX_BYTES, CallFailed, MessageReader, Outcome, frame_message
 from cluster.foundation.http2.status import RpcError, StatusCode
 
 if TYPE_CHECKING:
@@ -176,14 +176,14 @@ class StreamCall(Call):
     def write_nowait(self, message: Any) -> None:
         """Queue a message on a call that has started and not ended."""
         assert self._stream is not None
-        data = framed(self._encode(message))
+        data = frame_message(self._encode(message))
         self.unanswered_bytes += len(data)
         self._link.connection.send_data(self._stream, data)
         self._link.wants_to_write()
 
     async def write(self, message: Any) -> None:
         """Send a message, and wait until flow control and the socket have accepted it. Raises RpcError."""
-        stream = self._stream or await self._begun()
+        stream = self._stream or await self._ensure_stream()
         if self.outcome is not None:
             raise self._error()
         self.write_nowait(message)
@@ -202,7 +202,7 @@ class StreamCall(Call):
 
     async def read(self) -> Any:
         """The next message, or None when the server ended the call with OK. Raises RpcError."""
-        stream = self._stream or await self._begun()
+        stream = self._stream or await self._ensure_stream()
         while not self._messages:
             if self.outcome is not None:
                 if self.outcome.code is not StatusCode.OK:
@@ -212,9 +212,9 @@ class StreamCall(Call):
         message = self._messages.popleft()
         if not self._messages:
             self._link.let_come(stream, self._reader)
-        return decoded(message, self._decode)
+        return decode_response(message, self._decode)
 
-    async def _begun(self) -> Stream[ResponseHead]:
+    async def _ensure_stream(self) -> Stream[ResponseHead]:
         if self.outcome is None:
             link = await self._channel.connected()
             if self.outcome is None and self._stream is None:  # a reader and a writer may race to start the call
@@ -238,7 +238,7 @@ def end_call(stream: Stream[ResponseHead], outcome: Outcome) -> None:
         call.end(outcome)
 
 
-def decoded(message: bytes, decode: Callable[[bytes], Any]) -> Any:
+def decode_response(message: bytes, decode: Callable[[bytes], Any]) -> Any:
     try:
         return decode(message)
     except Exception as error:  # each serialization library raises its own exception types

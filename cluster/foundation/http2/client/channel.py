@@ -11,12 +11,12 @@ import math
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from cluster.foundation.http2.client.call import CLOSED, Call, StreamCall, UnprocessedOutcome, decoded
+from cluster.foundation.http2.client.call import CLOSED, Call, StreamCall, UnprocessedOutcome, decode_response
 from cluster.foundation.http2.client.dialling import reason_of
 from cluster.foundation.http2.client.link import ClientLink
 from cluster.foundation.http2.headers import Malformed
 from cluster.foundation.http2.limits import Http2Limits
-from cluster.foundation.http2.messages import framed, request_headers, timeout_header
+from cluster.foundation.http2.messages import frame_message, request_headers, timeout_header
 from cluster.foundation.http2.status import Metadata, RpcError, StatusCode
 
 CONNECT_S: Final = 20.0
@@ -76,7 +76,7 @@ class Http2Channel:
 
         Raises RpcError.
         """
-        data = framed(request)
+        data = frame_message(request)
         del request  # avoid holding two copies of a large request
         head = self._head(method, metadata)
         deadline_s = math.inf
@@ -94,7 +94,7 @@ class Http2Channel:
                 call.deadline_s = deadline_s
                 link.limit(call)
             try:
-                return decoded(await call.answer(), decode)
+                return decode_response(await call.answer(), decode)
             except RpcError:
                 if again or not isinstance(call.outcome, UnprocessedOutcome):
                     raise

@@ -85,7 +85,7 @@ class ClientConnection(Endpoint[ResponseHead]):
                     data,
                 )
                 stream.last = b""
-                self._served()
+                self._reset_ping_strikes()
                 return stream
             self._begin(stream, block)
         if data is not None:
@@ -122,7 +122,7 @@ class ClientConnection(Endpoint[ResponseHead]):
     def _begin(self, stream: Stream[ResponseHead], block: bytes) -> None:
         self._number(stream)
         self._output.append(self._header_frames(stream, block, end_stream=False))
-        self._served()
+        self._reset_ping_strikes()
 
     @property
     def _last_of_peer(self) -> int:

@@ -68,12 +68,12 @@ class Dialer:
             if not hasattr(socket, "AF_UNIX"):
                 raise OSError("this system does not support Unix domain sockets")
             path = self.address.removeprefix(UNIX)
-            return await _connected(socket.AF_UNIX, path.removeprefix("//") if path.startswith("///") else path)
+            return await _connect_socket(socket.AF_UNIX, path.removeprefix("//") if path.startswith("///") else path)
         host, port = split_address(self.address)
         if self.proxy is None:
             return await _first_connected(host, port)
         try:
-            return await _tunnelled(f"[{host}]:{port}" if ":" in host else f"{host}:{port}", self.proxy)
+            return await _open_tunnel(f"[{host}]:{port}" if ":" in host else f"{host}:{port}", self.proxy)
         except OSError as error:
             raise OSError(f"the proxy {self.proxy.host}:{self.proxy.port} failed: {reason_of(error)}") from error
 
@@ -105,14 +105,14 @@ def reason_of(error: BaseException) -> str:
 
 async def _first_connected(host: str, port: int) -> socket.socket:
     """Race connections to the host's addresses and return the first that succeeds. If all fail, raise the first error."""
-    addresses = await _resolved(host, port)
+    addresses = await _resolve(host, port)
     if len(addresses) == 1:
-        return await _connected(*addresses[0])
+        return await _connect_socket(*addresses[0])
     under_way: set[asyncio.Task[socket.socket]] = set()
     failures: list[BaseException] = []
     try:
         for number, address in enumerate(addresses, 1):
-            under_way.add(asyncio.ensure_future(_connected(*address)))
+            under_way.add(asyncio.ensure_future(_connect_socket(*address)))
             is_last = number == len(addresses)
             while under_way:
                 done, _ = await asyncio.wait(
@@ -138,7 +138,7 @@ def _close_unused(connecting: asyncio.Task[socket.socket]) -> None:
         connecting.result().close()
 
 
-async def _resolved(host: str, port: int) -> list[tuple[int, Any]]:
+async def _resolve(host: str, port: int) -> list[tuple[int, Any]]:
     """Resolve a host to (family, address) pairs. A numeric address does not need the resolver thread."""
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
@@ -150,7 +150,7 @@ async def _resolved(host: str, port: int) -> list[tuple[int, Any]]:
     return list(dict.fromkeys((family, address) for family, _, _, _, address in found))
 
 
-async def _connected(family: int, address: Any) -> socket.socket:
+async def _connect_socket(family: int, address: Any) -> socket.socket:
     opened = socket.socket(family, socket.SOCK_STREAM)
     try:
         opened.setblocking(False)
@@ -161,7 +161,7 @@ async def _connected(family: int, address: Any) -> socket.socket:
     return opened
 
 
-async def _tunnelled(target: str, proxy: Proxy) -> socket.socket:
+async def _open_tunnel(target: str, proxy: Proxy) -> socket.socket:
     """Open a tunnel to `target` through a proxy. Raises OSError."""
     opened = await _first_connected(proxy.host, proxy.port)
     try:

@@ -144,13 +144,13 @@ class Request:
         connection.send_headers(stream, _header_block(status, headers))
         self._send_body(body)
         connection.finish(stream, None)
-        self._made()
+        self._release_reservation()
 
     def go_on(self, rest: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run the rest of the handler in a task that is cancelled with the stream."""
         self._task = self._protocol.loop.create_task(rest)
         if self._line is not None:
-            self._task.add_done_callback(lambda _: self._made())
+            self._task.add_done_callback(lambda _: self._release_reservation())
         if self._stream.closed:
             self._task.cancel()
         return self._task
@@ -234,21 +234,21 @@ class Request:
                 self._step_aside()
             else:
                 connection.finish(stream, None)
-            self._made()
+            self._release_reservation()
         if stream.unsent_bytes and stream.last is None:  # no `StreamDrained` event follows the last chunk
             self._room = self._room or asyncio.Event()
             self._room.clear()
             self._kept_bytes = message.get(HELD, 0)
             await self._room.wait()
             self._kept_bytes = 0
-            self._made()
+            self._release_reservation()
 
     def _send_body(self, body: bytes) -> None:
         """Send a part of the body. A response to HEAD has none (RFC 9110, section 9.3.2), whatever the handler supplies."""
         if self._stream.head.method != b"HEAD":
             self._protocol.connection.send_data(self._stream, body)
 
-    def _made(self) -> None:
+    def _release_reservation(self) -> None:
         if self._line is not None:
             self._line.made(self, is_wanted=not self._stream.closed)
         self._protocol.wants_to_write()

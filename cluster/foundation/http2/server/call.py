@@ -22,7 +22,7 @@ from cluster.foundation.http2.messages import (
     CallFailed,
     CompressedMessage,
     MessageReader,
-    framed,
+    frame_message,
     trailers,
 )
 from cluster.foundation.http2.status import Metadata, StatusCode
@@ -191,7 +191,7 @@ class Call:
 
     def answer(self, message: bytes) -> None:
         """Send the response of a unary call and finish the call with OK."""
-        self._protocol.connection.answer(self._stream, RESPONSE_HEAD, framed(message), TRAILERS_OK)
+        self._protocol.connection.answer(self._stream, RESPONSE_HEAD, frame_message(message), TRAILERS_OK)
         self._protocol.wants_to_write()
 
     def go_on(self, rest: Coroutine[Any, Any, None]) -> None:
@@ -351,7 +351,7 @@ class Call:
         if not self._began:
             self._began = True
             connection.send_headers(self._stream, RESPONSE_HEAD)
-        connection.send_data(self._stream, framed(message))
+        connection.send_data(self._stream, frame_message(message))
         self._protocol.wants_to_write()
 
     def _fail(self, failed: CallFailed) -> None:

@@ -55,7 +55,7 @@ class Connection(Endpoint[RequestHead]):
             pack(len(trailers) >> 8, len(trailers) & 255, frames.HEADERS, frames.END_HEADERS | frames.END_STREAM, number),
             trailers,
         )
-        self._served()
+        self._reset_ping_strikes()
         stream.owner = None
         self._forget(stream)
 
@@ -63,7 +63,7 @@ class Connection(Endpoint[RequestHead]):
         """Send the response headers."""
         if not stream.closed:
             self._output.append(self._header_frames(stream, block, end_stream=False))
-            self._served()
+            self._reset_ping_strikes()
 
     def finish(self, stream: Stream[RequestHead], trailers: bytes | None) -> None:
         """End the response after its queued data, with optional trailers."""

@@ -27,14 +27,14 @@ def limit() -> int:
     return 1 << 20 if soft == resource.RLIM_INFINITY else soft
 
 
-def kept(files: int) -> int:
+def reserve_size(files: int) -> int:
     """The number of reserved descriptors, given the limit `files`."""
     return max(KEPT_MIN, files // KEPT_SHARE)
 
 
 def first_spare(files: int) -> int:
     """The lowest reserved descriptor, given the limit `files`."""
-    return files - kept(files)
+    return files - reserve_size(files)
 
 
 def is_spare(number: int) -> bool:

@@ -8,7 +8,7 @@ import re
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from cluster.foundation.http2.dual_stack import unmapped
+from cluster.foundation.http2.dual_stack import unmap_address
 from cluster.foundation.http2.endpoint import DataReceived, Event, RequestReceived, Stream, StreamDrained
 from cluster.foundation.http2.frames import PREFACE
 from cluster.foundation.http2.headers import RequestHead
@@ -193,7 +193,7 @@ class Http2Protocol(Link):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Record the client's address and register the connection."""
         super().connection_made(transport)
-        self.client = unmapped(transport.get_extra_info("peername"))
+        self.client = unmap_address(transport.get_extra_info("peername"))
         self.peer = peer_name(self.client)
         self.server.connections.add(self)
 

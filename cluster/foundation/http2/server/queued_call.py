@@ -34,7 +34,7 @@ class QueuedCall(Call):
         self._line = line
         self.backlog = line.backlog
         self._turn = _QueueEntry(stream)
-        stream.at_end = partial(_ended, line, self._turn, stream.at_end)
+        stream.at_end = partial(_leave_queue, line, self._turn, stream.at_end)
 
     async def _run(self, rest: Coroutine[Any, Any, None]) -> None:
         await super()._run(self._in_turn(rest))
@@ -47,14 +47,14 @@ class QueuedCall(Call):
             await rest
         finally:
             rest.close()
-            self._made()
+            self._release_reservation()
 
     def _send(self, message: bytes) -> None:
         super()._send(message)
         self._line.step_aside(self._turn)
-        self._made()
+        self._release_reservation()
 
-    def _made(self) -> None:
+    def _release_reservation(self) -> None:
         self._line.made(self._turn, is_wanted=not self._stream.closed)
         self._protocol.wants_to_write()
 
@@ -79,7 +79,7 @@ class _QueueEntry:
         self.has_come.set()
 
 
-def _ended(line: AdmissionQueue, turn: _QueueEntry, also: Callable[[], None] | None) -> None:
+def _leave_queue(line: AdmissionQueue, turn: _QueueEntry, also: Callable[[], None] | None) -> None:
     line.leave(turn)
     if also is not None:
         also()

@@ -263,7 +263,7 @@ async def repair_document(context: AdminContext, request: Row, principal: str) -
         patch = msgspec.json.decode(request["patch"] or b"[]", type=list[Row])
     except UNDECODABLE as error:
         raise InvalidPatch(f"the patch is not a list of operations: {error}") from None
-    order = RepairOrder(patch, request["reason"], _expected(request), request["thaw"])
+    order = RepairOrder(patch, request["reason"], _expected_position(request), request["thaw"])
     return await _send(context, Kind.REPAIR, document, principal, order)
 
 
@@ -298,7 +298,9 @@ async def restore_document(context: AdminContext, request: Row, principal: str) 
     else:
         state = WholeState(request["code_hash"].hex(), request["state"], tuple(request["kept_fields"]))
         operation.kind, operation.channel = Kind.REPAIR, RESTORE_CHANNEL
-        operation.payload = msgspec.json.encode(RepairOrder([], request["reason"], _expected(request), request["thaw"], state))
+        operation.payload = msgspec.json.encode(
+            RepairOrder([], request["reason"], _expected_position(request), request["thaw"], state)
+        )
     reply = await send_until_answered(context.ask, operation, keyed=not dry_run, entropy=lambda size: key)
     return {} if dry_run else {"position": {"epoch": reply.epoch, "index": reply.index}}
 
@@ -312,7 +314,7 @@ async def _check_restores(context: AdminContext) -> None:
         raise InvalidRequest(why, requires="upgrade")
 
 
-def _expected(request: Row) -> tuple[int, int] | None:
+def _expected_position(request: Row) -> tuple[int, int] | None:
     expected = request["expected"]
     return None if expected is None else (expected["epoch"], expected["index"])
 

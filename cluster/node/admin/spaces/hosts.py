@@ -27,10 +27,10 @@ def parse(encoded: str) -> tuple[str, ...]:
         excerpt = encoded[:200]
         why = f"{SETTING} = {excerpt} is not valid; expected {LEGAL}"
         raise InvalidSetting(why, setting=SETTING, value=excerpt, legal=LEGAL) from None
-    return normalized(value.split(",") if isinstance(value, str) else value)
+    return normalize_hosts(value.split(",") if isinstance(value, str) else value)
 
 
-def normalized(names: Iterable[str]) -> tuple[str, ...]:
+def normalize_hosts(names: Iterable[str]) -> tuple[str, ...]:
     """Return host names as browsers send them."""
     return tuple(name.strip().lower() for name in names)
 

@@ -74,7 +74,7 @@ class _Audit:
     def stands(self) -> bool:
         """Whether this node still leads the shard and has not started over with it."""
         replica = self.replica
-        return replica.serves and replica.raft.term == self.term and _archived(replica).continues(self.archived)
+        return replica.serves and replica.raft.term == self.term and _progress_of(replica).continues(self.archived)
 
 
 @dataclass(slots=True)
@@ -167,7 +167,7 @@ class Auditor:
             self._look_for(name)
         for shard in list(islice(self._shards, SHARDS_PER_ROUND)):
             self._shards[shard] = self._shards.pop(shard)
-            if shard not in self._queue and (replica := self._served(shard)) is not None:
+            if shard not in self._queue and (replica := self._find_serving(shard)) is not None:
                 self._plan(replica)
 
     def tick(self, now_ms: float) -> None:
@@ -176,7 +176,7 @@ class Auditor:
             if now_ms >= self.deadline_ms:
                 self._begin(self._queue.pop(next(iter(self._queue))), now_ms)
 
-    def _served(self, shard: ShardId) -> ShardReplica | None:
+    def _find_serving(self, shard: ShardId) -> ShardReplica | None:
         """Return a shard's replica if it is serving as leader. Otherwise forget the shard until the next `look_at`."""
         replica = self._context.replicas.get(shard)
         if replica is not None and replica.serves:
@@ -185,7 +185,7 @@ class Auditor:
         return None
 
     def _plan(self, replica: ShardReplica) -> None:
-        self._queue[replica.id] = _Audit(replica, replica.raft.term, _archived(replica))
+        self._queue[replica.id] = _Audit(replica, replica.raft.term, _progress_of(replica))
 
     def _look_for(self, name: str) -> None:
         download = Download.presence(name)
@@ -200,7 +200,7 @@ class Auditor:
             del self._logs[name]
         elif not found:
             self._logs.clear()
-            for replica in filter(None, map(self._served, list(self._shards))):
+            for replica in filter(None, map(self._find_serving, list(self._shards))):
                 self._lost(replica, now_ms)
 
     def _begin(self, audit: _Audit, now_ms: float) -> None:
@@ -238,7 +238,7 @@ class Auditor:
                     self._ask(audit, Download.listing(f"{FILES}{hash}/"), partial(has_pieces, file))
 
     def _ask(self, audit: _Audit, download: Download, is_intact: Callable[[Any], bool]) -> None:
-        def answered(content: object, now_ms: float) -> None:
+        def on_response(content: object, now_ms: float) -> None:
             if isinstance(content, ArchiveDamaged):
                 audit.lost = True
             elif isinstance(content, Exception):
@@ -250,12 +250,12 @@ class Auditor:
                 self._end(audit, now_ms)
 
         audit.waiting += 1
-        self._downloads.add(download, answered)
+        self._downloads.add(download, on_response)
 
     def _end(self, audit: _Audit, now_ms: float) -> None:
         self._running -= 1
         shard = audit.replica.id
-        replica = self._served(shard)
+        replica = self._find_serving(shard)
         if not audit.failed or replica is None:
             self.trouble = ""
         if replica is None or shard not in self._shards:
@@ -277,7 +277,7 @@ class Auditor:
         """Audit all shards again, because a store rarely loses the objects of only one."""
         for shard, progress in list(self._shards.items()):
             progress.passed = False
-            if shard not in self._queue and (replica := self._served(shard)) is not None:
+            if shard not in self._queue and (replica := self._find_serving(shard)) is not None:
                 self._plan(replica)
 
 
@@ -290,6 +290,6 @@ def first_of_days(logs: Iterable[str]) -> tuple[str, ...]:
     return (*names[:1], *names[1:][1 - DAYS_MAX :])
 
 
-def _archived(replica: ShardReplica) -> ArchiveProgress:
+def _progress_of(replica: ShardReplica) -> ArchiveProgress:
     assert replica.archive is not None, "archiving is on"
     return replica.archive.archived

@@ -201,12 +201,12 @@ class BaseWriter:
     def look_for_packs(self) -> None:
         """Check whether the operator has put back missing packs, and if so schedule new bases for their shards."""
 
-        def returned(shard: ShardId, now_ms: float) -> None:
+        def on_returned(shard: ShardId, now_ms: float) -> None:
             replica = self._context.replicas.get(shard)
             if replica is not None and replica.archive is not None:
                 self._queue.postpone(replica, now_ms, 0.0)
 
-        self._lost_packs.look_again(returned)
+        self._lost_packs.look_again(on_returned)
 
     def gap(self, shard: ShardId, first: LogIndex) -> None:
         """Handle a gap that ends just before `first`. The current base is abandoned if the gap extends beyond its point."""
@@ -354,9 +354,9 @@ class BaseWriter:
         base.objects += 1
         base.on_its_way += 1
         base.records, base.rows, base.size = [], [], 0
-        self._uploads.add(Upload(base.name.records(place[1]), encode), partial(self._stored, base))
+        self._uploads.add(Upload(base.name.records(place[1]), encode), partial(self._on_part_stored, base))
 
-    def _stored(self, base: Base, now_ms: float) -> None:
+    def _on_part_stored(self, base: Base, now_ms: float) -> None:
         base.on_its_way -= 1
         self._advance()
 
@@ -387,7 +387,7 @@ class BaseWriter:
             self._due_ms = math.inf
             files = sorted(set(base.files))
             encode = partial(encode_end, self._cluster, self._context.metadata.semantics, base.name, end, files)
-            self._uploads.add(Upload(base.name.end, encode), partial(self._ended, base))
+            self._uploads.add(Upload(base.name.end, encode), partial(self._on_end_stored, base))
             return
         self._due_ms = now_ms + LOOK_FOR_CODE_MS
         base.waiting_ms = min(base.waiting_ms, now_ms)
@@ -395,7 +395,7 @@ class BaseWriter:
             self._give_up(base)
             self._queue.postpone(base.replica, now_ms, CODE_PAUSE_MS)
 
-    def _ended(self, base: Base, now_ms: float) -> None:
+    def _on_end_stored(self, base: Base, now_ms: float) -> None:
         """The `end` object is uploaded. The base is complete once its packs have been verified."""
         base.ended = True
         if base.packs:

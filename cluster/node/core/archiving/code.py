@@ -75,9 +75,9 @@ class CodeShipper:
 
     def audit(self, deployed: Set[bytes]) -> None:
         """List the store's bundles, and upload any deployed, required or previously acknowledged ones that are missing."""
-        self._downloads.add(Download.listing(CODE), partial(self._listed, (self._there | deployed) - {SYSTEM_CODE}))
+        self._downloads.add(Download.listing(CODE), partial(self._on_listing, (self._there | deployed) - {SYSTEM_CODE}))
 
-    def _listed(self, expected: Set[bytes], names: list[str] | Exception, now_ms: float) -> None:
+    def _on_listing(self, expected: Set[bytes], names: list[str] | Exception, now_ms: float) -> None:
         if not isinstance(names, Exception):
             listed = self._names = set(names)
             absent = {code_hash for code_hash in expected if code_name(code_hash) not in listed}
@@ -100,14 +100,14 @@ class CodeShipper:
             else:
                 self._on_its_way.add(code_hash)
                 upload = Upload(code_name(code_hash), partial(encode_code, self._cluster, bundle))
-                self._uploads.add(upload, partial(self._stored, code_hash))
+                self._uploads.add(upload, partial(self._on_stored, code_hash))
         return codes <= self._there
 
     def at_hand(self, codes: Iterable[bytes]) -> set[bytes]:
         """Return the bundles that need not be fetched from a peer."""
         return {code_hash for code_hash in codes if code_hash in self._there or self._bundle(code_hash) is not None}
 
-    def _stored(self, code_hash: bytes, now_ms: float) -> None:
+    def _on_stored(self, code_hash: bytes, now_ms: float) -> None:
         self._on_its_way.discard(code_hash)
         self._there.add(code_hash)
         if self._lost:

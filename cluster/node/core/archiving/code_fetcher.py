@@ -45,10 +45,10 @@ class ArchivedCodeFetcher:
             for code_hash in sorted(missing):
                 decode = partial(decode_code, cluster=self._cluster_id.hex(), code_hash=code_hash)
                 self._downloads.drop(code_name(code_hash))
-                self._downloads.add(Download(code_name(code_hash), decode), partial(self._arrived, code_hash))
+                self._downloads.add(Download(code_name(code_hash), decode), partial(self._on_download, code_hash))
         if missing:
             self.deadline_ms = min(self.deadline_ms, now_ms + PATIENCE_MS)
 
-    def _arrived(self, code_hash: bytes, content: object, now_ms: float) -> None:
+    def _on_download(self, code_hash: bytes, content: object, now_ms: float) -> None:
         if isinstance(content, bytes) and bundle_hash(content) == code_hash:
             self._store(code_hash, content)

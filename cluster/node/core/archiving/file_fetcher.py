@@ -110,7 +110,7 @@ class ArchivedFileFetcher:
             self._store(fetch, now_ms, expired)
         else:
             self._downloads.drop(piece_prefix(fetch.hash, fetch.piece), fetch.places[0])
-            self._failed(fetch, now_ms)
+            self._back_off(fetch, now_ms)
 
     def _begin(self, now_ms: float) -> None:
         hash = next(iter(self._files.read or self._files.away))
@@ -126,10 +126,9 @@ class ArchivedFileFetcher:
         hash, piece = fetch.hash, fetch.piece
         fetch.until_ms = now_ms + PATIENCE_MS
         download = Download(name, lambda body: decode_piece(name, body, owner, hash, piece), cluster)
-        self._downloads.add(download, partial(self._arrived, fetch))
+        self._downloads.add(download, partial(self._on_download, fetch))
 
-    def _arrived(self, fetch: _Fetch, content: Piece | Exception, now_ms: float) -> None:
-        """Handle the store's response."""
+    def _on_download(self, fetch: _Fetch, content: Piece | Exception, now_ms: float) -> None:
         if fetch is not self._fetch:
             return
         if isinstance(content, Piece) and _continues(fetch, content):
@@ -140,7 +139,7 @@ class ArchivedFileFetcher:
         elif isinstance(content, Piece | ArchiveDamaged):
             self._ask_elsewhere(fetch, now_ms)
         else:
-            self._failed(fetch, now_ms)
+            self._back_off(fetch, now_ms)
 
     def _ask_elsewhere(self, fetch: _Fetch, now_ms: float) -> None:
         fetch.places.append(fetch.places.pop(0))  # it may have the only copy of a later piece
@@ -150,7 +149,7 @@ class ArchivedFileFetcher:
         else:
             self._end(fetch)
             if fetch.hash in self._files.away:
-                self._missed(fetch, now_ms)
+                self._record_missing(fetch, now_ms)
 
     def _store(self, fetch: _Fetch, now_ms: float, expired: Callable[[], bool]) -> None:
         """Store the downloaded chunks."""
@@ -172,15 +171,15 @@ class ArchivedFileFetcher:
             self._files.complete(fetch.hash, file, self._turn.batch)
         else:
             self._end(fetch)
-            self._missed(fetch, now_ms)
+            self._record_missing(fetch, now_ms)
 
-    def _failed(self, fetch: _Fetch, now_ms: float) -> None:
+    def _back_off(self, fetch: _Fetch, now_ms: float) -> None:
         """Back off after an error or a timeout, and turn to the peers meanwhile."""
         self._end(fetch)
         self._again_ms = now_ms + RETRY_MS
         self._files.archive_failed()
 
-    def _missed(self, fetch: _Fetch, now_ms: float) -> None:
+    def _record_missing(self, fetch: _Fetch, now_ms: float) -> None:
         """Record that no archive has an intact copy of a file."""
         self._files.found_unarchived(fetch.hash)
         self._recheck_ms = min(self._recheck_ms, now_ms + RECHECK_MS)

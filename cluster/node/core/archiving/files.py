@@ -161,7 +161,7 @@ class FileShipper:
     def retry_scans(self) -> None:
         """Repeat the scans that stopped at a corrupt reference, which may have been rewritten or deleted since."""
         shards, self._unreadable = sorted(self._unreadable), set()
-        for replica in filter(None, map(self._served, shards)):
+        for replica in filter(None, map(self._find_serving, shards)):
             self.look_again(replica.id)
             self.look_at(replica)
 
@@ -203,20 +203,21 @@ class FileShipper:
         """Mark the scanned shards as verified, so that audits sample their files. An absent file is queued when it arrives."""
         checked, self._checking = self._checking, set()
         for shard in sorted(checked):
-            replica = self._served(shard)
+            replica = self._find_serving(shard)
             if replica is not None and self._terms.get(shard) == replica.raft.term:
                 self._checked(replica)
 
     def _ask(self, shipment: _Shipment) -> None:
         shipment.asked = True
-        self._downloads.add(Download.listing(f"{FILES}{shipment.hash}/"), partial(self._listed, shipment))
+        self._downloads.add(Download.listing(f"{FILES}{shipment.hash}/"), partial(self._on_listing, shipment))
 
-    def _listed(self, shipment: _Shipment, names: list[str] | Exception, now_ms: float) -> None:
+    def _on_listing(self, shipment: _Shipment, names: list[str] | Exception, now_ms: float) -> None:
         """Handle the store's listing of a file that is presumed to be archived."""
         shipment.asked = False
         if isinstance(names, Exception):
             self._due_ms = now_ms + RETRY_MS
             return
+
         shipment.in_doubt = False
         if self._shipment is not shipment:
             return
@@ -225,15 +226,16 @@ class FileShipper:
             if has_pieces(shipment.file, names):
                 self._shipment = None
             return
+
         # Retention may be deleting older pieces right now. It keeps the newer ones once the hint is stored.
         time_ms = self._context.clocks.time_of(replica, now_ms)
         day = day_of(max(0.0, time_ms - self._kept_ms))
         if has_pieces(shipment.file, [name for name in names if (piece := parse_file_name(name)) and piece.day >= day]):
             shipment.name, shipment.named_ms = FileReuseHint(shipment.hash, day_of(time_ms)), now_ms
             upload = upload_of(self._context.cluster_id.hex(), shipment.name)
-            self._uploads.add(upload, partial(self._hinted, shipment))
+            self._uploads.add(upload, partial(self._on_hint_stored, shipment))
 
-    def _hinted(self, shipment: _Shipment, now_ms: float) -> None:
+    def _on_hint_stored(self, shipment: _Shipment, now_ms: float) -> None:
         """Handle an uploaded `FileReuseHint` hint. If the upload was slow, the pieces may have been deleted meanwhile."""
         shipment.name, shipment.in_doubt = None, now_ms - shipment.named_ms >= LATE_MS
         if not shipment.in_doubt:
@@ -246,7 +248,7 @@ class FileShipper:
             named, self._files.named_now = self._files.named_now, {}
             for hash, name in named:
                 for shard in self._shards_of(name):
-                    self._named(hash, shard)
+                    self._on_reference(hash, shard)
         if self._files.settled:
             settled, self._files.settled = self._files.settled, {}
             self._queue |= {(hash, shard): True for hash in settled for shard in sorted(self._absent.pop(hash, ()))}
@@ -260,17 +262,17 @@ class FileShipper:
         mapped, others = shard_map.shard_of(*name), filter(None, map(self._replicas.get, self._unmapped))
         return [mapped, *[each.id for each in others if each.id != mapped and each.cache.owns(*name)]]
 
-    def _named(self, hash: str, shard: ShardId) -> None:
+    def _on_reference(self, hash: str, shard: ShardId) -> None:
         """Handle a new reference to a file. The archive may have lost or deleted the file while it was unreferenced."""
         file = self._find(hash)
         if file is None or not file.archived:
             self._note(hash, shard)
             return
         self._files.store.note_archived(self._context.turn.batch, hash, archived=False)
-        if self._served(shard) is not None:
+        if self._find_serving(shard) is not None:
             self._queue[hash, shard] = True
 
-    def _served(self, shard: ShardId) -> ShardReplica | None:
+    def _find_serving(self, shard: ShardId) -> ShardReplica | None:
         """Return a shard's replica if it is serving as leader.
 
         Otherwise the shard's files are left to the next leader that serves, which can be this replica again in the same term.
@@ -284,7 +286,7 @@ class FileShipper:
     def _scan(self) -> None:
         """Scan the next batch of a shard's file references."""
         shard, after = next(iter(self._scans.items()))
-        replica = self._served(shard)
+        replica = self._find_serving(shard)
         named: dict[str, int] = {}
         after_next = b""
         if replica is not None:
@@ -302,7 +304,7 @@ class FileShipper:
 
     def _note(self, hash: str, shard: ShardId) -> None:
         """Queue a file that a document of this shard references, whatever its flag."""
-        if self._served(shard) is None:
+        if self._find_serving(shard) is None:
             return  # its leader ships it
         if self._find(hash) is None:
             self._absent.setdefault(hash, set()).add(shard)
@@ -320,7 +322,7 @@ class FileShipper:
         """Dequeue a file, and return its shipment if this node still has to ship it."""
         hash, shard = next(iter(self._queue))
         withdrawn = self._queue.pop((hash, shard))
-        replica, file = self._served(shard), self._find(hash)
+        replica, file = self._find_serving(shard), self._find(hash)
         if replica is None:
             return None
         if file is None and replica.stored.names_file(hash):  # it was corrupt, and is being fetched again
@@ -360,10 +362,9 @@ class FileShipper:
         cluster, piece = self._context.cluster_id.hex(), Piece(shipment.file.size, parts)
         encode = partial(encode_piece, cluster, shipment.hash, number, piece)
         self._bucket.charge(sum(map(len, parts)), now_ms)
-        self._uploads.add(Upload(str(shipment.name), encode), partial(self._stored, shipment))
+        self._uploads.add(Upload(str(shipment.name), encode), partial(self._on_piece_stored, shipment))
 
-    def _stored(self, shipment: _Shipment, now_ms: float) -> None:
-        """Handle an uploaded piece."""
+    def _on_piece_stored(self, shipment: _Shipment, now_ms: float) -> None:
         shipment.name, self._due_ms = None, self._bucket.ready_at_ms(now_ms)
         if now_ms - shipment.named_ms >= LATE_MS:
             return

@@ -92,9 +92,9 @@ class HistoryShipper:
         content = [(row.first_index, row.count, row.body) for row in rows]
         self.waits = True
         encode = partial(encode_history, cluster, self._metadata.semantics, name, content)
-        self._uploads.add(Upload(name, encode), partial(self._stored, until))
+        self._uploads.add(Upload(name, encode), partial(self._on_stored, until))
 
-    def _stored(self, until: HistoryPosition, now_ms: float) -> None:
+    def _on_stored(self, until: HistoryPosition, now_ms: float) -> None:
         self.waits, self._until = False, until
         self.on_arrived(now_ms)
 

@@ -248,7 +248,9 @@ class LogShipper:
         cluster = self._cluster_id.hex()
         encode = partial(encode_log, cluster, self._metadata.semantics, pieces)
         notes = [*notes_of(cluster, pieces, self._replicas), *[upload_of(cluster, hint) for hint in _abandoned_in(pieces)]]
-        stored = partial(self._stored, LogObject(name, [part for part, _ in pieces], self._healed, self._began_ms), next_ms)
+        stored = partial(
+            self._finish_upload, LogObject(name, [part for part, _ in pieces], self._healed, self._began_ms), next_ms
+        )
         codes, self._codes, self._healed = self._codes, set(), {}
         self._hand_out(
             _DeferredUpload(Upload(name, encode), partial(self._note, notes, stored), codes, now_ms + CODE_PATIENCE_MS), now_ms
@@ -280,7 +282,7 @@ class LogShipper:
         if archived.through and archived.line == lineage.timeline:
             self._pieces.append((part_of(shard, lineage, LogIndex(archived.through + 1), archived.through), []))
 
-    def _stored(self, shipped: LogObject, next_ms: float, now_ms: float) -> None:
+    def _finish_upload(self, shipped: LogObject, next_ms: float, now_ms: float) -> None:
         """Finish an object's upload. If the object was full, the next one starts immediately."""
         next_ms = now_ms if self._hurried else next_ms
         self._on_its_way = self._hurried = False

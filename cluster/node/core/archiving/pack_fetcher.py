@@ -94,7 +94,7 @@ class PackFetcher:
                 return
             asked = self._packs[pack] = _Pack(now_ms + PATIENCE_MS, {})
             download = Download(pack, lambda body: decode_pack(pack, body, self._cluster))
-            self._downloads.add(download, partial(self._arrived, pack))
+            self._downloads.add(download, partial(self._on_download, pack))
         asked.wanted[(replica.id, name)] = None
 
     def tick(self, now_ms: float) -> None:
@@ -106,13 +106,14 @@ class PackFetcher:
             why = f"the archive did not respond within {PATIENCE_MS / 1000:.0f} s"
             self._refuse(pack, Unavailable(why, retry_after_ms=1_000))
 
-    def _arrived(self, pack: str, content: Pack | Exception, now_ms: float) -> None:
+    def _on_download(self, pack: str, content: Pack | Exception, now_ms: float) -> None:
         if isinstance(content, ArchiveDamaged) and pack in self._packs:
             for shard in sorted({shard for shard, _ in self._packs[pack].wanted} & self._context.replicas.keys()):
                 self._lost(self._context.replicas[shard], pack, now_ms)
         if isinstance(content, Exception):
             self._refuse(pack, Unavailable(f"the document cannot be read from the archive: {content}", retry_after_ms=1_000))
             return
+
         asked = self._packs.pop(pack, None)
         bodies = dict(content.records) if asked is not None else {}
         rows = {row[0]: StoredCommands(*row[1:]) for row in content.rows} if asked is not None else {}

@@ -57,24 +57,24 @@ class PackVerifier:
         """Read the next unread pack."""
         pack = check.unread[0]
 
-        def answered(is_sound: bool | Exception, now_ms: float) -> None:
+        def on_response(is_sound: bool | Exception, now_ms: float) -> None:
             if isinstance(is_sound, Exception):
                 checked(is_sound, now_ms)
             else:
                 checked(PackCheck("", check.unread[1:]) if is_sound else PackCheck(pack), now_ms)
 
-        self._downloads.add(Download.query(f"{pack}#check", partial(self._is_sound, pack)), answered)
+        self._downloads.add(Download.query(f"{pack}#check", partial(self._is_sound, pack)), on_response)
 
     def look_again(self, returned: Callable[[ShardId, float], None]) -> None:
         """Read the missing packs again, and call `returned` with each shard whose pack is now intact."""
 
-        def answered(shard: ShardId, check: PackCheck | Exception, now_ms: float) -> None:
+        def on_response(shard: ShardId, check: PackCheck | Exception, now_ms: float) -> None:
             if isinstance(check, PackCheck) and not check.lost and shard in self.missing:
                 del self.missing[shard]
                 returned(shard, now_ms)
 
         for shard, pack in self.missing.items():
-            self.read_next(PackCheck("", (pack,)), partial(answered, shard))
+            self.read_next(PackCheck("", (pack,)), partial(on_response, shard))
 
     def _list(self, packs: Set[str], previous: BaseName | None, store: Store) -> PackCheck:
         folders = sorted({pack[: pack.rindex("/") + 1] for pack in packs})

@@ -28,7 +28,7 @@ from cluster.node.core.context import CoreContext
 from cluster.node.core.snapshot.rate_limit import TokenBucket
 from cluster.shard.apply.cold_storage import RECORD_BYTES_MAX, offload_command
 from cluster.shard.archive.bases import LastRow, Records
-from cluster.shard.archive.identity import decode_identity, located
+from cluster.shard.archive.identity import bind_to_address, decode_identity
 from cluster.shard.archive.names import IDENTITY, pack_name
 from cluster.shard.archive.objects import Download, Store, Upload
 from cluster.shard.archive.packs import Pack, decode_pack, encode_pack
@@ -253,7 +253,7 @@ class Packer:
         return decode_pack(name, body, self._cluster)
 
     def _check_archive(self, archive: bytes, store: Store) -> None:
-        if located(decode_identity(self._cluster, store.read(IDENTITY)), self._address) != archive:
+        if bind_to_address(decode_identity(self._cluster, store.read(IDENTITY)), self._address) != archive:
             raise Unavailable("the store holds a different archive")
 
     def _offload(self, search: _Search, name: str, pack: Pack, there: Pack | Exception, now_ms: float) -> None:

@@ -55,7 +55,7 @@ class Scrubber:
             if archived.base and (base := parse_base_name(archived.base_folder)) is not None:
                 self._reading = True
                 download = Download.query(f"{base.folder}#scrub", partial(self._read, base, archived.audited_logs, self._pass))
-                self._downloads.add(download, partial(self._answered, replica, archived))
+                self._downloads.add(download, partial(self._report_corruption, replica, archived))
 
     def _read(self, base: BaseName, logs: tuple[str, ...], turn: int, store: Store) -> None:
         """Read and decode the object that `turn` selects. Raises ArchiveDamaged and Unavailable."""
@@ -71,7 +71,9 @@ class Scrubber:
         else:
             (decode_log if name in logs else decode_pack)(name, body, self._cluster)
 
-    def _answered(self, replica: ShardReplica, read: ArchiveProgress, outcome: Exception | None, now_ms: float) -> None:
+    def _report_corruption(
+        self, replica: ShardReplica, read: ArchiveProgress, outcome: Exception | None, now_ms: float
+    ) -> None:
         """Report corruption. Other errors are ignored, because audits already report an unavailable store."""
         self._reading = False
         is_held = self._context.replicas.get(replica.id) is replica

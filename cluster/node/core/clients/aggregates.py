@@ -166,7 +166,7 @@ class Aggregates:
             if permit is not None and permit.failure is not None:  # a slow round may have read rows after a revocation
                 reply = Reply(query, failure=permit.failure)
             self._permits.release(permit)
-            self._streams.answered(number, self._node, [], [reply], now_ms)
+            self._streams.handle_responses(number, self._node, [], [reply], now_ms)
 
     def admitted(self, query: Operation) -> QueryKey:
         """Authorize a query and return its identity.

@@ -63,7 +63,7 @@ class Balances:
             self._again = {space: at_ms for space, at_ms in self._again.items() if at_ms > now_ms}
             self.deadline_ms = min(self._again.values(), default=math.inf)
         if not self._number:
-            self._number = self._streams.open(self._arrived)
+            self._number = self._streams.open(self._handle_replies)
         self._streams.submit(self._number, [self._question(space) for space in wanting], now_ms)
 
     def _question(self, space: str) -> Operation:
@@ -75,17 +75,18 @@ class Balances:
         payload = msgspec.json.encode(self._who | amounts)
         return Operation(self._last, Kind.SEND.value, ACCOUNTS, space, self._principal, "draw", payload)
 
-    def _arrived(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
+    def _handle_replies(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
         """Handle responses from accounts."""
         for reply in events:
             assert isinstance(reply, Reply), "this stream has no watches"
-            self._answered(reply, now_ms)
+            self._handle_reply(reply, now_ms)
 
-    def _answered(self, reply: Reply, now_ms: float) -> None:
+    def _handle_reply(self, reply: Reply, now_ms: float) -> None:
         space, paid, daily = self._asked.pop(reply.id)
         if reply.failure is not None:
             self._ask_again(space, now_ms + RETRY_MS)
             return
+
         lease = self._usage.leases[space]
         granted, left = _decode_drawn(reply.payload)
         more = granted > lease.granted
@@ -93,6 +94,7 @@ class Balances:
         lease.last = max(0, granted - max(lease.granted, lease.used))
         lease.granted = max(lease.granted, granted)
         lease.empty_at = paid if left <= 0 and daily == lease.daily else -1  # the account may not have seen a newer quota
+
         if left <= 0 and lease.daily:
             self._ask_again(space, now_ms + NEW_DAY_MS)
         if lease.wanting and more:

@@ -51,7 +51,7 @@ class MergedChanges:
 
     def __init__(self, mark: bytes, after: str, shards: Sequence[Shard]) -> None:
         """`shards` lists all data shards in hash order. Raises InvalidRequest if `after` is not a token of this feed."""
-        token = _parsed(after, mark) if after else Token(mark, 0, False, ((HASH_SPACE, Cursor()),))
+        token = _parse_token(after, mark) if after else Token(mark, 0, False, ((HASH_SPACE, Cursor()),))
         ends = [end for end, _ in token.cursors]
         self._mark = mark
         # Keep the cursors of both halves of a split, even if this node does not know of the split yet.
@@ -83,7 +83,7 @@ def mark_of(cluster_id: bytes, space: str, aggregate: str) -> bytes:
     return blake2b(msgspec.json.encode([cluster_id, space, aggregate]), digest_size=6).digest()
 
 
-def _parsed(after: str, mark: bytes) -> Token:
+def _parse_token(after: str, mark: bytes) -> Token:
     if len(after) <= TOKEN_BYTES_MAX:
         try:
             token = _decode_token(base64.urlsafe_b64decode(f"{after}=="))

@@ -55,7 +55,7 @@ class Routes:
         self._chains = chains
         self._contain = context.contain
         self._used = used
-        self.unreachable_leaders = UnreachableLeaders(context, self.reached, patience_ms, now_ms)
+        self.unreachable_leaders = UnreachableLeaders(context, self.reachable_leader, patience_ms, now_ms)
         self.forwarded = 0
         """The number of operations that this node has forwarded to other nodes."""
         self.storage_full = ""
@@ -69,8 +69,8 @@ class Routes:
         """Return a shard's leader according to the local replica, or else according to heartbeats or a cached hint."""
         replica = self._replicas.get(shard)
         if replica is not None and not replica.health.failed:
-            return self._node if replica.leads else self._followed(replica)
-        return self._liveness.leader_of(shard, self._connected) or self._routing.hinted(shard)
+            return self._node if replica.leads else self._followed_leader(replica)
+        return self._liveness.leader_of(shard, self._connected) or self._routing.hint_for(shard)
 
     def is_led(self, shard: ShardId) -> bool:
         """Return whether a shard is known to have a leader.
@@ -83,7 +83,7 @@ class Routes:
             return self.leader(shard) is not None
         return self._liveness.leader_of(shard, self._connected) is not None
 
-    def _followed(self, replica: ShardReplica) -> NodeId | None:
+    def _followed_leader(self, replica: ShardReplica) -> NodeId | None:
         """Return the leader of a local replica's shard.
 
         A learner has no election timeout, so it keeps a stale leader until another one contacts it. Heartbeats are used
@@ -104,7 +104,7 @@ class Routes:
         """Return whether a peer is connected, sends heartbeats and replies to them."""
         return node in self._reachable
 
-    def reached(self, shard: ShardId) -> NodeId | None:
+    def reachable_leader(self, shard: ShardId) -> NodeId | None:
         """Return a shard's leader if it is known and reachable from this node."""
         leader = self.leader(shard)
         return leader if leader == self._node or leader in self._reachable else None
@@ -119,7 +119,7 @@ class Routes:
         reachable = self._reachable
         if replica is not None:
             self._used(shard)
-            found = self._routing.node_for(shard, self._followed(replica), reachable)
+            found = self._routing.node_for(shard, self._followed_leader(replica), reachable)
         else:
             found = self._liveness.leader_of(shard, reachable)
         if found is not None:
@@ -167,7 +167,7 @@ class Routes:
             error = StaleRoute(
                 f"node {self._node} has no replica of shard {shard}",
                 shard_map_version=self._routing.map.version,
-                leader=self._routing.hinted(shard) or "",
+                leader=self._routing.hint_for(shard) or "",
             )
             for operation in operations:
                 self._turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(error)))

@@ -50,7 +50,7 @@ from cluster.node.core.clients.presence import PresenceForwarder
 from cluster.node.core.clients.routes import Routes, first_stream
 from cluster.node.core.clients.watch_failover import WatchFailover
 from cluster.node.core.clients.watch_groups import WatchMultiplexer
-from cluster.node.core.clients.watches import ArgumentsChange, Watch, unserved
+from cluster.node.core.clients.watches import ArgumentsChange, Watch, unserved_failure
 from cluster.node.core.context import CoreContext
 from cluster.shard.messages.ready import group_stream_of
 from cluster.shard.model.entries import RULES, SUBSCRIBER
@@ -157,7 +157,7 @@ class Streams:
         self._by_shard: dict[ShardId, dict[tuple[int, int], Watch]] = {}
         self._presence = PresenceForwarder(routes.forward)
         self._schedule = context.schedule
-        self._failover = WatchFailover(context.schedule, self._interrupted)
+        self._failover = WatchFailover(context.schedule, self._report_interruption)
         self._watch_groups = WatchMultiplexer()
         self._ticked_ms = 0.0
         self._touched: dict[int, None] = {}
@@ -394,12 +394,13 @@ class Streams:
 
     # -- responses ---------------------------------------------------------------------------------------------------
 
-    def answered(self, number: int, node: NodeId, deltas: list[Delta], replies: list[Reply], now_ms: float) -> None:
+    def handle_responses(self, number: int, node: NodeId, deltas: list[Delta], replies: list[Reply], now_ms: float) -> None:
         """Handle deltas and replies from the leader on `node`, which may be local, for a stream or a shard's watch groups."""
         if number <= 0:
             self._schedule.parts_called = True
             self._watch_groups.arrived(node, ShardId(group_stream_of(number)), deltas)
             return
+
         stream = self._streams.get(number)
         if stream is None:
             return
@@ -592,7 +593,7 @@ class Streams:
                 continue
             try:
                 if not watch.answered and now_ms >= watch.answer_by_ms:
-                    self._end(number, watch, unserved(watch.shard, watch.overload), everywhere=True)
+                    self._end(number, watch, unserved_failure(watch.shard, watch.overload), everywhere=True)
                 else:
                     self._resubscribe(number, watch, now_ms)
             except Exception as error:
@@ -607,7 +608,7 @@ class Streams:
             if unanswered is not None:
                 self._failover.add(number, unanswered, now_ms)
 
-    def _interrupted(self, number: int, watch: Watch) -> None:
+    def _report_interruption(self, number: int, watch: Watch) -> None:
         """Tell the task that follows a link that it may be missing updates."""
         if watch.operation.principal == SUBSCRIBER:
             self.tell(number, interruption(watch.operation.id))
@@ -738,7 +739,7 @@ class Streams:
 
     def _nobody(self, number: int, stream: LocalStream, shard: ShardId, group: list[Operation], now_ms: float) -> None:
         away = self._routes.unreachable_leaders.failure(shard)
-        failure = away or unserved(shard)
+        failure = away or unserved_failure(shard)
         for operation in group:
             change = stream.arguments.pop(operation.id, None)
             watch = stream.watches.get(operation.id if change is None else change.watch)

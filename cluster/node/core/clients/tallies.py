@@ -132,7 +132,7 @@ class TallyCoalescer:
         elif self._machine is not None:
             self._step(TimerFired())
 
-    def _received(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
+    def _handle_replies(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
         """Handle responses to sums."""
         self._now_ms = now_ms
         self._step(Received(events))
@@ -177,7 +177,7 @@ class TallyCoalescer:
         payload = encode_additions(IncrementBatch(tally, self._sums[place][0].by))
         return Intent(self._last_ticket, Kind.SEND.value, space, key, ADDED_CHANNEL, payload, epoch=pin)
 
-    def _answered(self, ticket: int, reply: Reply) -> None:
+    def _finish_sum(self, ticket: int, reply: Reply) -> None:
         """Respond to the clients of a completed sum, and release the next sum."""
         place = self._sent.pop(ticket)
         sums = self._sums[place]
@@ -186,6 +186,7 @@ class TallyCoalescer:
             self._ready[place] = None
         else:
             del self._sums[place]
+
         if reply.failure is not None:
             missing = reply.failure.reason == UnknownDocument.reason
             for number, operation in done.waiting:
@@ -194,6 +195,7 @@ class TallyCoalescer:
                 else:
                     self._streams.reply(number, Reply(operation.id, failure=reply.failure))
             return
+
         added = decode_added(reply.payload)
         value = Relayed(msgspec.json.encode(added.value))
         denied = {
@@ -214,7 +216,7 @@ class TallyCoalescer:
     def _step(self, event: Event) -> None:
         if self._machine is None:
             self._machine = ClientSession(self._make_session, lambda: 0.5, SETTINGS)
-            self._number = self._streams.open(self._received)
+            self._number = self._streams.open(self._handle_replies)
             self._connect()
         assert self._machine is not None
         effects = self._machine.step(event, self._now_ms)
@@ -225,7 +227,7 @@ class TallyCoalescer:
             self._streams.submit(self._number, frame.operations, self._now_ms)
         for happened in effects.happened:
             assert isinstance(happened, Answered), "this stream has no watches"
-            self._answered(happened.ticket, happened.reply)
+            self._finish_sum(happened.ticket, happened.reply)
         if effects.disconnect:
             self._connect()
 

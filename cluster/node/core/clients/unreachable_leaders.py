@@ -118,7 +118,7 @@ class UnreachableLeaders:
         if now_ms >= self._due_ms:
             for shard in [shard for shard in self._missed if self._reached(shard) is not None]:
                 del self._missed[shard]
-            heard = self._heard(now_ms)
+            heard = self._responsive_peers(now_ms)
             for missed_shard, missed in self._missed.items():
                 self._judge(missed_shard, missed, heard, now_ms)
             asked = dict.fromkeys(self._missed) | asked
@@ -138,7 +138,7 @@ class UnreachableLeaders:
 
     def _choose_witnesses(self, shards: list[ShardId], now_ms: float) -> set[NodeId]:
         """Choose the peers to query in a large cluster, and start waiting for their replies."""
-        heard = self._heard(now_ms)
+        heard = self._responsive_peers(now_ms)
         if any(now_ms >= asked_ms + self._patience_ms / 2 for asked_ms in self._awaited.values()):
             self._awaited.clear()
             witnesses = self._connected
@@ -156,7 +156,7 @@ class UnreachableLeaders:
             self._awaited.pop(node, None)
             if not item.led:
                 return
-        heard = self._heard(now_ms)
+        heard = self._responsive_peers(now_ms)
         if isinstance(item, ReachRequest):
             led = []
             for shard in item.shards[:ASKED_MAX]:
@@ -173,7 +173,7 @@ class UnreachableLeaders:
                 missed.replies[node] = (term, leader, item.unheard, now_ms)
                 self._judge(shard, missed, heard, now_ms)
 
-    def _heard(self, now_ms: float) -> set[NodeId]:
+    def _responsive_peers(self, now_ms: float) -> set[NodeId]:
         """Return the peers that have been silent for at most half an election timeout and that acknowledge this node's.
 
         The short window excludes a dead node by the time that other nodes consider it unreachable.
@@ -195,7 +195,7 @@ class UnreachableLeaders:
         if not said:
             others = [node for node in self._peers if node not in heard]
             alone = 2 * (len(self._peers) - len(others) + 1) <= len(self._peers) + 1
-            missed.failures = self._named("", [others]) if alone and self._waited(missed.since_ms, now_ms) else []
+            missed.failures = self._build_redirects("", [others]) if alone and self._waited(missed.since_ms, now_ms) else []
             return
         term, leader = max((term, leader) for term, leader, _, _ in said.values())
         if leader == self._node:
@@ -212,18 +212,19 @@ class UnreachableLeaders:
             if reported_term == term and node != leader:
                 ranks.setdefault(unheard, []).append(node)
         # Prefer gateways that reach the most nodes. The leader is last, because it may have other failed links.
-        missed.failures = self._named(leader, [*(ranks[unheard] for unheard in sorted(ranks)), [leader]])
+        missed.failures = self._build_redirects(leader, [*(ranks[unheard] for unheard in sorted(ranks)), [leader]])
 
     def _waited(self, since_ms: float, now_ms: float) -> bool:
         return now_ms - since_ms >= self._patience_ms
 
-    def _named(self, leader: str, ranks: list[list[NodeId]]) -> list[Failure]:
+    def _build_redirects(self, leader: str, ranks: list[list[NodeId]]) -> list[Failure]:
         """Build one redirect error for each of the best gateways, to spread clients across them."""
         best, rest = sorted(ranks[0]), [node for rank in ranks[1:] for node in sorted(rank)]
         where = "cannot reach the leader of this document's shard" if leader else "cannot reach a majority of the cluster"
         if is_router(self._node):  # its clients must not be sent to members
             message = f"router {self._node} {where}: reconnect to another router"
             return [failure_of(LeaderOutOfReach(message, retry_after_ms=RETRY_AFTER_MS, leader=leader, nodes="", gateways=""))]
+
         failures = []
         for first in range(len(best)):
             names = [*best[first:], *best[:first], *rest][:NAMED_MAX]

@@ -99,7 +99,7 @@ class WatchMultiplexer:
         del of_stream[key]
         if not of_stream:
             del self._by_stream[key[0]]
-        self._served(key, group)
+        self._mark_caught_up(key, group)
 
     def arrived(self, node: NodeId, shard: ShardId, deltas: list[Delta]) -> None:
         """Queue deltas that a leader has sent for its watch groups."""
@@ -138,10 +138,10 @@ class WatchMultiplexer:
             for delta in group.deltas
             if (delta.epoch, delta.index) > held  # the watch may have joined after this delta
         ]
-        self._served(key, group)
+        self._mark_caught_up(key, group)
         return lacking
 
-    def _served(self, key: Key, group: WatchGroup) -> None:
+    def _mark_caught_up(self, key: Key, group: WatchGroup) -> None:
         """Mark a member as caught up. Once all members are, return the credit so that the leader can send more."""
         if group.late.pop(key, group) is None and not group.late:
             self.passed_on.append((group.name, sum([delta.credit_bytes for delta in group.deltas])))

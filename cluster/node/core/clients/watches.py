@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from cluster.node.core.clients.watch_groups import WatchGroup
 
 
-def unserved(shard: ShardId, why: str = "") -> Failure:
+def unserved_failure(shard: ShardId, why: str = "") -> Failure:
     """Return the failure for requests to a shard that has no reachable leader, or whose leader has said `why` it refuses."""
     return failure_of(Unavailable(why or f"shard {shard} has no reachable leader at the moment", retry_after_ms=50))
 

@@ -2,7 +2,7 @@
 
 Analysis dominates the cost of compilation (see documents/deploy/analysis.py). Unanalyzed code is treated like missing code: the
 caller gets CodeMissing and retries. The driver collects the pending bundles, analyzes them in the background, returns the
-results through `analysed`, and then notifies the node core.
+results through `store_result`, and then notifies the node core.
 
 Invariant: nothing is evicted during a turn. The code that an entry needs is loaded before its first command runs, and stays
 loaded.
@@ -62,7 +62,7 @@ class AnalysedLoader:
         self._coming.update(wanted)
         return wanted
 
-    def analysed(self, code_hash: bytes, analysis: Loadable | ClusterError) -> None:
+    def store_result(self, code_hash: bytes, analysis: Loadable | ClusterError) -> None:
         """Store the result of an analysis, after which the code can be loaded.
 
         analysis: an error if the code was rejected, or the bundle itself if this process has already loaded it.

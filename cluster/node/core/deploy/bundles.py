@@ -102,7 +102,7 @@ class BundleFetch:
             return
         code_hash, search = next(iter(self._wanted.items()))
         if self.get(code_hash) is not None:
-            self._found(code_hash)
+            self._mark_present(code_hash)
             return
         self._collected, self._collecting_ms = code_hash, now_ms
         search.requests += 1
@@ -129,7 +129,7 @@ class BundleFetch:
             if (bundle := self.get(code_hash)) is None:
                 lost.append(code_hash)
                 continue
-            self._found(code_hash)  # without peers, the prefetch does not check what is stored
+            self._mark_present(code_hash)  # without peers, the prefetch does not check what is stored
             verified_bytes += len(bundle)
             if verified_bytes >= VERIFIED_BYTES_MAX:
                 break
@@ -164,13 +164,13 @@ class BundleFetch:
     def _store(self, code_hash: bytes, body: bytes | tuple[bytes, ...], batch: Batch) -> None:
         self._storage.put(batch, code_hash, body)
         self._programs.missing.discard(code_hash)
-        self._found(code_hash)
+        self._mark_present(code_hash)
 
     def _want(self, codes: Set[bytes]) -> None:
         for code_hash in sorted(codes - self._there):
             self._wanted.setdefault(code_hash, _Search(len(self._wanted)))  # start each search at a different peer
 
-    def _found(self, code_hash: bytes) -> None:
+    def _mark_present(self, code_hash: bytes) -> None:
         self._there.add(code_hash)
         self._wanted.pop(code_hash, None)
         if code_hash == self._collected:

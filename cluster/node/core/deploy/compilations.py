@@ -65,10 +65,11 @@ class CompilationExchange:
             return _NEVER
         return min(self._asked.get(code_hash, 0.0) for code_hash in self._compilations.wanted) + ASK_AGAIN_MS
 
-    def decided(self) -> None:
+    def schedule_new_code(self) -> None:
         """Handle a change of the cluster metadata by scheduling any new code for compilation in the next turn."""
         if is_router(self._node):
             return  # no leader waits for a router, which compiles code only when a query needs it
+
         codes, spaces = self._metadata.codes, self._metadata.current.spaces
         deployments = _deployments(spaces)
         if deployments != self._deployments:
@@ -122,7 +123,7 @@ class CompilationExchange:
             self._compilations.want(code_hash)
         self.touch_watched()
 
-    def analysed(self, code_hash: bytes) -> None:
+    def compile_analysed(self, code_hash: bytes) -> None:
         """Compile code whose analysis has completed. This happens immediately, because the loader caches few analyses."""
         if code_hash in self._unanalysed:
             self._unanalysed.discard(code_hash)
@@ -184,7 +185,7 @@ class CompilationExchange:
                 self._turn.send_now(node, self._report(item.code_hash))
             self.touch_watched()
 
-    def disconnected(self, node: NodeId) -> None:
+    def forget_peer(self, node: NodeId) -> None:
         """Discard what a peer has compiled, because it may have restarted."""
         self._compilations.forget_node(node)
 

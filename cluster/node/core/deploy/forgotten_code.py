@@ -46,12 +46,12 @@ class ForgottenCode:
         if not self.busy and now_ms < self.deadline_ms:
             return
         self._asked, self.deadline_ms = set(self._unlisted.doubted), math.inf
-        self._stream = self._stream or self._streams.open(self._arrived)
+        self._stream = self._stream or self._streams.open(self._handle_reply)
         self._last_id += 1
         read = Operation(self._last_id, Kind.READ.value, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR))
         self._streams.submit(self._stream, [read], now_ms)
 
-    def _arrived(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
+    def _handle_reply(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
         (reply,) = events
         assert isinstance(reply, Reply), "this stream has no watches"
         asked, self._asked = self._asked, set()

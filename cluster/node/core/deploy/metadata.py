@@ -104,23 +104,25 @@ class MetadataSync:
             self._routing.adopt(shard_map)
             self._lifecycle.map_changed()
         self._splits.decided()
-        self._compilations.decided()
+        self._compilations.schedule_new_code()
         for replica in self._replicas.values():
             if replica.metadata_changed(self._metadata.newly_isolated):
                 self._schedule.ready[replica.id] = None
         self._schedule.moved.update(self._schedule.watched)  # live queries may involve code that is now rolled out further
 
-    def heard(self, node: NodeId, version: int, now_ms: float) -> None:
+    def note_peer_version(self, node: NodeId, version: int, now_ms: float) -> None:
         """Record a peer's metadata version, and fetch it if it is newer and the local log does not deliver it soon."""
         self.versions[node] = version
         if version <= self._metadata.current.version:
             return
+
         own = self._replicas.get(SYSTEM_SHARD)
         if own is not None and own.health.may_apply:
             if self._behind_ms is None:
                 self._behind_ms = now_ms
             if now_ms - self._behind_ms < OWN_LOG_MS:
                 return
+
         # Skip unreachable peers. Heartbeats arrive in the same order each round, so one could absorb every request.
         if now_ms - self._asked_ms >= ASK_AGAIN_MS and node in self._liveness.reachable(self._connected):
             self._asked_ms = now_ms

@@ -146,7 +146,7 @@ class DivergenceReports:
             mismatches = [
                 what for what, other in (("code", code != against.code), ("answer", answer != against.answer)) if other
             ]
-            differs = divergence.merged([mismatches, differs])
+            differs = divergence.merge_unique([mismatches, differs])
         differs = differs or ("history",)
         place_at = (replica.id, *name, epoch, index, log_index, offset, channel)
         return Divergence(*place_at, differs, path, sides, good, self._node, misled, remedy, replica.time_ms)

@@ -290,7 +290,7 @@ class ConfigurationChanges:
     def _leading(self, shard: ShardId) -> ShardReplica:
         replica = self._replicas.get(shard)
         if replica is None:
-            leader = self._routing.hinted(shard) or ""
+            leader = self._routing.hint_for(shard) or ""
             raise StaleRoute(f"node {self._node} has no replica of shard {shard}", leader=leader)
         if not replica.leads:
             leader = replica.leader_node or ""

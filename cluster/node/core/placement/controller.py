@@ -208,7 +208,7 @@ class ControllerRunner:
         for order in plan.orders:
             reported = self._shards.get(order.shard)
             if reported is not None:
-                orders.setdefault(reported.node, []).append(_ordered(order, self.view))
+                orders.setdefault(reported.node, []).append(_encode_order(order, self.view))
         for node in sorted(orders.keys() | self._ordered | self._unconfirmed):
             reporter = self._reporters.get(node)
             version = reporter.version if reporter is not None else 0
@@ -288,7 +288,7 @@ def _status(node: NodeId, state: ShardState) -> ConfigurationStatus:
     )
 
 
-def _ordered(order: Order, view: ClusterView | None) -> OrderedMove | OrderedTransfer:
+def _encode_order(order: Order, view: ClusterView | None) -> OrderedMove | OrderedTransfer:
     """Convert an order to its wire format. `view` is the view of the cluster on which the order is based."""
     if isinstance(order, Move):
         seen = view.shards.get(order.shard) if view is not None and order.joining is None else None

@@ -213,7 +213,7 @@ class ArchivedReplicas:
                 f"the received entries do not directly follow entry {known}, the last known entry of shard {shard}", index=known
             )
         if timeline:
-            _, run = _forked(raft.configuration, run, timeline)
+            _, run = _fork_timeline(raft.configuration, run, timeline)
         if known < run.last_index:
             gone = self._recovery.lost_members(replica, vacated, now_ms)
             sender = gone[0] if gone else ReplicaId(replica.replica + 1)  # without a configuration, any other id will do
@@ -260,14 +260,14 @@ def _following(base: BasePoint, staged: _Staged, configuration: Configuration) -
             raise StaleConfiguration(f"the staged entries do not follow entry {index}", index=index)
         stored, index, term = run, run.last_index, run.term
         if run.first_index in staged.timelines:
-            configuration, stored = _forked(configuration, run, staged.timelines[run.first_index])
+            configuration, stored = _fork_timeline(configuration, run, staged.timelines[run.first_index])
         runs.append(stored)
     if index != base.index + base.staged:
         raise StaleConfiguration(f"the staged entries end at {index}, not at {base.index + base.staged}", index=index)
     return runs
 
 
-def _forked(before: Configuration, run: Run, timeline: int) -> tuple[Configuration, Run]:
+def _fork_timeline(before: Configuration, run: Run, timeline: int) -> tuple[Configuration, Run]:
     """Return the configuration that begins a timeline at the first index of `run`, and the run with it at that index."""
     lineage = before.lineage.forked(run.first_index, timeline)
     after = replace(before, recovered=lineage.forks, lines=lineage.timelines)

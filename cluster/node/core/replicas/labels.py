@@ -76,7 +76,7 @@ def labels_of(replica: ShardReplica) -> tuple[Label, ...]:
         not is_faulty(replica),
     )
     leaving = None if stored.leaving is None else replace(stored.leaving.heir, end=stored.leaving.end)
-    return (*_divided(whole, unapplied_splits(replica)), *_leftovers(whole, leaving, lineage))
+    return (*_divide_label(whole, unapplied_splits(replica)), *_leftovers(whole, leaving, lineage))
 
 
 def labels_of_stopped(shard: Shard, salvage: Salvage | Unsalvageable) -> tuple[Label, ...]:
@@ -90,10 +90,10 @@ def labels_of_stopped(shard: Shard, salvage: Salvage | Unsalvageable) -> tuple[L
         shard.start, shard.end, shard.start, lineage.timeline, index, term, salvage.applied, salvage.history_gap, True
     )
     splits = [logged_split(entry, at, lineage) for entry, at in salvage.splits]
-    return (*_divided(whole, splits), *_leftovers(whole, salvage.leaving, lineage)) if index else ()
+    return (*_divide_label(whole, splits), *_leftovers(whole, salvage.leaving, lineage)) if index else ()
 
 
-def replayed(labels: Iterable[Label], shard: Shard, applied: LogIndex) -> tuple[Label, ...]:
+def labels_after_replay(labels: Iterable[Label], shard: Shard, applied: LogIndex) -> tuple[Label, ...]:
     """Return the labels of a retired copy of `shard` after it has applied its log up to an entry."""
 
     def history_through(label: Label) -> LogIndex:
@@ -114,7 +114,7 @@ def within(labels: Iterable[Label], start: int, end: int) -> list[Label]:
     ]
 
 
-def _divided(whole: Label, splits: Iterable[LoggedSplit]) -> list[Label]:
+def _divide_label(whole: Label, splits: Iterable[LoggedSplit]) -> list[Label]:
     """Divide a label at its unapplied splits. The entries after a split do not affect the hashes that it moves."""
     ceded: list[Label] = []
     for split in splits:

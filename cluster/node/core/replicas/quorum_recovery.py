@@ -146,7 +146,7 @@ class QuorumRecovery:
         self._reported = _damage_in((*best, *others))
         return Survey(
             self._node,
-            self._heard(lost),
+            self._responsive_nodes(lost),
             frozenset(self._barred),
             lost & (registered.keys() | placed | self._barred | {self._node, *self._peers}),
             best,
@@ -170,7 +170,7 @@ class QuorumRecovery:
         """See `Survivors.salvages`."""
         return self._survivors.salvages()
 
-    def _heard(self, nodes: frozenset[NodeId]) -> frozenset[NodeId]:
+    def _responsive_nodes(self, nodes: frozenset[NodeId]) -> frozenset[NodeId]:
         return frozenset(node for node in nodes if node in self._connected and node not in self._liveness.silent)
 
     def _ceilings(self) -> Ceilings:
@@ -198,7 +198,7 @@ class QuorumRecovery:
         Changes nothing if it raises: NodeAlive if one of the nodes is still reachable, or StaleConfiguration if this node has
         newer data than the plan keeps.
         """
-        heard = self._heard(nodes - self._barred)
+        heard = self._responsive_nodes(nodes - self._barred)
         if heard:
             node = min(heard)
             raise NodeAlive(f"{node} is not lost: {self._node} can still reach it", node=node)
@@ -454,7 +454,7 @@ class QuorumRecovery:
         log = replica.log
         first, index = LogIndex(raft.last_index + 1), LogIndex(replica.stored.newest_entry + 1)
         configuration = single_survivor(raft.configuration, order.replica, self._node, index, order.timeline)
-        configuration = msgspec.structs.replace(configuration, inherited=_inherited(replica))
+        configuration = msgspec.structs.replace(configuration, inherited=_inherited_index(replica))
         replica.checkpoint(self._turn)  # so that an applied entry is not needed if it turns out to be corrupt
         self._held.stop(order.shard)
         configured = (*[at for at in log.hard_state.configured if at < index], index)
@@ -481,7 +481,7 @@ def _damage_in(copies: Sequence[SurvivingReplica]) -> frozenset[_Damage]:
     return frozenset((each.shard, each.extent) for each in copies if each.is_corrupt or each.damaged_through)
 
 
-def _inherited(replica: ShardReplica) -> LogIndex:
+def _inherited_index(replica: ShardReplica) -> LogIndex:
     """Return `Configuration.inherited` for the timeline that begins after this log.
 
     The log's uncommitted entries may differ from those of the parent timeline.

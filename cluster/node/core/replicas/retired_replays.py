@@ -14,7 +14,7 @@ from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
 from cluster.ids import ShardId
 from cluster.node.core.context import CoreContext
 from cluster.node.core.node_metadata import ReplicaRecord
-from cluster.node.core.replicas.labels import replayed
+from cluster.node.core.replicas.labels import labels_after_replay
 from cluster.node.core.replicas.retired_store import CopyRelocator
 from cluster.node.core.snapshot.retired_history import ReplayStatus
 from cluster.node.core.snapshot.retired_replay import RetiredReplay
@@ -63,7 +63,9 @@ class RetiredReplays:
             return status
         del self._progress[place]
         if replay is not None:
-            self._aside.update(place, replace(record, labels=replayed(progress.labels, record.shard, replay.applied)))
+            self._aside.update(
+                place, replace(record, labels=labels_after_replay(progress.labels, record.shard, replay.applied))
+            )
         return ReplayStatus.ENDED
 
     def _apply_next(

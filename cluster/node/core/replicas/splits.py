@@ -294,9 +294,9 @@ class SplitExecutor:
             if not leaving.waits:
                 child.stored.inherits_until_ms = now_ms + INHERITS_MS
             with self._work_for(child):
-                self._inherited(child, leaving)
+                self._record_missing_history(child, leaving)
 
-    def _inherited(self, child: ShardReplica, leaving: SplitCleanup) -> None:
+    def _record_missing_history(self, child: ShardReplica, leaving: SplitCleanup) -> None:
         """Record which history the child is still missing. After an intervening snapshot, it fetches all from its other
         replicas.
         """

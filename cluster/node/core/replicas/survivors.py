@@ -89,7 +89,7 @@ class Survivors:
 
     def _stopped_place(self, shard: ShardId) -> ShardId:
         """Return the storage ID of the best copy of a shard that is not running."""
-        ranked = self._ranked(shard) if shard in self._held.places else []
+        ranked = self._rank_copies(shard) if shard in self._held.places else []
         places = [place for place, _ in ranked if place != shard or shard not in self._replicas]
         return places[0] if places else shard
 
@@ -124,7 +124,7 @@ class Survivors:
 
         Raises StaleConfiguration if that copy is gone or turns out to be corrupt.
         """
-        found = [(each.end, place) for place, each in self._ranked(shard) if each.stopped and each.extent == extent]
+        found = [(each.end, place) for place, each in self._rank_copies(shard) if each.stopped and each.extent == extent]
         intact = [pair for pair in found if isinstance(self._salvage(shard, pair[1]), Salvage)]
         if not found:
             raise StaleConfiguration(f"{self._node} no longer has a retired copy of shard {shard} up to entry {extent.index}")
@@ -173,16 +173,19 @@ class Survivors:
 
     def preferred_place(self, shard: ShardId) -> ShardId | None:
         """Return the storage ID of this node's best copy of a shard, if that copy is aside. Raises what `_in_place` raises."""
-        ranked = self._ranked(shard) if shard in self._held.places else []
+        ranked = self._rank_copies(shard) if shard in self._held.places else []
         return ranked[0][0] if ranked and ranked[0][0] != shard else None
 
     def _copies(self, shard: ShardId, refused: list[RefusedHeal]) -> list[SurvivingReplica]:
         """Return this node's copies of a shard, best first. Raises StaleConfiguration while one is about to be opened."""
-        return [self._detailed(each, place, refused) for place, each in self._ranked(shard)]
+        return [self._add_details(each, place, refused) for place, each in self._rank_copies(shard)]
 
-    def _ranked(self, shard: ShardId) -> list[tuple[ShardId, SurvivingReplica]]:
+    def _rank_copies(self, shard: ShardId) -> list[tuple[ShardId, SurvivingReplica]]:
         """Return this node's copies of a shard with their storage IDs, best first. A tie goes to the copy in place."""
-        aside = [(at, _salvaged(self._held.aside[at].reserve, self._aside.salvage(at))) for at in self._aside.places_of(shard)]
+        aside = [
+            (at, _describe_salvage(self._held.aside[at].reserve, self._aside.salvage(at)))
+            for at in self._aside.places_of(shard)
+        ]
         in_place = self._in_place(shard)
         found = ([] if in_place is None else [(shard, in_place)]) + [pair for pair in aside if pair[1].extent.index]
         return sorted(found, key=lambda pair: () if pair[1].is_corrupt else pair[1].newness, reverse=True)
@@ -200,7 +203,7 @@ class Survivors:
         elif record.replica:
             raise StaleConfiguration(f"{self._node} has not opened its replica of shard {shard} yet")
         elif (salvage := self._lost_logs.salvage(shard)) is not None:
-            found = _salvaged(record, salvage)
+            found = _describe_salvage(record, salvage)
         else:
             return None
         return found if found.extent.index or not found.detached else None
@@ -213,10 +216,10 @@ class Survivors:
             if (leaving := each.stored.leaving) is not None and each.raft.configuration.voters == (each.replica,)
         )
 
-    def _detailed(self, found: SurvivingReplica, place: ShardId, refused: list[RefusedHeal]) -> SurvivingReplica:
+    def _add_details(self, found: SurvivingReplica, place: ShardId, refused: list[RefusedHeal]) -> SurvivingReplica:
         replica = self._replicas.get(found.shard)
         if replica is not None and place == found.shard:
-            outvoted = *self._outvoted(replica.shard, replica.cache.stored, refused), *_overruled_commands(replica)
+            outvoted = *self._find_outvoted(replica.shard, replica.cache.stored, refused), *_overruled_commands(replica)
             return dataclasses.replace(found, splits=tuple(unapplied_splits(replica)), outvoted=outvoted)
         salvage = self._salvage(found.shard, place)
         if not isinstance(salvage, Salvage):
@@ -225,9 +228,9 @@ class Survivors:
         shard, read = record.shard, partial(salvage.records.get, salvage.records.generation)
         lineage = salvage.configuration.lineage
         splits = tuple([logged_split(entry, index, lineage) for entry, index in salvage.splits if entry.split.at > shard.start])
-        return dataclasses.replace(found, splits=splits, outvoted=tuple(self._outvoted(shard, read, refused)))
+        return dataclasses.replace(found, splits=splits, outvoted=tuple(self._find_outvoted(shard, read, refused)))
 
-    def _outvoted(self, shard: Shard, read: ReadRecord, refused: list[RefusedHeal]) -> Iterator[DocumentEntry]:
+    def _find_outvoted(self, shard: Shard, read: ReadRecord, refused: list[RefusedHeal]) -> Iterator[DocumentEntry]:
         """Yield the documents on which this replica was outvoted and not repaired, even if a split has moved them."""
         for each in self._reports.open.values():
             document = DocumentId(*each.name)
@@ -245,7 +248,7 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
     now, is_sound = raft.configuration, not (health.damaged or health.diverged)
     halted, lacking = halted_at(replica), replica.stored.lacking
     return dataclasses.replace(
-        _configured(replica.id, now, raft.term, raft.term_of(raft.last_index), raft.last_index),
+        _describe_configuration(replica.id, now, raft.term, raft.term_of(raft.last_index), raft.last_index),
         commit_index=raft.commit_index,
         unwell="" if health.may_lead else health.cause,
         end=replica.cache.interval[1],
@@ -259,12 +262,12 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
     )
 
 
-def _salvaged(record: ReplicaRecord, salvage: Salvage | Unsalvageable) -> SurvivingReplica:
+def _describe_salvage(record: ReplicaRecord, salvage: Salvage | Unsalvageable) -> SurvivingReplica:
     """Describe a replica whose log is lost, or a retired copy, as it would be after a recovery revives it."""
     shard = record.shard
     if isinstance(salvage, Salvage):
         term = max(salvage.term, record.term)  # a retired copy's term reveals the recovery that removed it
-        found = _configured(shard.shard, salvage.configuration, term, salvage.last_term, salvage.last_index)
+        found = _describe_configuration(shard.shard, salvage.configuration, term, salvage.last_term, salvage.last_index)
         found = dataclasses.replace(
             found, commit_index=salvage.applied, applied=salvage.applied, damaged_through=salvage.damaged_through
         )
@@ -272,12 +275,14 @@ def _salvaged(record: ReplicaRecord, salvage: Salvage | Unsalvageable) -> Surviv
         if record.reserve and record.halted_at:
             found = dataclasses.replace(found, unwell=f"it has halted at entry {record.halted_at}", halted_at=record.halted_at)
     else:
-        found = _configured(shard.shard, Configuration(()), record.term, Term(0), LogIndex(0))
+        found = _describe_configuration(shard.shard, Configuration(()), record.term, Term(0), LogIndex(0))
         found = dataclasses.replace(found, unwell=salvage.why, timeline=salvage.timeline, log_unreadable=salvage.log_unreadable)
     return dataclasses.replace(found, end=shard.end, saved=salvage.saved, detached=True, stopped=True, reserve=record.reserve)
 
 
-def _configured(shard: ShardId, now: Configuration, term: Term, last_term: Term, last_index: LogIndex) -> SurvivingReplica:
+def _describe_configuration(
+    shard: ShardId, now: Configuration, term: Term, last_term: Term, last_index: LogIndex
+) -> SurvivingReplica:
     nodes = dict(now.places)
     voters, outgoing = (tuple([nodes[voter] for voter in half]) for half in (now.voters, now.outgoing))
     highest, lineage = highest_of(now), now.lineage

@@ -60,7 +60,7 @@ class LogRetention:
     def _cut_reopened(self, now_ms: float) -> None:
         context = self._context
         if self._reopened is None:
-            self._reopened = [each.id for each in context.replicas.values() if _retained(each)]
+            self._reopened = [each.id for each in context.replicas.values() if _retained_indexes(each)]
         if not self._reopened:
             return
         expired = context.slice()
@@ -74,14 +74,14 @@ class LogRetention:
                 return
 
 
-def _retained(replica: ShardReplica) -> range:
+def _retained_indexes(replica: ShardReplica) -> range:
     """The indexes of the entries that a replica retains only for other replicas."""
     return range(replica.log.first_index, replica.stored.replay_point + 1)
 
 
 def _last_before(replica: ShardReplica, wall_ms: float) -> LogIndex:
     """Return the last retained entry that is older than `wall_ms`, or 0 if there is none."""
-    indexes = _retained(replica)
+    indexes = _retained_indexes(replica)
     count = bisect_left(indexes, wall_ms, key=lambda index: _time_ms(replica, range(index, indexes.stop)))
     return LogIndex(indexes[count - 1] if count else 0)
 

@@ -127,7 +127,7 @@ class HistoryPuller:
         """Fail the requests that are outstanding to a disconnected node."""
         for search in list(self._asking.values()):
             if search.peer is not None and search.replica.members.node_of(search.peer) == node:
-                self._refused(search, now_ms)
+                self._handle_refusal(search, now_ms)
 
     def forget(self, shard: ShardId) -> None:
         """Cancel the search of a local replica that was stopped."""
@@ -139,7 +139,7 @@ class HistoryPuller:
         for search in list(self._asking.values()):
             if search.patience.ends_ms <= now_ms or search.replica.stored.lacking is None:
                 with work_for(search.replica):
-                    self._refused(search, now_ms)
+                    self._handle_refusal(search, now_ms)
         while self._due and self._due[0][0] <= now_ms and len(self._asking) < PULLS_MAX:
             due_ms, shard = heapq.heappop(self._due)
             due = self._searches.get(shard)
@@ -178,13 +178,13 @@ class HistoryPuller:
         # after them. If any is still missing here when the split is applied, the new shard fetches it (`cluster.shard.split`).
         behind_split = 0 < chunk.end < replica.cache.interval[1]
         if chunk.refused or behind_split or replica.health.no_room or not (chunk.ended or chunk.through > chunk.after):
-            self._refused(search, now_ms)
+            self._handle_refusal(search, now_ms)
             return
         search.patience.answered(now_ms)
         try:
             replica.stored.write_history(chunk.rows, lacking.after if copy else chunk.through or lacking.after, turn)
         except InvalidName:
-            self._refused(search, now_ms)
+            self._handle_refusal(search, now_ms)
             return
         if copy is not None:
             copy.after, copy.is_done = chunk.through, chunk.ended
@@ -208,7 +208,7 @@ class HistoryPuller:
         """Start or resume copying a peer's incomplete history, unless another peer may still supply all of it."""
         assert search.peer is not None, "a request must be outstanding"
         if search.pause_ms < self._partial_pause_ms:
-            self._refused(search, now_ms)
+            self._handle_refusal(search, now_ms)
             return
         copy = search.copies.get(search.peer)
         if copy is None or copy.gaps != offered.gaps:
@@ -217,7 +217,7 @@ class HistoryPuller:
 
     def _continue_copy(self, search: _Search, copy: _PartialCopy, now_ms: float, turn: ReadyBuilder) -> None:
         if copy.is_done:
-            self._refused(search, now_ms)
+            self._handle_refusal(search, now_ms)
         else:
             search.copy = copy
             self._pull(search, now_ms, turn)
@@ -262,7 +262,7 @@ class HistoryPuller:
             documents = None if partial or changed is None else changed.list_after(after)
             turn.send_after_sync(node, HistoryPull(*head, lacking.first, lacking.last, after, partial, documents))
 
-    def _refused(self, search: _Search, now_ms: float) -> None:
+    def _handle_refusal(self, search: _Search, now_ms: float) -> None:
         assert search.peer is not None, "a request must be outstanding"
         search.refused |= {search.peer}
         search.peer = search.copy = None

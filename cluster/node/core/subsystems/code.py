@@ -29,7 +29,7 @@ class CodeDistribution:
         """
         self._context.schedule.parts_called = True
         self._context.now_ms = now_ms
-        self.compilations.analysed(code_hash)
+        self.compilations.compile_analysed(code_hash)
 
     def install(self, part: bytes, earlier: Sequence[bytes]) -> None:
         """Store code that an operator sends. See `BundleFetch.install`."""

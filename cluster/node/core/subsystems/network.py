@@ -186,7 +186,7 @@ class PeerNetwork:
         context.connected.discard(node)
         self._outbox.resets.add(node)  # its watches are closed here, and its connection for responses may still work
         self.heartbeats.identified.discard(node)
-        self._compilations.disconnected(node)
+        self._compilations.forget_peer(node)
         context.files.forget_node(node)
         replica_set.files.fetcher.disconnected(node, now_ms)
         context.clocks.forget(node)

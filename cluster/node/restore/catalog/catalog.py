@@ -191,7 +191,7 @@ def errors_in(contents: Iterable[tuple[str, object]]) -> dict[str, ArchiveDamage
     return {name: content for name, content in contents if isinstance(content, ArchiveDamaged)}
 
 
-def misnamed(names: Iterable[str]) -> dict[str, str]:
+def describe_misnamed(names: Iterable[str]) -> dict[str, str]:
     """Return the problem of each of these objects, whose names are invalid."""
     return {name: f"{name} is not a valid name for an archive object" for name in names}
 
@@ -471,7 +471,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
     contents = _Contents(at_ms)
     catalog = _read_bases(archive, contents)
     listed = list(archive.names(LOGS))
-    invalid = misnamed(name for name in listed if parse_log_name(name) is None)
+    invalid = describe_misnamed(name for name in listed if parse_log_name(name) is None)
     names = [name for name in listed if name not in invalid]
     after_gaps = _after_gaps(names, catalog)
     catalog = replace(catalog.with_problems(invalid | after_gaps), after_gaps=frozenset(after_gaps))
@@ -630,7 +630,7 @@ def _read_bases(archive: Archive, contents: _Contents) -> Catalog:
             timeline.bases.append(Base(ends[name], end))
             timeline.newest_ms = max(timeline.newest_ms, end.now_ms)
     catalog = replace(contents.view(), base_timelines={(base.shard, base.timeline) for base in stored})
-    return catalog.with_problems(misnamed(invalid)).with_errors(errors)
+    return catalog.with_problems(describe_misnamed(invalid)).with_errors(errors)
 
 
 def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> BaseEnd:

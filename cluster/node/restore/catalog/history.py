@@ -21,7 +21,7 @@ from cluster.shard.archive.history import HistoryName, HistoryPosition, Rows, de
 from cluster.shard.archive.objects import ObjectReader
 from cluster.shard.archive.packs import decode_pack
 from cluster.shard.model.entries import decode_first_row, is_cut
-from cluster.shard.persistence.last_rows import returned
+from cluster.shard.persistence.last_rows import encode_restored_row
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore, StoredCommands
 from cluster.shard.storage.keys import checkpoint_name
@@ -50,7 +50,7 @@ class OlderPage(NamedTuple):
 NOTHING_OLDER: Final = OlderPage([], 0, [], b"")
 
 
-def joined(names: list[HistoryName], until: HistoryPosition) -> list[HistoryName]:
+def build_chain(names: list[HistoryName], until: HistoryPosition) -> list[HistoryName]:
     """Return the objects that lead up to `until` without a gap, in order, skipping those that others contain."""
     chain: list[HistoryName] = []
     for name in sorted(names, key=lambda each: (each.start, [-part for part in each.until])):
@@ -76,7 +76,7 @@ def read_older(
         return NOTHING_OLDER
     until = own.first
     named = [parse_history_name(name) for name in objects.names(history_folder(cluster, document))]
-    chain = joined([name for name in named if name is not None], until)
+    chain = build_chain([name for name in named if name is not None], until)
     there = [name for name in chain if name.start[0] == epoch]
     earliest = there[0].start[1] if there else 0
     wanted = first or earliest
@@ -107,6 +107,6 @@ def read_packed(cluster: str, document: DocumentId, pack: str, objects: ObjectRe
         raise ArchiveDamaged(f"{pack} does not contain the last command of {document}", object=pack)
     engine, batch = MemoryEngine(), Batch()
     history = HistoryStore(engine, ShardId(0))
-    history.append(batch, document, row.epoch, row.first_index, row.count, returned(row, dict(records)[name]))
+    history.append(batch, document, row.epoch, row.first_index, row.count, encode_restored_row(row, dict(records)[name]))
     engine.write(batch)
     return history

@@ -73,13 +73,15 @@ class RestorePoint(NamedTuple):
 def end_at_latest(archive: Archive, catalog: Catalog, layout: Layout, metadata: ClusterMetadata) -> RestorePoint:
     """End every shard at its newest archived state. Raises ArchiveDamaged."""
     reasons = ["each shard is restored to its own latest state"] if len(layout.shards) > 1 else []
-    return RestorePoint(layout, layout, list(_unusable(archive, catalog, layout, metadata)), [*reasons, *_torn(layout)])
+    return RestorePoint(
+        layout, layout, list(_unusable(archive, catalog, layout, metadata)), [*reasons, *_describe_torn(layout)]
+    )
 
 
 def end_salvaged(layout: Layout, why: str) -> RestorePoint:
     """End every shard as `cluster.node.restore.planning.salvage` has chosen. `why` is the error of the regular planner."""
     reason = f"as a last resort, each range has its newest complete state, even one that a recovery abandoned (otherwise {why})"
-    return RestorePoint(layout, layout, [], [reason, *_torn(layout)])
+    return RestorePoint(layout, layout, [], [reason, *_describe_torn(layout)])
 
 
 def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> tuple[Catalog, RestorePoint]:
@@ -87,14 +89,14 @@ def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: C
     latest = arrange(catalog, ())
     trails, unusable = _trails(catalog, latest), list(_unusable(archive, catalog, latest, metadata))
     try:
-        catalog, layout, reasons = _narrowed(archive, catalog, arrange, latest, recorded_forks(metadata.recoveries))
+        catalog, layout, reasons = _narrow_to_cut(archive, catalog, arrange, latest, recorded_forks(metadata.recoveries))
     except ArchiveDamaged as error:
         reason = f"the newest consistent cut cannot be restored: {error.message}"
-        return catalog, RestorePoint(latest, latest, unusable, [reason, *_torn(latest)])
+        return catalog, RestorePoint(latest, latest, unusable, [reason, *_describe_torn(latest)])
     ends = {each.shard: layout.sources[each.shard].last for each in layout.shards}
     rows = [_left_out(archive, shard, latest.sources[shard], trail, ends.get(shard)) for shard, trail in sorted(trails.items())]
     left_out = [row for row in rows if row.entries]
-    reasons += [*_torn(layout), *_unknown_causes(catalog, layout, left_out)]
+    reasons += [*_describe_torn(layout), *_unknown_causes(catalog, layout, left_out)]
     return catalog, RestorePoint(layout, latest, left_out + unusable, reasons)
 
 
@@ -115,7 +117,7 @@ def restored_ms_at(archive: Archive, source: RestoreSource, index: int) -> int:
 # -- the cut -----------------------------------------------------------------------------------------------------------------
 
 
-def _narrowed(
+def _narrow_to_cut(
     archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layout, forks: Forks
 ) -> tuple[Catalog, Layout, list[str]]:
     """Return the catalog and the layout at the consistent cut, and the reasons why they may still be inconsistent.
@@ -134,7 +136,7 @@ def _narrowed(
             cut = _cut_after_erasures(archive, logs)
             lowered = {shard: end for shard, end in cut.ends.items() if end < layout.sources[shard].last}
             if not lowered:
-                return catalog, layout, list(_forced(cut, needed))
+                return catalog, layout, list(_describe_forced(cut, needed))
             cuts = [
                 catalog.cuts_to_end(layout.histories[shard].shard, layout.sources[shard].lineage, end)
                 for shard, end in lowered.items()
@@ -142,10 +144,11 @@ def _narrowed(
             before, catalog = catalog.cuts, catalog.with_cuts(*cuts)
             if catalog.cuts == before:
                 raise SourceMissing.of(min(lowered), f"shard {min(lowered)} cannot be restored to an earlier entry")
+
         layout = arrange(catalog, undone)
 
 
-def _forced(cut: Cut, orphans: Iterable[ShardId]) -> Iterator[str]:
+def _describe_forced(cut: Cut, orphans: Iterable[ShardId]) -> Iterator[str]:
     """Describe the state that a restore must include even though its cause is missing."""
     for shard in sorted(orphans):
         yield f"the split that created shard {shard} is not archived, but the shard is kept because it contains an erasure"
@@ -247,7 +250,7 @@ def _count_commands(archive: Archive, entries: Iterable[LogSegment]) -> tuple[in
     return commands, since_ms
 
 
-def _torn(layout: Layout) -> Iterator[str]:
+def _describe_torn(layout: Layout) -> Iterator[str]:
     """Describe the shards whose own documents may be restored to different points in time."""
     for shard in sorted([each.shard for each in layout.shards if layout.sources[each.shard].is_torn]):
         yield f"the base of shard {shard} was taken while commands ran, and the archived log is missing some of them"

@@ -40,7 +40,9 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import decode_entry, entry_time_ms
 
 
-def audited(archive: Archive, catalog: Catalog, ending: RestorePoint, metadata: ClusterMetadata) -> list[OmittedEntries]:
+def audit_omissions(
+    archive: Archive, catalog: Catalog, ending: RestorePoint, metadata: ClusterMetadata
+) -> list[OmittedEntries]:
     """Return the omissions that a plan reports, together with those that the audit finds. Raises ArchiveDamaged."""
     audit, latest = [_Audit(archive, catalog, layout, metadata) for layout in (ending.layout, ending.latest)]
     rows = [*ending.left_out, *_unreported_commands(audit, catalog, ending)]

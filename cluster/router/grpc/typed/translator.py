@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from cluster.documents.state.patches.patch import apply_patch
 from cluster.errors import HandlerRefused, InvalidPayload
 from cluster.foundation.session.operations import Delta, Failure, Kind, Reply
-from cluster.router.calls import decoded
+from cluster.router.calls import decode_message
 from cluster.router.grpc.typed.api import Api, Rpc, Schema
 from cluster.router.grpc.typed.files import pool_of
 from cluster.router.grpc.typed.shapes import MISFIT
@@ -30,7 +30,7 @@ class Translator:
 
     def request(self, rpc: Rpc, data: bytes) -> tuple[Any, bytes]:
         """Return a request and its parameters as JSON. Raises InvalidRequest or InvalidPayload."""
-        request = decoded(self.classes[rpc.request.name], data)
+        request = decode_message(self.classes[rpc.request.name], data)
         size = request.ByteSize()
         request.DiscardUnknownFields()
         if request.ByteSize() != size:  # ignoring the field would run the handler with its default

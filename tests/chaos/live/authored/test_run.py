@@ -21,7 +21,7 @@ from chaos.live.processes import LiveCluster
 from cluster.chaos import Actor, Chaos, Run, eventually, rule
 from cluster.chaos.declaration import read_declaration
 from cluster.errors import InvalidRequest
-from cluster.tools.local.connections import way_of_local
+from cluster.tools.local.connections import access_to_local
 from tests.chaos.authored.guide_code import printed
 from tests.chaos.live.authored.lobby import Lobby
 from tests.cli.terminal import called, environment, moot, until
@@ -77,7 +77,7 @@ async def test_an_existing_cluster_gets_only_faults_that_its_operators_allow(tmp
 
         async def run(*faults: PlannedFault) -> LiveRecord:
             schedule = Schedule(seconds=5, faults=[*faults])
-            return await run_there("test_lobby.py", declaration, schedule, 1, "staging", way_of_local(live.local))
+            return await run_there("test_lobby.py", declaration, schedule, 1, "staging", access_to_local(live.local))
 
         with pytest.raises(InvalidRequest, match=r"n\d does not allow the fault kill: its setting `chaos`"):
             await run(PlannedFault(at_s=0.5, for_s=1, kill="n2"))
@@ -85,7 +85,7 @@ async def test_an_existing_cluster_gets_only_faults_that_its_operators_allow(tmp
             await run(PlannedFault(at_s=0.5, for_s=1, reset="n2"))
         with pytest.raises(InvalidRequest, match="at most 30 s: pause n2"):
             await run(PlannedFault(at_s=2.5, for_s=31, pause="n2"))
-        assert await (await RunningCluster.reach(way_of_local(live.local))).allowed() == ["cut", "delay", "pause"]
+        assert await (await RunningCluster.reach(access_to_local(live.local))).allowed() == ["cut", "delay", "pause"]
         record = await run(PlannedFault(at_s=0.2, for_s=0.5, cut="n1 > n3"), PlannedFault(at_s=0.8, for_s=1, pause="n2"))
         assert [(fault.what, fault.nodes) for fault in record.faults] == [("cut n1 > n3", ["n1", "n3"]), ("pause n2", ["n2"])]
         assert any(call.outcome == "done" for call in record.calls)

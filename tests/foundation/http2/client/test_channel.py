@@ -21,7 +21,7 @@ from cluster.foundation.http2.client.channel import Http2Channel
 from cluster.foundation.http2.client.connection import ClientConnection
 from cluster.foundation.http2.client.dialling import Dialer
 from cluster.foundation.http2.limits import OF_CLIENTS, Http2Limits
-from cluster.foundation.http2.messages import RESPONSE_HEAD, TRAILERS_OK, framed
+from cluster.foundation.http2.messages import RESPONSE_HEAD, TRAILERS_OK, frame_message
 from cluster.foundation.http2.server.server import Http2Server
 from cluster.foundation.http2.status import RpcError, StatusCode
 from tests.foundation.http2.grpc_service import ABORTED, Service
@@ -284,7 +284,7 @@ async def test_nothing_is_left_for_the_garbage_collector() -> None:
             id="a web server",
         ),
         pytest.param(
-            BEGIN + frames.frame(1, 4, 1, RESPONSE_HEAD) + frames.frame(0, 1, 1, framed(b"")),
+            BEGIN + frames.frame(1, 4, 1, RESPONSE_HEAD) + frames.frame(0, 1, 1, frame_message(b"")),
             StatusCode.INTERNAL,
             "without a status",
             id="no trailers",
@@ -298,7 +298,7 @@ async def test_nothing_is_left_for_the_garbage_collector() -> None:
         pytest.param(
             BEGIN
             + frames.frame(1, 4, 1, RESPONSE_HEAD)
-            + frames.frame(0, 0, 1, framed(b"") * 2)
+            + frames.frame(0, 0, 1, frame_message(b"") * 2)
             + frames.frame(1, 5, 1, TRAILERS_OK),
             StatusCode.INTERNAL,
             "one response message, got 2",
@@ -341,7 +341,7 @@ def test_a_response_that_arrived_while_the_process_was_busy_counts(monkeypatch: 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"hello")
         writer.write(BEGIN + frames.frame(1, 4, 1, RESPONSE_HEAD))
-        writer.write(frames.frame(0, 0, 1, framed(b"answer")) + frames.frame(1, 5, 1, TRAILERS_OK))
+        writer.write(frames.frame(0, 0, 1, frame_message(b"answer")) + frames.frame(1, 5, 1, TRAILERS_OK))
         until = time.monotonic() + 0.3
         while time.monotonic() < until:  # nothing else runs in this process
             pass

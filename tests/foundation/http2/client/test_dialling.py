@@ -83,7 +83,7 @@ def test_an_invalid_address_is_rejected(address: str) -> None:
 def test_the_next_address_of_a_name_is_tried_when_one_does_not_answer(
     monkeypatch: pytest.MonkeyPatch, first: str, run: Callable[[Any], Any]
 ) -> None:
-    connect = dialling._connected
+    connect = dialling._connect_socket
 
     async def resolved(host: str, port: int) -> list[tuple[int, Any]]:
         assert host == "db.example"
@@ -96,8 +96,8 @@ def test_the_next_address_of_a_name_is_tried_when_one_does_not_answer(
             raise ConnectionRefusedError(111, "")
         return await asyncio.get_running_loop().create_future()  # type: ignore[no-any-return]
 
-    monkeypatch.setattr(dialling, "_resolved", resolved)
-    monkeypatch.setattr(dialling, "_connected", connected)
+    monkeypatch.setattr(dialling, "_resolve", resolved)
+    monkeypatch.setattr(dialling, "_connect_socket", connected)
     monkeypatch.setattr(dialling, "NEXT_ADDRESS_S", 0.01)
 
     async def dial() -> bytes:
@@ -114,8 +114,8 @@ async def test_when_all_addresses_fail_the_first_error_counts(monkeypatch: pytes
     async def connected(family: int, address: Any) -> socket.socket:
         raise OSError(110 + address[1], "")
 
-    monkeypatch.setattr(dialling, "_resolved", resolved)
-    monkeypatch.setattr(dialling, "_connected", connected)
+    monkeypatch.setattr(dialling, "_resolve", resolved)
+    monkeypatch.setattr(dialling, "_connect_socket", connected)
     with pytest.raises(OSError) as raised:  # noqa: PT011
         await Dialer("db.example:7400")(Heard)
     assert reason_of(raised.value) == "Connection refused"

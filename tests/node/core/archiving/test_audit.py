@@ -13,7 +13,7 @@ from cluster.node.restore.catalog.catalog import Archive
 from cluster.node.restore.restore import plan_restore
 from cluster.node.restore.verify import verify
 from cluster.shard.archive.files import parse_file_name
-from cluster.shard.archive.identity import located
+from cluster.shard.archive.identity import bind_to_address
 from cluster.shard.archive.names import BASES, CODE, FILES, LOGS, PACKS, day_of
 from tests.node.core import nondeterminism
 from tests.node.core.archiving.archived_cluster import COLD, with_cold
@@ -152,7 +152,9 @@ def test_an_idle_node_audits_a_bounded_number_of_shards(monkeypatch: pytest.Monk
 
 def test_a_copy_at_another_address_is_another_archive() -> None:
     urls = ("/mnt/a", "file:///mnt/a/", "/mnt/b")
-    one, same, other = (located(bytes(16), archive_rules(NodeConfig("n1", "data", archive=url)).address) for url in urls)
+    one, same, other = (
+        bind_to_address(bytes(16), archive_rules(NodeConfig("n1", "data", archive=url)).address) for url in urls
+    )
     assert one == same != other
 
 

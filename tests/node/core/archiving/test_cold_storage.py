@@ -20,7 +20,7 @@ from cluster.node.core.retention import history as old_history
 from cluster.router.grpc.admin import to_dict
 from cluster.shard.archive.names import DAY_MS, IDENTITY, PACKS, day_of
 from cluster.shard.archive.objects import Download
-from cluster.shard.archive_progress import Marks, last_before, marked
+from cluster.shard.archive_progress import Marks, add_mark, last_before
 from cluster.shard.health import HealthEvent
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.last_rows import drop_packed
@@ -318,7 +318,7 @@ def test_a_leader_with_a_wrong_clock_names_packs_by_the_day_of_its_shard() -> No
 def test_documents_are_offloaded_after_a_base_started_with_clocks_ahead() -> None:
     marks: Marks = ()
     for index, at_ms in enumerate([0, 365 * DAY_MS, *range(DAY_MS, 9 * DAY_MS, DAY_MS)], 1):
-        marks = marked(marks, at_ms, LogIndex(index), 3 * DAY_MS)
+        marks = add_mark(marks, at_ms, LogIndex(index), 3 * DAY_MS)
     assert last_before(marks, 5 * DAY_MS) == 7
 
 

@@ -67,9 +67,9 @@ def test_no_reply_follows_the_end_of_a_watch_when_a_node_queried_earlier_is_lost
         misled.setattr(client.node.core.clients.routes, "locate", lambda shard: other.name)
         open_again(world, client, watch)
     other.paused_until_ms = world.now_ms + 1_000
-    streams.answered(client.number, other.name, ends(NotLeader("of an earlier subscription")), [], world.now_ms)
+    streams.handle_responses(client.number, other.name, ends(NotLeader("of an earlier subscription")), [], world.now_ms)
     world.run(300)
-    streams.answered(client.number, leader.name, ends(PermissionDenied("no more")), [], world.now_ms)
+    streams.handle_responses(client.number, leader.name, ends(PermissionDenied("no more")), [], world.now_ms)
     streams.node_lost(other.name, world.now_ms)
     client.node.turn()
     assert client.deltas[-1].failure is not None

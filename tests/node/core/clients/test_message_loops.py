@@ -122,7 +122,7 @@ def test_exchanges_that_clients_and_alarms_cause_are_not_reported() -> None:
 def test_a_backlog_that_clients_keep_filling_is_not_reported(discounts: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without discounts it is reported, which shows that the messages form one chain."""
     if not discounts:
-        monkeypatch.setattr(MessageChains, "_discounted", lambda chains, name, hops: hops)
+        monkeypatch.setattr(MessageChains, "_discount_hops", lambda chains, name, hops: hops)
     relays = Relays("ab")
     relays.ask(Kind.SEND, "a", "enqueue", count=1_000_000)
     while relays.runs("a") < 2 * LOOP_HOPS:

@@ -40,7 +40,7 @@ class _Cluster:
         """End the analyses that a node wants. Returns of which code."""
         wanted = self.loaders[node].take_wanted()
         for code_hash, bundle in wanted.items():
-            self.loaders[node].analysed(code_hash, bundle)
+            self.loaders[node].store_result(code_hash, bundle)
             node.core.code.on_analysed(code_hash, self.world.now_ms)
         return list(wanted)
 
@@ -156,7 +156,7 @@ def test_code_is_analysed_again_after_eviction_by_newer_code() -> None:
         with pytest.raises(CodeMissing):
             loader.load(bundle)
         assert not loader.take_wanted(), "it is being analysed"
-        loader.analysed(bundle_hash(bundle), bundle)
+        loader.store_result(bundle_hash(bundle), bundle)
         assert loader.load(bundle).code_hash == bundle_hash(bundle)
     with pytest.raises(CodeMissing):
         loader.load(bundles[0])
@@ -165,7 +165,7 @@ def test_code_is_analysed_again_after_eviction_by_newer_code() -> None:
 
 def test_rejected_code_is_not_analysed_again() -> None:
     loader = AnalysedLoader(TallyLoader())  # type: ignore[arg-type]
-    loader.analysed(bundle_hash(BUNDLE), InvalidBundle("nothing is right in it"))
+    loader.store_result(bundle_hash(BUNDLE), InvalidBundle("nothing is right in it"))
     for _ in range(2):
         with pytest.raises(InvalidBundle, match="nothing is right in it"):
             loader.load(BUNDLE)

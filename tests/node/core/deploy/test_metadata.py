@@ -60,7 +60,7 @@ def test_a_peer_reachable_in_one_direction_does_not_block_metadata_updates(conne
         node.crash()
         node.boot()
         node.core.network.on_disconnected(first.name, False, world.now_ms)
-    heard = node.core.metadata_sync.heard
+    heard = node.core.metadata_sync.note_peer_version
     late: list[tuple[NodeId, int]] = []
 
     def in_order(peer: NodeId, version: int, now_ms: float) -> None:
@@ -68,7 +68,7 @@ def test_a_peer_reachable_in_one_direction_does_not_block_metadata_updates(conne
         while peer == first.name and late:
             heard(*late.pop(), now_ms)
 
-    node.core.metadata_sync.heard = in_order  # type: ignore[method-assign, assignment]
+    node.core.metadata_sync.note_peer_version = in_order  # type: ignore[method-assign, assignment]
     world.tell_system("access", {"do": "invite", "secret": "ab" * 32, "expires_ms": world.wall_ms + 60_000})
     assert SYSTEM_SHARD not in node.core.replicas
     world.run_until(lambda: node.core.metadata.current.access.invitations, within_ms=3_000)

@@ -424,7 +424,7 @@ def test_a_node_that_gets_new_code_late_learns_again_which_peers_can_run_it() ->
     world, client = started("a")
     deploy(world, client, SECOND)
     node, late = world.nodes[world.names[0]], world.names[1]
-    node.core.code.compilations.disconnected(late)
+    node.core.code.compilations.forget_peer(late)
     for _ in range(2):
         node.core.code.compilations.on_compiled(late, CompiledItem(bundle_hash(SECOND)), world.now_ms)
     assert node.core._turn.raft_now[late] == [CompiledItem(bundle_hash(SECOND))], "once, or they would tell each other for ever"

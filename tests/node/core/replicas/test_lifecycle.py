@@ -66,7 +66,7 @@ def test_a_removed_replica_leaves_only_a_record_of_its_id() -> None:
     world.run_until(lambda: settled(world, 3))
     world.run_until(lambda: stored(world, leaving) == 0, 3_000)
     node = world.nodes[NodeId(leaving)]
-    held = node_metadata.held(node.engine, node.name, node.core.routing.map)[SHARD]
+    held = node_metadata.read_held(node.engine, node.name, node.core.routing.map)[SHARD]
     assert (held.replica, held.highest) == (0, replica)
     assert held.term >= 1
 

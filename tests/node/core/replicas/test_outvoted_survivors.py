@@ -64,7 +64,7 @@ def uninformed(monkeypatch):
     inbox = odd.core.network.inbox
     inbox.rows = {**inbox.rows, VerdictItem: inbox.rows[VerdictItem]._replace(handle=lambda *_: None)}
     claim(world.client(leader_of(world).name), 1, MARKER)
-    world.run_until(lambda: refused_heals.stored(odd.engine))
+    world.run_until(lambda: refused_heals.read_markers(odd.engine))
     assert odd.core.replica_set.divergences.reports.all() == []
     return world, odd
 
@@ -98,6 +98,6 @@ def test_a_repair_clears_the_record_of_a_rejected_heal(uninformed):
     world, odd = uninformed
     odd.crash(lose_unsynced=False)
     odd.boot()
-    assert refused_heals.stored(odd.engine)
-    world.run_until(lambda: not refused_heals.stored(odd.engine))
+    assert refused_heals.read_markers(odd.engine)
+    world.run_until(lambda: not refused_heals.read_markers(odd.engine))
     assert state(odd) == state(leader_of(world))

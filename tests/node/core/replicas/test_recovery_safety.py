@@ -44,9 +44,9 @@ def test_a_loss_that_only_the_last_survey_shows_stops_the_recovery(monkeypatch) 
 
     world, steps = without_majority(), []
     work = command(world, *LOST)
-    real_step, real_planned = work._step, work._planned
+    real_step, real_planned = work._step, work._build_plan
     monkeypatch.setattr(work, "_step", step)
-    monkeypatch.setattr(work, "_planned", newer_copy_after_recording)
+    monkeypatch.setattr(work, "_build_plan", newer_copy_after_recording)
     plan = run_command(work.plan(), world.run)
     with pytest.raises(RecoveryInterrupted) as stopped:
         run_command(work.carry_out(plan, REASON, lambda step: None), world.run)

@@ -470,7 +470,8 @@ def test_a_voter_that_has_only_the_upper_half_of_a_shard_gets_the_lower_when_its
         node.boot()
     world.mend()
     world.run_until(
-        lambda: all(node.core.clients.routes.reached(shard) for node in (late, other) for shard in (CHILD, third)), 60_000
+        lambda: all(node.core.clients.routes.reachable_leader(shard) for node in (late, other) for shard in (CHILD, third)),
+        60_000,
     )
     client = world.client(late.name)
     for key in KEYS:

@@ -124,7 +124,7 @@ def test_a_later_round_of_a_recovery_checks_what_the_agreed_plan_did_not_load(of
     damage(offloaded, PACKS)
     work = command(offloaded.world, *LOST, store=offloaded)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Recovery, "_planned", lambda work, surveys, timeline: plan_recovery(surveys, work._lost))
+        patch.setattr(Recovery, "_build_plan", lambda work, surveys, timeline: plan_recovery(surveys, work._lost))
         agreed = run_command(work.plan(), offloaded.world.run)
     with pytest.raises(RecoveryInterrupted, match="tally/a"):
         run_command(work.carry_out(agreed, "a test", lambda step: None), offloaded.world.run)

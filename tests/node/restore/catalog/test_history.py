@@ -8,7 +8,7 @@ import pytest
 
 from cluster.ids import DocumentId, NodeId
 from cluster.node.restore.catalog import history
-from cluster.node.restore.catalog.history import joined
+from cluster.node.restore.catalog.history import build_chain
 from cluster.shard.archive.history import HistoryName, encode_history, parse_history_name
 from cluster.shard.storage.history import StoredCommands
 
@@ -33,7 +33,7 @@ FIRST, OTHER, THIRD = name(1, 50), name(1, 60, node="n2"), name(60, 120)
     ids=["doubles", "overlaps", "a gap", "a gap at the end", "what the disk has", "nothing"],
 )
 def test_history_objects_chain_up_to_a_position(names: list[HistoryName], until: int, expected: list[HistoryName]) -> None:
-    assert joined(names, (1, until)) == expected
+    assert build_chain(names, (1, until)) == expected
 
 
 def test_commands_of_an_abandoned_run_are_not_served(monkeypatch: pytest.MonkeyPatch) -> None:

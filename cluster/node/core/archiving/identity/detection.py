@@ -24,7 +24,7 @@ from typing import Final
 from cluster.errors import ArchiveDamaged
 from cluster.node.core.archiving.downloads import Downloads
 from cluster.node.core.archiving.uploads import EARLIER_CLUSTER, RETRY_MS, Uploads
-from cluster.shard.archive.identity import ID_BYTES, decode_identity, encode_identity, located
+from cluster.shard.archive.identity import ID_BYTES, bind_to_address, decode_identity, encode_identity
 from cluster.shard.archive.names import IDENTITY
 from cluster.shard.archive.objects import Download, ObjectGone, Upload, check_digest
 
@@ -72,7 +72,7 @@ class ArchiveIdentity:
 
     def locate(self, stored: bytes) -> bytes:
         """Convert a stored archive id into the id by which this node knows the archive."""
-        return located(stored, self._address)
+        return bind_to_address(stored, self._address)
 
     def doubt(self, now_ms: float) -> None:
         """Read the id immediately, because a peer has reported a different one."""
@@ -113,12 +113,12 @@ class ArchiveIdentity:
 
     def _read(self, now_ms: float) -> None:
         self._reading, self.deadline_ms = True, now_ms + PATIENCE_MS
-        self._downloads.add(Download(IDENTITY, self._decode), self._answered)
+        self._downloads.add(Download(IDENTITY, self._decode), self._on_response)
 
     def _decode(self, body: bytes) -> bytes:
         return self.locate(decode_identity(self._cluster, body))
 
-    def _answered(self, found: bytes | Exception, now_ms: float) -> None:
+    def _on_response(self, found: bytes | Exception, now_ms: float) -> None:
         self._reading, self.trouble = False, ""
         if isinstance(found, Exception) and not isinstance(found, ObjectGone):
             remedy = (

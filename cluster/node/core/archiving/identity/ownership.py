@@ -92,8 +92,8 @@ class OwnershipCheck:
             self._archive, self._surveyed, self._open, self._log_ends, self._unknown = archive, False, {}, {}, {}
             today = day_of(self._context.clocks.wall_ms(now_ms))
             survey = partial(take_survey, self._context.cluster_id.hex(), today)
-            self._downloads.add(Download.query(f"{LOGS}{archive.hex()}", survey), partial(self._answered, archive))
-        self._admitted = self._surveyed and not self._uploads.ended and not self._unknown and not self._awaited()
+            self._downloads.add(Download.query(f"{LOGS}{archive.hex()}", survey), partial(self._on_survey, archive))
+        self._admitted = self._surveyed and not self._uploads.ended and not self._unknown and not self._awaited_replicas()
         return self._admitted
 
     @property
@@ -103,7 +103,7 @@ class OwnershipCheck:
         A leader that is missing a sample may merely have been deposed. Its next commit settles that, but an idle shard has
         none.
         """
-        lacks_sample = any(replica.serves for replica in self._awaited())
+        lacks_sample = any(replica.serves for replica in self._awaited_replicas())
         return OTHER_HISTORY if lacks_sample or (self._unknown and self._has_newest_map()) else ""
 
     def ends_before_log(self, replica: ShardReplica) -> bool:
@@ -119,17 +119,19 @@ class OwnershipCheck:
         elif replica.id in self._open:
             self._compare(replica, now_ms)
 
-    def _answered(self, archive: bytes, survey: Survey | Exception, now_ms: float) -> None:
+    def _on_survey(self, archive: bytes, survey: Survey | Exception, now_ms: float) -> None:
         if archive != self._archive:
             return
         if isinstance(survey, Exception):
             self._archive, self.trouble = b"", str(survey)
             self._ask_again(now_ms + RETRY_MS)
             return
+
         self._surveyed, self.trouble = True, ""
         if self._is_of_earlier_cluster(survey):
             self._uploads.end(EARLIER_CLUSTER)
             return
+
         self._keep_unknown(survey.days)
         self._newest = survey.ends
         for sample in survey.samples:
@@ -166,7 +168,7 @@ class OwnershipCheck:
         same = {node: known[node] == directory for node, directory in survey.directories.items() if node in known}
         return bool(survey.writers) and not all(same.values()) and not any(map(same.get, survey.writers))
 
-    def _awaited(self) -> list[ShardReplica]:
+    def _awaited_replicas(self) -> list[ShardReplica]:
         """Return the replicas with unconfirmed samples, except those that may never receive the entries."""
         replicas = filter(None, map(self._context.replicas.get, self._open))
         return [replica for replica in replicas if replica.serves or (replica.is_member and replica.health.may_lead)]
@@ -176,7 +178,7 @@ class OwnershipCheck:
         samples = self._open[replica.id] = [each for each in self._open[replica.id] if self._is_open(replica, each)]
         if not samples:
             del self._open[replica.id], self._log_ends[replica.id]
-            if not self._admitted and not self._awaited():
+            if not self._admitted and not self._awaited_replicas():
                 self._ask_again(now_ms)
         # A replica that was not awaited was elected after the survey, so it has every entry that was committed before.
         elif (self._admitted and replica.serves) or any(self._contradicts(replica, each) for each in samples):
