@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import cluster
+from cluster.documents import edition_rules
 from cluster.documents.deploy.bundle import FORMAT, from_source
 from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.editions import format_named
@@ -174,7 +175,8 @@ def test_no_later_edition_reaches_unpinned_code(code, monkeypatch):
 
 def test_no_further_rule_depends_on_the_format_of_a_bundle():
     """A rule that compares the format with 6 or more reaches unpinned code. A new one has to read `Bundle.semantics`."""
-    comparison = re.compile(r"(?:\bformat|format_of\(\w+\)) *(?:(?:<|>=) *(?:[6-9]|\d\d)|(?:<=|>) *(?:[5-9]|\d\d))")
+    comparison = re.compile(r"(?:\bformat|format_of\(\w+\)) *[<>]=? *([A-Z_0-9]+)")
     sources = Path(cluster.__file__).parent.rglob("*.py")
-    found = [(path.name, each) for path in sources for each in comparison.findall(path.read_text())]
-    assert found == [("bundle.py", "format >= 6")], "`gates_asks` is part of what format 6 has fixed for unpinned code"
+    found = [(path.name, rule) for path in sources for rule in comparison.findall(path.read_text())]
+    found = [(file, rule) for file, rule in found if getattr(edition_rules, rule, 0) >= 6]
+    assert found == [("bundle.py", "ASK_GATING")], "`gates_asks` is part of what format 6 has fixed for unpinned code"
