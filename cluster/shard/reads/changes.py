@@ -220,7 +220,7 @@ class PublicFeed(Feed):
         if new is NO_ENTRY or self._value_of(new):
             self._removed.pop(old.key, None)
         elif self._was_published(old):
-            self._removed.setdefault(new.key, new.position)
+            self._removed[new.key] = new.position  # a deployment may have published it again since an earlier removal
         elif first_change <= self.known_from:
             self._unknown = max(self._unknown, min(new.position, self.known_from))
         elif old.position <= self.known_from:

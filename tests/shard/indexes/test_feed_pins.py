@@ -4,9 +4,10 @@ import json
 
 import pytest
 
+from cluster.errors import HistoryTrimmed
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.reads import changes
-from cluster.shard.reads.changes import Cursor, Feed
+from cluster.shard.reads.changes import Cursor, Feed, PublicFeed
 from tests.seeds import chance
 from tests.shard.indexes.stored import StoredIndex, declare
 
@@ -38,3 +39,19 @@ def test_a_consumer_receives_every_change_and_repeats_only_without_a_pin(pins_ma
         assert page.more or not undelivered
         cursor = page.cursor
     assert bool(repeats) == (pins_max < len(KEYS))
+
+
+def test_forgetting_the_second_removal_of_a_document_rejects_the_cursors_before_it(monkeypatch):
+    monkeypatch.setattr(changes, "REMEMBERED_MAX", 1)
+    shard = StoredIndex(declare("size: int", "sizes = measure.index('size')"))
+    feed = PublicFeed("Market", shard.aggregate, 0)
+    for key, value in ("a", {"size": 1}), ("b", {"size": 1}), ("a", None):
+        feed.note(*shard.put(key, value), shard.position)
+
+    shard.put("a", {"size": 2})  # a deployment can publish a document without a call of `note`
+    cursor = feed.read(shard.store, Cursor(), shard.position, HASH_SPACE, 0).cursor
+    for key in "a", "b":
+        feed.note(*shard.put(key, None), shard.position)
+
+    with pytest.raises(HistoryTrimmed):
+        feed.check(cursor, 0)
