@@ -2,7 +2,7 @@
 
 A node compiles new code as soon as it learns of the deployment, and notifies its peers. If a leader missed that notification or
 has restarted since, it asks when it needs to know. A node that starts also compiles the code of its indexed spaces, because a
-first query would otherwise wait for the gateway's compilation and then for each leader's. No other messages are sent.
+first query would otherwise wait for the gateway's compilation and then for each leader's.
 
 In a large cluster, a node notifies and asks only its neighbors: the peers with which it shares a Raft group.
 
@@ -25,6 +25,7 @@ _NEVER = float("inf")
 ASK_AGAIN_MS = 1_000.0
 """The retry interval for peers that have not confirmed a compilation."""
 PRECOMPILED_MAX = 16
+"""The number of indexed spaces whose code a starting node compiles. The others compile on their first use."""
 
 
 class CompilationExchange:
