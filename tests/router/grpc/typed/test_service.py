@@ -38,6 +38,9 @@ class Node:
         self.current, self.served_codes = SimpleNamespace(spaces=[self]), [b"first"]
         self.misses, self.granted, self.parents = 0, [], {}
 
+    def find_space(self, name):
+        return self if name == self.name else None
+
     def space(self, name):
         return self
 
