@@ -37,7 +37,7 @@ from tests.editors.notes_page import (
 )
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 
-pytestmark = [pytest.mark.slow, needs_node, pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")]
+pytestmark = [pytest.mark.extended, needs_node, pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")]
 
 
 @pytest.fixture(scope="module")
@@ -200,7 +200,6 @@ async def until_copies(tab: Tab, count: int) -> None:
     await tab.run(f"(async () => {{ while ((await {COPIES}).length !== {count}); }})()")
 
 
-@pytest.mark.extended
 async def test_offline_edits_outlive_their_tab_but_not_the_users_access(
     project: Path, local: LocalCluster, url: str, tmp_path: Path
 ) -> None:
@@ -251,7 +250,6 @@ def dev_url(project: Path) -> Iterator[str]:
         yield url
 
 
-@pytest.mark.extended
 async def test_a_reader_follows_a_note_and_the_stand_in_during_development(dev_url: str, tmp_path: Path) -> None:
     async with browsing(dev_url, tmp_path / "ann", ready="true") as ann:
         await new_note(ann, "<p>Bring tea</p>")

@@ -154,12 +154,14 @@ def test_fastapi_acts_for_the_logged_in_user(shop: Path, client: Client) -> None
         assert said(client, "lobby")[-1] == ("17@acme", "from the page")
 
 
+@pytest.mark.extended
 def test_django_opens_a_client_in_each_forked_worker(shop: Path, client: Client) -> None:
     shutil.copy(Path(__file__).with_name("django_workers.py"), shop)
     assert finished(shop, "django_workers.py").splitlines() == ["ann is here", "ben is here"]
     assert said(client, "lobby")[-2:] == [("17@acme", "ann is here"), ("18@acme", "ben is here")]
 
 
+@pytest.mark.extended
 def test_a_task_that_is_tried_again_sends_its_message_once(shop: Path, client: Client) -> None:
     client.acting_as("17@acme").create("chat", "winners", {"title": "Winners"})
     task = "import os, tasks; tasks.congratulate({!r}, 17, 'winners'); os._exit(0)"  # the queue does not hear that it is done
@@ -183,6 +185,7 @@ for ask in tasks.moot().acting_as("bot@acme").asks("assistant"):
     assert [(turn["who"], turn["text"]) for turn in turns] == [("17@acme", "hello"), ("bot@acme", "You said: hello")]
 
 
+@pytest.mark.extended
 def test_an_import_can_be_repeated(shop: Path, client: Client) -> None:
     with open(shop / "all.csv", "w", newline="") as file:
         csv.writer(file).writerows([("sku", "name"), *((sku, f"thing {sku}") for sku in range(52_500))])
@@ -195,6 +198,7 @@ def test_an_import_can_be_repeated(shop: Path, client: Client) -> None:
     assert len(parts) == 53
 
 
+@pytest.mark.extended
 def test_tests_share_a_cluster_and_a_client(tmp_path: Path) -> None:
     """In one event loop for the session; and as the page says, in one for each module."""
     fixtures, test = recipe("conftest.py"), recipe("test_rooms.py")

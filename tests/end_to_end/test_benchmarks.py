@@ -34,6 +34,7 @@ def nodes_below(folder: Path) -> list[psutil.Process]:
     return [each for each in psutil.process_iter(["cwd"]) if Path(each.info["cwd"] or "/").is_relative_to(folder)]
 
 
+@pytest.mark.extended
 def test_the_demo_kills_leaders_and_all_nodes_and_loses_nothing(tmp_path: Path, run: Run) -> None:
     shown = run("demo", "--messages", "150", "--seed", "4")
     assert shown.code == Exit.DONE, shown.out
@@ -97,6 +98,7 @@ def test_send_measures_the_cpu_of_every_process_in_an_insecure_and_a_secure_clus
     assert nodes_below(tmp_path) == []
 
 
+@pytest.mark.extended
 def test_recover_restores_all_messages_by_replay(run: Run) -> None:
     shown = run("bench", "recover", "--messages", "500", "--single-messages", "50")
     assert shown.code == Exit.DONE, shown.err
@@ -119,6 +121,7 @@ def test_failover_measures_how_long_no_write_is_acknowledged_and_that_none_is_lo
     assert nodes_below(tmp_path) == []
 
 
+@pytest.mark.extended
 def test_gossip_measures_how_soon_the_others_declare_a_killed_node_dead(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "gossip", "--rounds", "1", "--seed", "1")
     assert shown.code == Exit.DONE, shown.err
@@ -128,6 +131,7 @@ def test_gossip_measures_how_soon_the_others_declare_a_killed_node_dead(tmp_path
     assert run("bench", "gossip", "--against", "etcd").code == Exit.USAGE
 
 
+@pytest.mark.extended
 def test_a_tally_has_exactly_what_clients_have_added_although_their_gateway_was_killed(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "tally", "--rate", "5000", "--clients", "3", "--seconds", "2", "--kill-gateway")
     assert shown.code == Exit.DONE, shown.err
@@ -230,6 +234,7 @@ def test_invalid_levels_are_refused(levels: str, tmp_path: Path) -> None:
     assert called("bench", "send", "--levels", levels, cwd=tmp_path).code == Exit.USAGE
 
 
+@pytest.mark.extended
 def test_links_propagate_a_change_through_a_chain_and_a_cycle_settles(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "links", "--chain", "3", "--seconds", "0.2")
     assert shown.code == Exit.DONE, shown.err
@@ -254,6 +259,7 @@ def test_typed_calls_are_compared_with_generic_ones(tmp_path: Path, run: Run) ->
     assert nodes_below(tmp_path) == []
 
 
+@pytest.mark.extended
 def test_three_services_are_measured_together_apart_and_without_moot(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "services", "--levels", "2", "--seconds", "0.2", "--repeat", "1")
     assert shown.code == Exit.DONE, shown.err

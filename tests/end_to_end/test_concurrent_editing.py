@@ -46,6 +46,7 @@ class Silent:
         assert unavailable_ms > 0
 
 
+@pytest.mark.extended
 async def test_two_clients_and_all_nodes_end_with_the_same_text_although_the_leader_is_killed(
     folder: Path, tmp_path: Path
 ) -> None:

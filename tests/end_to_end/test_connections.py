@@ -31,6 +31,7 @@ def connection_of(watch: Watch, who: str) -> str:
     return str(connection)
 
 
+@pytest.mark.extended
 async def test_each_connection_is_reported_once_although_the_leader_is_killed(live: LiveCluster) -> None:
     await live.deploy("lobby", example("lobby"))
     async with live.client(principal="host@acme", settings=PATIENT) as host:

@@ -25,6 +25,7 @@ async def test_no_acknowledged_write_is_lost_duplicated_or_reordered(story: Memb
     print(f"\n  {story.value}: no write for {found.pause_ms:.0f} ms at worst, some in {found.share:.1%} of 100 ms")
 
 
+@pytest.mark.extended
 async def test_every_viewer_of_a_crowd_is_shown_the_last_message(live: LiveCluster) -> None:
     """The load of `--minutes`, which uses the same cluster for an hour."""
     await live.deploy(SPACE, TALLY)

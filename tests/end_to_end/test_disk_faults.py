@@ -19,6 +19,7 @@ from cluster.tools.local.launcher import Launcher
 from cluster.tools.local.local_cluster import LocalNode
 from tests.end_to_end.clusters import kept_running
 from tests.preloading import preload_library
+from tests.seeds import extended
 
 PATIENT = Settings(operation_timeout_ms=60_000)
 SHARDS = 2
@@ -149,7 +150,7 @@ async def test_no_node_loses_its_store_in_a_power_cut_of_all_nodes(live: LiveClu
     assert not [node for node in live.nodes if (live.local.data_path(node) / "store.damaged").exists()]
 
 
-@pytest.mark.parametrize(("damage", "place"), [(flip_a_bit, 0), (cut_the_end, 1)])
+@pytest.mark.parametrize(("damage", "place"), [(flip_a_bit, 0), extended((cut_the_end, 1))])
 async def test_a_node_with_a_damaged_store_gets_new_replicas(
     live: LiveCluster, damage: Callable[[LiveCluster, LocalNode], None], place: int
 ) -> None:

@@ -86,6 +86,7 @@ async def test_documents_that_diverge_on_one_node_are_reported_and_repaired(fold
         assert MARKER not in logs, "logs do not contain values"
 
 
+@pytest.mark.extended
 async def test_a_document_without_a_majority_state_is_frozen_until_an_operator_chooses_a_replica(folder: Path) -> None:
     """The three replicas have three states. All continue with that of the chosen replica, and viewers get a new full view."""
     async with LiveCluster(folder, shards=1, settings={"divergence_hook": f"n2,n3:{MARKER}"}) as live:

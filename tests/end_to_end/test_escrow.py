@@ -25,6 +25,7 @@ PURSES = [f"escrow-{number}" for number in range(6)]
 
 
 @pytest.mark.timeout(600 + TRANSFERS)
+@pytest.mark.extended
 async def test_no_coin_is_lost_or_made_while_leaders_are_killed(live: LiveCluster) -> None:
     await live.deploy("purse", Path(chaos.documents.purse.__file__))
     async with live.client(settings=PATIENT) as client:

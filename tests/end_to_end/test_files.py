@@ -55,6 +55,7 @@ def part_of(node: LocalNode, hash: str, extent: str = "") -> tuple[int, bytes, s
     return answer_to(asked)
 
 
+@pytest.mark.extended
 async def test_files_are_uploaded_while_nodes_are_killed_and_every_node_shows_them(live: LiveCluster, tmp_path: Path) -> None:
     await live.deploy("album", example("album"))
     photo, film = content("photo", 5 * MIB), content("film", 20 * MIB)

@@ -95,6 +95,7 @@ async def restart(live: LiveCluster, nodes: list[LocalNode]) -> None:
         await until_ready(node)
 
 
+@pytest.mark.extended
 async def test_a_rolling_restart_fails_no_request(folder: Path, tmp_path: Path) -> None:
     live, ports = LiveCluster(folder, secure=True), [free_port(), free_port()]
     live.local.scale_routers(2)

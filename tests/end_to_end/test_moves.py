@@ -179,6 +179,7 @@ async def test_a_voter_is_replaced_under_load_and_its_data_is_erased(live: LiveC
     assert [command["kind"] for command in shown.json["commands"]][:1] == ["create"], shown.out
 
 
+@pytest.mark.extended
 async def test_the_leaders_replica_moves_and_leadership_is_transferred_under_load(live: LiveCluster) -> None:
     written = await documents(live, "leader")
     async with Load(live, written, clients=2) as load:
@@ -197,6 +198,7 @@ async def test_the_leaders_replica_moves_and_leadership_is_transferred_under_loa
         await check_moved(live, load, written, leaving, joining)
 
 
+@pytest.mark.extended
 async def test_a_move_continues_when_the_leader_dies_before_the_learner_has_a_vote(live: LiveCluster) -> None:
     written = await documents(live, "learner")
     async with Load(live, written, clients=2) as load:
@@ -224,6 +226,7 @@ async def test_a_move_continues_when_the_leader_dies_before_the_learner_has_a_vo
         await check_moved(live, load, written, leaving, joining)
 
 
+@pytest.mark.extended
 async def test_a_move_continues_when_the_leader_dies_inside_the_joint_configuration(live: LiveCluster) -> None:
     """Only the new voter gets the joint configuration. The old followers are paused, so it is not committed before the
     leader dies.
@@ -281,6 +284,7 @@ async def _learns(live: LiveCluster, leader: LocalNode, leaving: LocalNode, join
     return bool(answer.committed and learner.match_index > 0 and learner.lag_entries < 100)
 
 
+@pytest.mark.extended
 async def test_the_replica_of_a_dead_leader_moves_and_is_erased_after_a_restart(live: LiveCluster) -> None:
     written = await documents(live, "dead")
     async with Load(live, written, clients=2) as load:

@@ -33,6 +33,7 @@ window.WebSocket = class {
 SHOWN = "[notes.view?.said, client.outbox.map(({ parameters }) => parameters.text)]"
 
 
+@pytest.mark.extended
 async def test_a_page_opens_without_a_network_and_each_message_runs_once(folder: Path, tmp_path: Path) -> None:
     """One has run before its answer was lost. The node that the page came from is not back when the others are."""
     async with LiveCluster(folder, shards=1) as live:

@@ -35,6 +35,7 @@ async def settled(live: LiveCluster) -> bool:
     return answer is not None and answer.settled
 
 
+@pytest.mark.extended
 async def test_replicas_of_a_dead_node_are_rebuilt_while_clients_write(tmp_path: Path) -> None:
     """`tests/node/core/placement` checks, in simulated time, that the rebuild does not start early."""
     async with LiveCluster(tmp_path / "cluster", 5, shards=4, settings=SETTINGS) as live:

@@ -12,6 +12,7 @@ from chaos.live.routers import kill_routers
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.extended
 async def test_routers_are_replaced_and_attach_to_members_that_join_or_restart(folder: Path) -> None:
     async with LiveCluster(folder, secure=True) as live:
         report = await kill_routers(live, 2)

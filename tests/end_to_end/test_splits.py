@@ -6,6 +6,8 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import LiveCluster, until
 from cluster.errors import ClusterError
@@ -68,6 +70,7 @@ async def test_an_operator_splits_a_shard_while_clients_write_and_its_leader_is_
         assert [begin for begin, _ in ends] == [0, *(end for _, end in ends[:-1])], "every hash has one owner"
 
 
+@pytest.mark.extended
 async def test_a_large_shard_is_split_and_balanced_automatically(tmp_path: Path) -> None:
     settings: dict[str, str | int] = {"placement_split_documents": 100, "placement_balance_after_ms": 2_000}
     async with LiveCluster(tmp_path / "cluster", 4, shards=1, settings=settings) as live:

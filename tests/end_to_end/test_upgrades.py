@@ -10,6 +10,8 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import LiveCluster, until
 from cluster.documents.deploy.bundle import code_hash, from_path
@@ -67,6 +69,7 @@ async def upgrade_fails(live: LiveCluster, key: str) -> None:
         await until(probe, f"{key} is tried with the newest deployment")
 
 
+@pytest.mark.extended
 def test_documents_are_upgraded_while_clients_write_and_the_leader_is_killed(folder: Path) -> None:
     async def scenario() -> None:
         live = LiveCluster(folder, shards=1)

@@ -69,6 +69,7 @@ def working(live: LiveCluster, shop: Path, *options: str) -> Iterator[subprocess
         process.communicate()
 
 
+@pytest.mark.extended
 async def test_workers_answer_while_the_leader_is_killed_and_finish_started_work(live: LiveCluster, tmp_path: Path) -> None:
     shop = project(tmp_path)
     await live.deploy("shop", shop)

@@ -68,6 +68,7 @@ async def test_a_node_client_does_everything_that_the_proto_files_promise() -> N
 
 
 @pytest.mark.usefixtures("installed")
+@pytest.mark.extended
 async def test_a_node_client_does_the_same_at_every_node_of_a_real_cluster(tmp_path: Path) -> None:
     """Leaders are elsewhere for most of it: each gateway forwards, and nobody can tell."""
     steady = {"placement": "off", "election_timeout_ms": 6_000}  # this client repeats nothing when a leader changes

@@ -25,8 +25,12 @@ from tests.manual import stages
 from tests.manual.pages import PAGES, ROOT, Typed, commands, files
 from tests.manual.reader import Reader
 from tests.manual.stages import entry
+from tests.seeds import extended
 
 TYPED = {page: found for page in PAGES if (found := list(commands(page)))}
+COSTLY_PAGES = ("deploy/README.md", "docs/rollback.md", "docs/authoring/dev.md", "docs/authoring/wasm.md")
+"""The pages whose commands run only in the extended tier."""
+TIERED_PAGES = [extended(page) if str(page.relative_to(ROOT)) in COSTLY_PAGES else page for page in TYPED]
 LOOK_AGAIN_S = 30
 
 
@@ -81,7 +85,7 @@ def reader(clusters: Clusters, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         following.end()
 
 
-@pytest.mark.parametrize("page", TYPED, ids=lambda page: str(page.relative_to(ROOT)))
+@pytest.mark.parametrize("page", TIERED_PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_commands_run_as_printed(page: Path, clusters: Clusters, reader: Reader) -> None:
     for name, text in files(page).items():
         (reader.folder / name).parent.mkdir(parents=True, exist_ok=True)
@@ -102,6 +106,7 @@ def test_commands_about_busy_nodes_run_as_printed(clusters: Clusters, reader: Re
         own.kill_all()
 
 
+@pytest.mark.extended
 def test_commands_that_take_nodes_away_run_as_printed(clusters: Clusters, reader: Reader) -> None:
     """They are the last ones, because their cluster is of no use for other pages."""
     check([typed for found in TYPED.values() for typed in found if entry(stages.LAST, typed)], clusters, reader)

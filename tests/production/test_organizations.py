@@ -104,6 +104,7 @@ async def attempt(tab: Tab, script: str) -> str:
     return await tab.run(f"(async () => {{ {script} }})().then(() => 'done', (error) => error.reason ?? String(error))")
 
 
+@pytest.mark.extended
 async def test_an_invited_user_joins_searches_and_leads_until_her_token_expires(desk: Desk, tmp_path: Path) -> None:
     sample = block(ORGANIZATIONS, "org.identify()")
     join = f"{' '.join(sample)} Object.assign(window, {{ org, found }}); found.subscribe(() => {{}});"

@@ -16,10 +16,10 @@ from tests.cli.terminal import until
 from tests.documents.typescript.project import needs_node
 from tests.manual.pages import ROOT, blocks
 from tests.prerequisites import skip_outside_ci
-from tests.smoke.shell import DEFAULT_ADDRESS, TEST_TIMEOUT_S, TIMEOUT_S, CloneShell, Shell
+from tests.smoke.shell import DEFAULT_ADDRESS, TEST_TIMEOUT_S, TIMEOUT_S, Shell
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(TEST_TIMEOUT_S), needs_node]
+pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(TEST_TIMEOUT_S), needs_node]
 
 PAGE = ROOT / "docs" / "quickstart.md"
 INSTALL, CREATE, RUN, DEPLOY, SEND, WHERE, KILL, RESTART, CLEAN_UP = (
@@ -76,17 +76,6 @@ def kill_and_write(shell: Shell, node: str) -> None:
     assert json.loads(printed[printed.index("{") :]) == {"notes": ["tea", "milk"]}
 
 
-def test_the_deployed_list_survives_its_leader(tmp_path: Path) -> None:
-    """The steps that fit into CI. The next test adds the installation, the development server and a browser."""
-    with closing(CloneShell(tmp_path, **NPM)) as shell:
-        shell.paste(f". .venv/bin/activate\n{CREATE}")
-        assert CLASS in (shell.directory / "shopping/__init__.py").read_text()
-        shell.reserve_ports(".moot")
-        shell.paste(DEPLOY + SEND)
-        kill_and_write(shell, leader(shell))
-
-
-@pytest.mark.extended
 async def test_every_step_works_from_a_wheel_outside_the_checkout(shell: Shell, tmp_path: Path) -> None:
     checkout = shell.directory / "moot"
     checkout.symlink_to(ROOT)
@@ -95,6 +84,7 @@ async def test_every_step_works_from_a_wheel_outside_the_checkout(shell: Shell, 
     assert shell.paste("python -c 'import moot; print(moot.__file__)'").startswith(str(shell.directory / ".venv"))
 
     shell.paste(CREATE)
+    assert CLASS in (shell.directory / "shopping/__init__.py").read_text()
     async with browsing("about:blank", tmp_path, ready="true") as tab:
         with shell.following(RUN) as output:
             until(output.read_text, lambda text: re.search(r"Local: .*\n", text), TIMEOUT_S)

@@ -16,6 +16,7 @@ from cluster.shard.storage.bundles import HASH_BYTES, BundleStore, note_named
 from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.rocks import RocksEngine
+from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, releases_of
 from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release, peer_releases
@@ -25,7 +26,7 @@ pytestmark = pytest.mark.slow
 SHARD = ShardId(1)
 
 
-@pytest.mark.parametrize("release", peer_releases(), indirect=True, ids=lambda release: release.version)
+@pytest.mark.parametrize("release", share(peer_releases()[::-1], 1), indirect=True, ids=lambda release: release.version)
 async def test_an_earlier_release_opens_a_store_with_named_code_and_truncated_histories(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -16,6 +16,7 @@ from tests.upgrade.release import ROOT, TOOLS, Release, files, packed, released,
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.parametrize("release", share(packed()[::-1], 1), indirect=True, ids=lambda release: release.version)
 def test_a_packed_release_is_its_commit(release: Release) -> None:
     try:
         original = released(release.commit)

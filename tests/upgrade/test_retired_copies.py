@@ -58,6 +58,7 @@ async def test_a_node_is_decommissioned_once_witnesses_of_both_releases_cover_it
 
 
 @pytest.mark.parametrize("release", [each for each in packed() if each.version == "0.4.0"], indirect=True, ids=["0.4.0"])
+@pytest.mark.extended
 async def test_a_reserve_of_the_release_is_a_retired_copy_that_can_be_kept_and_given_up(live, code):
     n1, n2, n3, n4 = live.nodes
     await live.stop(n1)

@@ -136,7 +136,7 @@ async def test_users_have_a_stream_each_if_a_proxy_leads_them_to_an_older_gatewa
         assert streams(cluster.running[0]) == (101, 0)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_gateway_that_dies_under_500_users_costs_no_message() -> None:
     async with gateways(2) as cluster, Relay(cluster.addresses[0]) as relay:
         addresses = (relay.address, cluster.addresses[1])

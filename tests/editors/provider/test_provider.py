@@ -18,6 +18,7 @@ from tests.documents.typescript.project import needs_node
 from tests.end_to_end.clusters import kept_running, run_moot
 from tests.foreign import packages
 from tests.project.code_blocks import ROOT, blocks
+from tests.seeds import extended
 from tests.tools.devserver.browser import CHROMIUM, browsing
 from tests.yjs.base_scenarios import LONG_SCENARIO, SCENARIOS, check
 
@@ -74,7 +75,7 @@ def test_the_typescript_base(typescript_note, scenario):
     check(typescript_note, scenario)
 
 
-@pytest.mark.parametrize("space", ["python", "typescript"])
+@pytest.mark.parametrize("space", ["python", extended("typescript")])
 def test_the_provider(project, cluster, space):
     node = cluster.nodes[0]
     moot = [sys.executable, "-m", "moot", "--address", node.address]

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.cli.output import failure_of
 from tests.node.membership.founding import comes
-from tests.node.membership.starts import ORIGINS, Machines, generate_plan
+from tests.node.membership.starts import ORIGINS, SECURITIES, Machines, generate_plan
 from tests.seeds import share
 
 pytestmark = pytest.mark.slow
@@ -20,7 +20,7 @@ async def assert_one_cluster(machines, plan):
     assert not machines.find_splits(), f"two clusters serve after {plan}"
 
 
-@pytest.mark.parametrize("seed", share(range(120), 7))
+@pytest.mark.parametrize("seed", share(range(120), len(SECURITIES)))
 async def test_nodes_never_go_on_serving_as_two_clusters(tmp_path, seed):
     plan = generate_plan(seed)
     async with Machines(tmp_path, plan.security) as machines:

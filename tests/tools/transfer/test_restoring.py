@@ -283,7 +283,8 @@ async def wiped_book(folder, **settings):
 
 
 @pytest.mark.parametrize("is_archived", [True, False])
-async def test_a_dropped_file_comes_from_the_archive_or_the_dry_run_fails(tmp_path, is_archived):
+async def test_a_dropped_file_comes_from_the_archive_or_the_dry_run_fails(tmp_path, monkeypatch, is_archived):
+    monkeypatch.setattr("cluster.node.core.files.fetcher.PAUSE_MS", 500.0)
     archive, hash = tmp_path / "archive", sha256(FILM).hexdigest()
     archive.mkdir()
     async with wiped_book(tmp_path, archive=str(archive)) as (node, client, snapshot):

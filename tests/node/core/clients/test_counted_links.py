@@ -11,7 +11,7 @@ from cluster.shard.model.link_freshness import GRACE_MS
 from tests.node.core.archiving.archived_cluster import COLD
 from tests.node.core.archiving.store import SMALL, Store
 from tests.node.core.clients.office import AL, DI, SOURCE, SPACE, Office
-from tests.seeds import first_seed
+from tests.seeds import first_seed, share
 
 pytestmark = pytest.mark.slow
 
@@ -108,7 +108,7 @@ def test_a_query_leaves_unchanged_documents_in_the_archive(monkeypatch):
     assert b'"agents":1' in office.client.reply_to(number).payload
 
 
-@pytest.mark.parametrize("seed", range(first_seed(), first_seed() + 2))
+@pytest.mark.parametrize("seed", share(range(first_seed(), first_seed() + 2), 1))
 def test_no_query_counts_an_agent_long_after_the_dismissal(seed):
     office, draw, asked = Tickets(seed=seed, **APART), random.Random(seed), {}
     world, client = office.world, office.world.client("n3")

@@ -10,7 +10,7 @@ from cluster.errors import PermissionDenied
 from cluster.foundation.session.operations import Kind
 from cluster.shard.model.link_freshness import GRACE_MS, LinkFreshness
 from tests.node.core.clients.office import AL, CHECKING_HANDLER, DI, SOURCE, SPACE, Office
-from tests.seeds import first_seed
+from tests.seeds import first_seed, share
 
 pytestmark = pytest.mark.slow
 
@@ -92,7 +92,7 @@ def run(seed: int, source: str = SOURCE) -> Turnover:
     return turnover
 
 
-@pytest.mark.parametrize("offset", range(3))
+@pytest.mark.parametrize("offset", share(range(3), 1))
 def test_a_dismissed_agent_loses_access_in_time_and_the_ticket_recovers(offset: int) -> None:
     office = run(first_seed() + offset).office
     office.world.run(3_000)
