@@ -284,10 +284,12 @@ class Client:
             raise InvalidRequest("a blob hash must be a SHA-256 digest of 64 lowercase hexadecimal digits")
         check_space(space)
         check_key(key)
+
         place = (_asked(arguments), consistency.value, *_place(at_least))
         shown = _decode(self._check(await self._connection.submit(Intent(0, _READ, space, key, hash, *place))).payload)
         if "data" in shown:
             return Blob(base64.b64decode(shown["data"]), shown["media_type"])
+
         data = bytearray()
         while len(data) < shown["size"]:
             part = Intent(0, _READ, space, key, f"{hash}/{len(data) // BLOB_BYTES_MAX + 1}", *place)
@@ -471,6 +473,7 @@ class Client:
                 self._connection.channel()  # raises if this client is closed
                 await asyncio.sleep(FEED_PAUSE_S)
                 continue
+
             changes = _decode(page.changes)
             for place, change in enumerate(changes, 1):
                 yield FeedChange(change["document"], change["value"], page.after if place == len(changes) else after)

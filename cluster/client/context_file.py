@@ -111,6 +111,7 @@ class Context:
         except InvalidToml as error:
             values = {}  # do not chain the parser's error, which could quote a token
             place = f", and line {error.line} is not valid TOML" + (f" ({error.advice})" if error.advice else "")
+
         if "format" not in values or "addresses" not in values:
             raise ContextInvalid(
                 f"{source} is not a context{place}: `moot token create --context FILE` writes one",
@@ -127,11 +128,13 @@ class Context:
                 field="token_command",
                 source=source,
             )
+
         addresses = values["addresses"]
         if isinstance(addresses, str):
             addresses = addresses.split(",")  # as in moot.toml
         if not isinstance(addresses, list) or not all(isinstance(each, str) for each in addresses):
             raise ContextInvalid(f"{source}: addresses must be a list of strings", field="addresses", source=source)
+
         try:
             return cls(
                 tuple(address.strip() for address in addresses if address.strip()),

@@ -67,6 +67,7 @@ async def uploaded(
     except OSError:  # buffer an unseekable source, because the size is needed up front and the upload may restart
         return await uploaded(send, io.BytesIO(source.read()), media_type, on_progress)
     source.seek(start)
+
     if size <= BLOB_BYTES_MAX:
         return Blob(source.read(), media_type)
     for attempt in range(1, ATTEMPTS_MAX + 1):

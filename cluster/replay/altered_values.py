@@ -35,6 +35,7 @@ def another(value: Any, kind: StateType | None = None) -> Any:
         return None
     if isinstance(kind, OptionalType):
         kind = kind.inner
+
     if isinstance(value, dict):
         if value.keys() == FILE_MEMBERS and (data := _bytes_of(value["data"])) is not None:
             return {**value, "data": base64.b64encode(data.translate(FLIPPED)).decode("ascii")}
@@ -45,6 +46,7 @@ def another(value: Any, kind: StateType | None = None) -> Any:
         return {name: another(each, _member(kind, name)) for name, each in value.items()}
     if isinstance(value, list):
         return [another(each, item_type(kind, place)) for place, each in enumerate(value)]
+
     if isinstance(kind, EnumType | LiteralType):
         members: list[Any] = kind.json_schema({})["enum"]
         return members[(members.index(value) + 1) % len(members)]

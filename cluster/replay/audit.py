@@ -103,6 +103,7 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
     place = next((number for number, row in enumerate(exported["commands"]) if position_of(row) == changed_at), None)
     if place is None:
         raise InvalidRequest(f"{exported['document']} has no command {wanted}.{index} in this history")
+
     row = exported["commands"][place]
     if row["kind"] in BY_HAND:
         raise InvalidRequest(f"command {wanted}.{index} is an operator's repair: choose a command that a client sent")
@@ -111,6 +112,7 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
             f"command {wanted}.{index} is of kind {row['kind']} and has no client payload: choose the command in which a "
             "client sent the secret value"
         )
+
     program = Replay(exported).program(row["code_hash"])
     assert isinstance(program, DocumentProgram), "only user documents are exported"
     if row["kind"] == "answer":
@@ -123,10 +125,12 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
         canonical = program.check(row["channel"], _other_payload(row["payload"], program.channel(row["channel"]))).decode()
     if canonical == row["payload"]:
         raise InvalidRequest(f"command {wanted}.{index} has no payload values that can be changed: {row['payload']}")
+
     found = Audit(str(who), changed_at, row["payload"], canonical)
     found.repairs = repairs(exported)
     found.views = [view.name for view in program.declaration.views]
     found.views += [f"GET {route.path}" for route in program.declaration.routes.all if route.method == "GET"]
+
     changed = copy.copy(exported)
     changed["commands"] = [*exported["commands"]]
     changed["commands"][place] = row | {"payload": canonical}

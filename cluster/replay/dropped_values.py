@@ -163,6 +163,7 @@ def _inside(path: list[str], values: States, members: set[str], left_out: list[s
     wanted, left, now = values
     if same(wanted, left):
         return
+
     if isinstance(wanted, dict) and isinstance(left, dict) and isinstance(now, dict):
         for name in wanted.keys() & left.keys() & now.keys():
             below = wanted[name], left[name], now[name]

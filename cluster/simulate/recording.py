@@ -116,6 +116,7 @@ class Tap:
             operation = self._operations.get(event.id if isinstance(event, Reply) else event.watch)
             if operation is None:
                 continue
+
             through = after = Position(event.epoch, event.index)
             if isinstance(event, Delta) and not event.reset:
                 after = Position(event.from_epoch, event.from_index)

@@ -105,15 +105,18 @@ def _merged(updates: Sequence[bytes], gc: bool) -> bytes:
     pairs = {pair for outline in outlines for pair in outline.pairs}
     if any(pairs & outline.cuts for outline in outlines):
         return b""
+
     masked = [outline.converted(mask) for outline in outlines]
     doc: pycrdt.Doc[pycrdt.Text] = pycrdt.Doc(skip_gc=not gc)
     with doc.transaction():  # a single one, as in js/snapshot.js
         for update in masked:
             doc.apply_update(update)
+
     # `Doc.get_update` omits updates whose predecessors are missing, and `merge_updates` alone would keep deleted content.
     state = doc.get_state()
     merged = Outline(pycrdt.merge_updates(doc.get_update(), *(pycrdt.get_update(update, state) for update in masked)))
     pycrdt.Doc().apply_update(merged.data)  # `load` does the same, outside a child process
+
     inserted, deleted = joined(merged.inserted), joined(merged.deleted)
     is_complete = all(covers(inserted, outline.inserted) and covers(deleted, outline.deleted) for outline in outlines)
     return merged.converted(unmask) if is_complete else b""

@@ -127,6 +127,7 @@ def _add_runs(request: wire.SessionRequest, operations: list[Operation]) -> bool
         before = operation
     if len(starts) * RUN_MIN > len(operations):
         return False
+
     for start, end in pairwise((*starts, len(operations))):
         first = operations[start]
         run = request.sends.add()

@@ -90,6 +90,7 @@ async def _untrusted(address: str, credentials: Credentials, error: ssl.SSLCertV
         return _failed(
             "time", address, f"the certificate of {address} is expired or not yet valid according to the local clock"
         )
+
     if error.verify_code in _WRONG_NAME:
         host = credentials.server_name or split_address(address)[0]
         certificate = await _shake(address, host, tls_context(credentials.trust, names=False))
@@ -105,6 +106,7 @@ async def _untrusted(address: str, credentials: Credentials, error: ssl.SSLCertV
             f"the certificate of {address} is not valid for {host}{known}; use one of its names, or add this one to that "
             "node's client_names setting",
         )
+
     if credentials.ca:
         problem = (
             "was not signed by the configured CA, which may belong to another cluster or have been rotated; if the node has a "

@@ -54,6 +54,7 @@ def _nested(old: StateType, new: StateType, seen: set[tuple[int, int]]) -> Itera
     if (id(old), id(new)) in seen:
         return
     seen.add((id(old), id(new)))
+
     if isinstance(old, MembersType) and isinstance(new, MembersType):
         for name, kind in new.fields.items():
             if (source := source_of(old, new, name)) in old.fields:

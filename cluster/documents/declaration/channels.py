@@ -148,6 +148,7 @@ class Channel:
                 raise InvalidPayload(f"{self.name or 'construct'}.{name}: {error}", field=name) from None
             if why := unsafe_integer(self._safe_integers, {name: members[name]}):
                 raise InvalidArguments(f"{self.name or 'construct'}.{why}", argument=name)
+
         return canonical_json.encode(members)
 
     def without_unknown(self, payload: bytes, defaults: Defaults) -> bytes:

@@ -243,6 +243,7 @@ def read_links(
         elif kind is not None:
             found.append(Linked(name, link, f"{space}.{link.export.__name__}", kind))
             setattr(owner, name, found[-1])
+
     if len(found) > LINKS_MAX:
         refuse(cls, "link", f"there are more than {LINKS_MAX} links", "use `links` for several documents of one class")
     return tuple(found)

@@ -326,6 +326,7 @@ def _with_helpers(file: Path) -> dict[str, bytes]:
         if path in found:
             continue
         found[path] = _read(source)
+
         package = source.name == "__init__.py"
         for name in vendoring.imported(found[path], module_name(path), package=package):
             parts = name.split(".")
@@ -365,6 +366,7 @@ def _named_document(folder: Path) -> Path:
         if not (folder / BUILD / MANIFEST).is_file():
             raise InvalidBundle(f"{folder} has not been built: run moot wasm build {folder}")
         return folder / BUILD / MANIFEST
+
     file, members = read_description(folder / PYPROJECT)
     named = members.get("document")
     if named is None and (folder / MANIFEST).is_file():
@@ -378,6 +380,7 @@ def _named_document(folder: Path) -> Path:
             f"{folder} is neither a Python file nor a package with an __init__.py, and has no pyproject.toml that names one: "
             '[tool.moot] document = "FILE.py"'
         )
+
     found = folder / str(named)
     plain = isinstance(named, str) and all(part not in ("", ".", "..") for part in named.split("/"))
     place, _ = split_class(found)

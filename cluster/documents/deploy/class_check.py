@@ -76,6 +76,7 @@ def _unsuitable_refusal(modules: BundleModules, refusal: type[Refused]) -> list[
     """Find refusal fields that the constructor does not take, and parameters that cannot be sent to the caller."""
     if METER.semantics < REFUSAL_PAYLOADS:
         return []
+
     constructor = constructor_of(refusal)
     if constructor is None:
         reason, instead = (
@@ -84,6 +85,7 @@ def _unsuitable_refusal(modules: BundleModules, refusal: type[Refused]) -> list[
         )
         names = [name for name in inspect.get_annotations(refusal) if name not in vars(refusal)]
         return [Finding(*modules.place_of(refusal, name), "annotation", f"{reason} {name}", instead) for name in names]
+
     lost = [one.name for one in constructor.parameters if one.type is None and _is_authored_class(one.annotation)]
     lost += [f"**{constructor.loose}"] if constructor.loose else []
     reason, instead = f"{refusal.__name__} cannot serialize the parameter", "pass the values as named parameters"
@@ -103,6 +105,7 @@ def _unsuitable_record(modules: BundleModules, record: type[Record]) -> list[Fin
         name = str(error).partition(":")[0].rpartition(".")[2]
         reason, instead = cause_and_fix(error)
         return [Finding(*modules.place_of(record, name), "annotation", f"field {reason}", instead)]
+
     findings = []
     constructor = vars(record).get("__init__")
     if METER.semantics >= DECLARATION_CHECKS and "__dataclass_fields__" in vars(record):
@@ -112,6 +115,7 @@ def _unsuitable_record(modules: BundleModules, record: type[Record]) -> list[Fin
         reason = f"the __init__ of {record.__name__} does not call super().__init__(), which sets the fields"
         place = modules.place_of(record, "__init__")
         findings.append(Finding(*place, "construct", reason, "call it with the fields, or write a __post_init__ instead"))
+
     for name, option in options.items():
         what, place = f"{record.__name__}.{name}", modules.place_of(record, name)
         policy = option.visibility
@@ -122,6 +126,7 @@ def _unsuitable_record(modules: BundleModules, record: type[Record]) -> list[Fin
             findings.append(
                 Finding(*place, "annotation", f"{what} has an option that only document fields support", "remove it")
             )
+
     if issubclass(record, Event) and redactor_of(record_type_of(record)) is not None:
         reason = f"{record.__name__} has non-public fields, but recipients of an event receive all its fields"
         findings.append(

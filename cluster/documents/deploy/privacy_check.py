@@ -156,12 +156,14 @@ class PrivacyCheck:
         marked, base = next(((options, kind) for options, kind in own if id(options) in self._markers), (None, record))
         if marked is None or marked.visibility == "public":
             return []
+
         policy = marked.visibility
         spelling = f"visible({policy.__qualname__}, ...)" if inspect.isfunction(policy) else "private(...)"
         instead = f"write `{name}: TYPE = field.{spelling}`, or field.public(...) to show it"
         if marked is not record._declared[name][1]:
             self._report(record, name, "privacy", f"{base.__name__} hides {name}, but {record.__name__} would show it", instead)
             return [(marked.visibility, base)]
+
         is_plain = name in vars(record) and not hasattr(type(vars(record)[name]), "__get__")
         if base is not record and is_plain and self._semantics >= POLICY_RESOLUTION:
             self._report(record, name, "privacy", f"{name} has no type, so it does not change the hidden field", instead)

@@ -66,6 +66,7 @@ def vendored(named: Iterable[str], own: Mapping[str, bytes]) -> dict[str, bytes]
             available[module] = (path, content)
     if not pins:
         return {}
+
     found: dict[str, bytes] = {}
     waiting = [module_name(path) for path in own if path.endswith(".py")]
     sources = {module_name(path): (path, content) for path, content in own.items() if path.endswith(".py")} | available
@@ -81,6 +82,7 @@ def vendored(named: Iterable[str], own: Mapping[str, bytes]) -> dict[str, bytes]
                 if known in available and known not in seen:
                     seen.add(known)
                     waiting.append(known)
+
     found[PINS] = json.dumps(pins, indent=2, sort_keys=True).encode() + b"\n"
     return found
 
@@ -132,6 +134,7 @@ def imported(source: bytes, module: str, *, package: bool) -> Iterable[str]:
         tree = parsed(source)
     except (SyntaxError, ValueError):
         return  # the bundle check reports the error with its location
+
     for node in walk(tree):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)

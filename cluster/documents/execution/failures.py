@@ -48,6 +48,7 @@ def refused(program: DocumentProgram, refusal: Exception, invocation: Invocation
         ungated = trigger is not None and not trigger.gated
         if ungated or program.answers.withholds_text(invocation.channel):
             refusal = StaleEdit("", refusal.index)  # first, so that the size of the hidden text cannot affect the outcome
+
     try:
         answer = canonical_json.encode(refusal_body(refusal))
     except Exhausted as error:
@@ -58,6 +59,7 @@ def refused(program: DocumentProgram, refusal: Exception, invocation: Invocation
         return failed(program, error, invocation)
     if len(answer) > program.settings.answer_bytes_max:
         return exhausted(program, Exhausted("answer"), invocation)
+
     if trigger is None or trigger.returns_refusal:
         return Outcome(Code.REFUSED, answer)
     diagnostic = traceback_of(refusal, program.files)

@@ -36,6 +36,7 @@ def adopted(program: Program, document: DocumentId, state: bytes) -> bytes:
         raise InvalidRequest(f"invalid state: {error.message}") from None
     except (*UNDECODABLE, ValueError, TypeError, KeyError) as error:
         raise InvalidRequest(f"invalid state: {error}") from None
+
     # A message may have run before its target was exported. Messages of an earlier epoch are never delivered again.
     for message in fields.get(OUTBOX_FIELD, {}).values():
         message["epoch"] = 0

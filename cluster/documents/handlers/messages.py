@@ -113,6 +113,7 @@ def bound(name: str, parameters: Any, args: tuple[object, ...]) -> bytes:
     missing = [parameter.name for parameter in parameters[len(args) :] if parameter.required]
     if missing:
         raise TypeError(f"{name} requires the argument {missing[0]!r}")
+
     members = {}
     METER.sends = True
     try:

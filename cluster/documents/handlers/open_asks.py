@@ -112,6 +112,7 @@ class OpenAsks:
         place = self._places.get(who)
         if place is None:
             return self._last, ""
+
         first = at = bisect_right(place, after, key=_number) if after else 0
         while at < len(place) and place[at][1] not in asks:
             at += 1
@@ -121,6 +122,7 @@ class OpenAsks:
                 del place[first:at]
                 self._entries -= at - first
             return found
+
         if not first:
             del self._places[who]
             self._entries -= at

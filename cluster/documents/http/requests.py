@@ -211,6 +211,7 @@ class Request:
         kind = TYPES_BY_GUARD.get(kind, kind)
         plain = METER.semantics >= NESTED_JSON and _is_plain(kind)
         wanted = None if plain else state_type(kind, owner=Request)
+
         charge(1 + len(self.body) // 4)
         try:
             value = (
@@ -221,11 +222,13 @@ class Request:
         except (InvalidPayload, TooLarge):
             # Omit the parser's message: it may differ between Python versions, and the result must replay identically.
             raise BadRequest("the body is not JSON") from None
+
         if wanted is None:
             sent = get_origin(kind) or kind
             if sent is not Any and type(value) is not sent:
                 raise BadRequest(f"the body is no JSON {'object' if sent is dict else 'array'}")
             return value
+
         if METER.semantics >= NESTED_JSON:
             value = without_unknown(wanted, value)
         try:
@@ -359,6 +362,7 @@ def _unquoted(quoted: bytes) -> str:
             raise BadRequest("a % of the form is followed by something else than two hexadecimal digits")
         plain.append(number)
         plain += part[2:]
+
     try:
         return plain.decode("utf-8")
     except UnicodeDecodeError:

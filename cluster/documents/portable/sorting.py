@@ -29,6 +29,7 @@ def sort(items: list[Any], key: Callable[[Any], Any] | None = None, reverse: boo
     if METER.semantics < PORTABILITY:
         items.sort(key=key, reverse=reverse)
         return
+
     reverse = bool(reverse)  # Python 3.11 accepts only integers
     keys = items if key is None else [key(item) for item in items]
     if not is_totally_ordered(keys):
@@ -73,6 +74,7 @@ def _merged(left: list[int], right: list[int], keys: list[Any]) -> list[int]:
         return left + right
     if len(left) == 1 == len(right):
         return right + left
+
     merged: list[int] = []
     taken = 0
     for at, place in enumerate(right):

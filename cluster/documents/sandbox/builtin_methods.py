@@ -542,12 +542,14 @@ def sort_in_place(items: list[Any], by: Any = None, reverse: bool = False) -> No
             charge(1)
             keys.append(by(item))
         leave_call()
+
     widest, free = 0, FREE_TYPES if METER.zoned else SCALAR_TYPES
     for one in keys:
         if one.__class__ not in free:
             # The discount below assumes native comparisons, so times must make up for it.
             widest = max(widest, 1 + charge_traversal((one,), 4 * TIME_STEPS))
     charge(count * count.bit_length() // 16 * (1 + widest))
+
     if by is None:
         sort(items, None, reverse)
         return

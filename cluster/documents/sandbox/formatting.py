@@ -166,6 +166,7 @@ def format_percent(template: Any, arguments: Any) -> str:
     place = used = 0
     named = False
     syntax = _as_read(template)
+
     while (start := template.find("%", place)) >= 0:
         done.append(template[place:start])
         match = _PERCENT.match(syntax, start)
@@ -176,6 +177,7 @@ def format_percent(template: Any, arguments: Any) -> str:
         if kind == "%":
             done.append("%")
             continue
+
         if name is not None:
             named = True
             value = arguments[name]
@@ -184,6 +186,7 @@ def format_percent(template: Any, arguments: Any) -> str:
         else:
             value = values[used]
             used += 1
+
         _charge_for_width(width, precision)
         if kind in "sra":
             value, kind = format_value(value, "" if kind == "s" and METER.semantics < VALUE_FORMATTING else kind), "s"
@@ -191,6 +194,7 @@ def format_percent(template: Any, arguments: Any) -> str:
             _check_digits(value)
         piece = f"%{flags}{width}{'.' + precision if precision else ''}{kind}" % (value,)
         done.append(_charged(piece))
+
     done.append(template[place:])
     if not named and used < len(values) and not isinstance(arguments, dict):
         raise TypeError("not all arguments converted during string formatting")

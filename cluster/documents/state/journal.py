@@ -208,6 +208,7 @@ class Journal:
         """End the command and keep its writes. Its handles become invalid."""
         assert self.active, "no command is running"
         assert not self.shared, "values are settled before"
+
         log = self.log
         writes = _encode(list(map(_recorded, log))) if log else b""
         if self.unlogged:
@@ -215,11 +216,13 @@ class Journal:
                 log.insert(place, write)
         if self.trail is not None:
             self.trail.writes.extend(log)
+
         self.log = []
         self._end()
         if self.removed:
             _unlink_detached(self.removed)
             self.removed.clear()
+
         size = len(writes) + CHANGE_BYTES * len(log)
         if self.size < self.size_before:  # the writes retain the removed values
             size += self.size_before - self.size

@@ -77,6 +77,7 @@ def respelled(kind: StateType | None, value: Any) -> Any:
         return _names_by_value(kind).get(encode(respelled(None, value))) or value
     if isinstance(kind, FloatType) and isinstance(value, int) and JSON_INT_MAX < abs(value) <= sys.float_info.max:
         return float(value)
+
     if isinstance(value, dict):
         key = kind.key if isinstance(kind, DictType) else None
         members = {_key(key, name): _member(kind, name, each) for name, each in value.items()}
@@ -85,6 +86,7 @@ def respelled(kind: StateType | None, value: Any) -> Any:
         if isinstance(kind, BlobType) and members.keys() == set(UPLOAD_MEMBERS):
             return {name: members[name] for name in UPLOAD_MEMBERS}
         return members
+
     if isinstance(value, list):
         return [_inside(f"[{place}]", item_type(kind, place), each) for place, each in enumerate(value)]
     if isinstance(value, str):

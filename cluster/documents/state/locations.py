@@ -58,6 +58,7 @@ def taken(kind: StateType, value: Any, parent: Node) -> Any:
     new = kind.take(value)
     if new is None or new._moot_is_new():
         return new
+
     above: list[Node] = []
     node: Node | None = parent
     while node is not None:
@@ -130,6 +131,7 @@ def release(value: Any, parent: Node, slot: Any, journal: Journal | None) -> Non
     """Remove the location at which the caller had stored a value."""
     if not isinstance(value, Node):
         return
+
     home, before = value._parent, value._slot
     places: list[tuple[Node | None, Any]] = []
     if journal is not None and journal.shared and (others := journal.places(value)):
@@ -144,6 +146,7 @@ def release(value: Any, parent: Node, slot: Any, journal: Journal | None) -> Non
             journal.shared[id(value)].places = places[1:]  # type: ignore[assignment]  # only the first may be None
     elif home is not parent:
         return
+
     if journal is not None:
         journal.undo.append((partial(_return, value, home, before),))
         journal.removed.append(value)
@@ -265,6 +268,7 @@ def _places(node: Node, journal: Journal) -> list[tuple[Node, Any]]:
     charge(1 + len(others))
     if not others:
         return [home] if node._parent._locate(node, node._slot) is not None else []
+
     known = [home, *others]
     times = Counter(id(parent) for parent, _ in known)
     for parent, slot in known:

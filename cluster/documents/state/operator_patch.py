@@ -56,6 +56,7 @@ def check_operations(patch: object, *, puts: bool = False, most: int = OPERATION
         raise ValueError("a patch must be a list of operations")
     if len(patch) > most:
         raise ValueError(f"a patch can have at most {most} operations, got {len(patch)}")
+
     for place, operation in enumerate(patch):
         if not isinstance(operation, dict) or not isinstance(operation.get("op"), str):
             raise ValueError(f"operation {place} must be an object with `op` and `path`")
@@ -75,6 +76,7 @@ def write_scalars(root: StateRoot, patch: Patch) -> bool:
     """
     if len(patch) > OPERATIONS_MAX:
         return False
+
     fields = []
     for operation in patch:
         path = operation.get("path")
@@ -86,6 +88,7 @@ def write_scalars(root: StateRoot, patch: Patch) -> bool:
         if field is None or not field.type.leaf or field.name[0] == "-":
             return False
         fields.append(field)
+
     place = 0
     try:
         for field in fields:

@@ -219,6 +219,7 @@ class _Container(_Encoding):
                 self._runs.insert(place, run)
             if not count:
                 run.inner = _encoding_if_heavy(self._element, values[0], work)
+
         if run.inner is None:
             encoded = self._encoded(run, map(self._element.to_plain, values))
             run.parts = [encoded]
@@ -227,6 +228,7 @@ class _Container(_Encoding):
             run.parts = [encoded, *run.inner.parts(values[0])]
         else:
             return False
+
         work.left -= weight + len(encoded) // BYTES_PER_WEIGHT
         work.encoded_bytes += max(weight, len(encoded))
         return True

@@ -308,11 +308,13 @@ class TablePart:
         if not now:
             yield {"op": "remove", "path": pointer(path)}
             return
+
         left = set(now)
         kept = [name for name in before if name in left]
         if not kept or kept != now[: len(kept)]:
             yield {"op": "add", "path": pointer(path), "value": now}
             return
+
         for place in reversed([place for place, name in enumerate(before) if name not in left]):
             yield {"op": "remove", "path": pointer((*path, place))}
         for name in now[len(kept) :]:

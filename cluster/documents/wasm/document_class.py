@@ -248,6 +248,7 @@ class DocumentClasses:
             texts.append((GATE, manifest.policies.get(manifest.gate, manifest.gate), (GATE,)))
         if manifest.listing is not None:
             texts.append((LISTING, "True" if manifest.listing == anyone.__name__ else manifest.listing, (LISTING,)))
+
         for name, text, place in texts:
             with self._at(*place):
                 check_name(name)
@@ -257,6 +258,7 @@ class DocumentClasses:
                 lines[name] = line_of(place)
                 if name == GATE and asks_for_rows(conditions[name]):
                     raise ValueError("a gate applies to the whole document, so it cannot use `row`")
+
         made = policies_of(conditions, filename, lines, self._semantics)
         self._body |= {name: _DECORATORS.get(self.places[name], read.policy)(policy) for name, policy in made.items()}
         named = {name: policy for name, policy in made.items() if self.places[name] not in _DECORATORS}

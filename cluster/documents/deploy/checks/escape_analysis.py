@@ -140,6 +140,7 @@ def _made(nodes: list[ast.AST], known: BundleFacts) -> Iterator[_Part]:
         if isinstance(node, ast.Assign) and isinstance(node.value, ast.Call) and isinstance(node.targets[0], ast.Name)
         if len(node.targets) == 1 and _named(node.value.func) in known.makers
     }
+
     for node in nodes if found else ():
         blocks: list[list[ast.stmt]] = [getattr(node, name) for name in ("body", "orelse") if name in node._fields]
         for block in blocks:
@@ -247,6 +248,7 @@ class _EscapeAnalysis:
         """Whether the value at `path` cannot have been stored before this mutation."""
         if not part.begin <= _begin(node) < part.end or (path and not part.read):
             return False
+
         until: _Position | None = None
         above = self._above.get(id(node))
         while above is not None:
@@ -259,6 +261,7 @@ class _EscapeAnalysis:
                 until = _end(above)  # later lines may have run in an earlier iteration
             above = further
         assert until is not None, "every expression is inside a statement"
+
         places = [self._held.get((part.record, path[:length])) for length in range(len(path) + 1)]
         return not any(place is not None and place < until for place in places)
 

@@ -65,6 +65,7 @@ def _changed(flow: ast.AsyncFunctionDef, args: Sequence[ast.expr]) -> Iterator[s
     first = min((node.lineno for node in nodes if isinstance(node, ast.Await)), default=None)
     if first is None or any(isinstance(each, ast.Starred) for each in args):
         return
+
     rebound = {binding(node) for node in nodes if not isinstance(node, ast.arg)}
     changed: set[str] = set()
     for node in nodes:
@@ -73,6 +74,7 @@ def _changed(flow: ast.AsyncFunctionDef, args: Sequence[ast.expr]) -> Iterator[s
                 changed.add(name)
             case ast.Subscript(ast.Name(name), _, ast.Store() | ast.Del()) if node.lineno >= first:
                 changed.add(name)
+
     for parameter, argument in zip([*flow.args.posonlyargs, *flow.args.args][2:], args, strict=False):
         if isinstance(argument, ast.Name) and parameter.arg in changed - rebound:
             yield argument.id

@@ -270,6 +270,7 @@ class DocumentFlows:
             running.cancelled = False
             self._drop(running.ctx, [each for each in group.parts if isinstance(each, Wait)])
             raise Cancelled
+
         running.how, running.waits, running.results, running.below = group.how, [], {}, []
         parts = group.parts
         try:
@@ -288,6 +289,7 @@ class DocumentFlows:
             # spare the operations that another flow awaits
             self._drop(running.ctx, [id for id in ids if id not in self._waits])
             raise
+
         if len(running.results) < len(parts):
             return True
         running.value = _together(group.how, [running.results[place] for place in range(len(parts))])
@@ -302,6 +304,7 @@ class DocumentFlows:
             else:
                 running.results[place] = below.result
             return below.id
+
         if not isinstance(part, Wait):
             given = abridged(part)
             raise TypeError(f"a flow waits for ctx.ask, ctx.sleep, ctx.send, another flow, or several of them, not {given!r}")
@@ -329,6 +332,7 @@ class DocumentFlows:
         running.suspended = True
         kept = running.flow.steps[step].kept
         running.keeps = {name: variables[name] for name in kept if name in variables}
+
         try:
             data, packing = self._packed(running)
             results = {}
@@ -344,12 +348,14 @@ class DocumentFlows:
         except (TypeError, ValueError) as error:
             running.failure = error.with_traceback(author_line())  # deferred, so that the flow cannot catch it
             return
+
         charge_items(len(data) + 64)
         if len(data) > VARIABLES_BYTES_MAX:
             METER.exhaust("variables")
         flows, waits = self._flows, self._waits
         if running.id not in flows and len(flows) >= FLOWS_MAX:
             METER.exhaust("flows")
+
         since = running.ctx._moot_invocation.now_ms
         at, ids, classes = f"{running.flow.name}.{step}", tuple(running.waits), tuple(packing.classes)
         flows.put(running.id, Flow(at, running.above, running.by, since, data, classes, running.how, ids, results))
@@ -504,6 +510,7 @@ class DocumentFlows:
         """Restore a suspended flow and run its next segment."""
         ctx, results = running.ctx, flow.results
         charge_items(len(flow.variables))
+
         ended: dict[int, dict[str, Any]] = {}
         if flow.how in _ALL and (running.error is None or self._declaration.semantics >= FLOW_VARIABLES):
             ended = {place: self._restored(results[place]) for place in range(len(flow.waits)) if place in results}
@@ -511,6 +518,7 @@ class DocumentFlows:
             running.value = (flow.waits.index(cause), running.value)
         elif running.error is None and flow.how in _ALL:
             running.value = _together(flow.how, [each[""] for each in ended.values()])
+
         step = running.flow.steps[flow.at.partition(".")[2]]
         if self._declaration.semantics < FLOW_VARIABLES:
             variables = self._restored(flow.variables)
@@ -520,6 +528,7 @@ class DocumentFlows:
         if self._declaration.semantics >= FLOW_VARIABLES:  # restore only after the cancelled children returned their loans
             variables = self._shared_variables(running, flow, ended)
         running.variables = tuple([variables.get(name, UNSET) for name in step.kept])
+
         if running.cancelled:
             running.cancelled, running.error = False, Cancelled()
         if self.answers is not None and running.error is None:

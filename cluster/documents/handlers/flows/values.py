@@ -165,12 +165,14 @@ class VariableEncoder:
             return value if -(1 << 63) <= value < 1 << 64 else ["int", str(value)]
         if depth > DEPTH_MAX:
             raise ValueError(f"it is nested more than {DEPTH_MAX} levels deep")
+
         if isinstance(value, Node) and (place := self._place_of(value)) is not None:
             return [_PLACE, place]
         if isinstance(value, Gone):
             return [_PLACE, object.__getattribute__(value, "_moot_place")]
         if value is self._document:
             return ["self"]
+
         if kind is ZoneInfo:
             self.classes[NEEDED_ZONE + value.key] = None
             return ["zone", value.key]
@@ -198,6 +200,7 @@ class VariableEncoder:
             return ["frozenset", [self._of(each, depth) for each in value]]
         if kind is DefaultDict:
             raise TypeError("it is a defaultdict, which holds a function: convert it to a dict")
+
         if not issubclass(kind, _MUTABLE):
             return [_IMMUTABLE, self._author_class(value, kind), _json_of(value), *self._converted(value, depth)]
         if self._lend is None or (loan := self._lend(value)) is None:
@@ -286,6 +289,7 @@ class VariableEncoder:
             if not in_list:  # use the stored key: until a reload, the slot may be 1.00 where the key is 1.0
                 found.append(self._of(above._moot_present(node._slot) if isinstance(above, Dict) else node._slot, 0))
             node = above
+
         if node is not self._document._moot_root:
             return None
         if not in_list:

@@ -189,6 +189,7 @@ class FlowSyntax:
             reason = "the await must be the only one in this statement, and must be evaluated first"
             self._refuse(waits[-1], reason, _OWN_LINE)
             return [], value
+
         if isinstance(value, ast.NamedExpr) and value.value is waits[0]:
             label = label or value.target.id
         temporary = self._temporary("a")

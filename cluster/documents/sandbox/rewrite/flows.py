@@ -168,22 +168,26 @@ class _Flow:
         """Return the functions that replace the flow in its class."""
         if not self._is_possible():
             return []
+
         function, name = self._function, self._function.name
         owner, ctx, *given = [each.arg for each in parameters_of(function)]
         syntax = FlowSyntax(function, self._flows, self._refuse)
         documented = ast.get_docstring(function, clean=False) is not None
         syntax.rewrite(function.body[documented:])
         find_kept(syntax.body, given, self._lists, self._refuse)
+
         steps: Any = tuple([(each.number, each.name, each.lineno, each.text, each.named, each.kept) for each in syntax.steps])
         taken = arguments(owner, ctx, "@at", "@flow", *given)
         taken.defaults = [ast.Constant(None) for _ in given]
         body = _ResumeRewriter(syntax.body).block(syntax.body) or [ast.Pass()]
         machine = ast.FunctionDef(f"{name}{MACHINE}", taken, body, [call("steps", ast.Constant(steps))], None)
+
         by_name = ast.Dict([ast.Constant(each) for each in given], [load(each) for each in given])
         start = ast.Return(call("call", load(ctx), ast.Constant(name), by_name))
         public = ast.FunctionDef(name, function.args, [*function.body[:documented], start], [], function.returns)
         again = ast.Return(call("again", load("self"), load("ctx")))
         retry = ast.FunctionDef(f"{name}{AGAIN}", arguments("self", "ctx"), [again], [load("@handles")], None)
+
         found: list[ast.stmt] = [public, machine, retry, *map(_handler, syntax.sites)]
         for each in found:
             place_below(each, function.lineno, function.col_offset)

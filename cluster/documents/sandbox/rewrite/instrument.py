@@ -534,10 +534,12 @@ class _Instrumentation(ast.NodeTransformer):
             node.value = value
             node.target = self._expression(node.target)
             return node
+
         target = node.target
         if isinstance(target, ast.Name):
             now = call(f"i{guard}", load(target.id), value)
             return ast.copy_location(ast.Assign(targets=[target], value=now), node)
+
         self._temporaries += 1
         place = f"@t{self._temporaries}"
         first: list[ast.stmt] = [assign(place, self._owner(target))]
@@ -675,6 +677,7 @@ class _Instrumentation(ast.NodeTransformer):
             return self._membership(node)
         if len(node.ops) > 1 and self._in_method and any(isinstance(operator, ast.Is | ast.IsNot) for operator in node.ops):
             return self._expression(ast.copy_location(self._pairs(node), node))
+
         if len(node.ops) == 1 and isinstance(node.ops[0], ast.Is | ast.IsNot) and not any(map(_is_singleton, operands)):
             if isinstance(operands[1], ast.Constant):  # only the first operand is charged
                 operands.reverse()
@@ -682,6 +685,7 @@ class _Instrumentation(ast.NodeTransformer):
             if isinstance(node.ops[0], ast.IsNot):
                 found = ast.UnaryOp(op=ast.Not(), operand=found)
             return ast.copy_location(found, node)
+
         operands = [self._expression(item) for item in operands]
         for place, operator in enumerate(node.ops):
             left, right = operands[place], operands[place + 1]

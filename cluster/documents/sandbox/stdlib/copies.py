@@ -107,6 +107,7 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
     kind = value.__class__
     if kind in SCALAR_TYPES or isinstance(value, _SHARED) or (kind is Blob and METER.semantics >= EXTENDED_COPIES):
         return value
+
     steps_before = METER.steps_charged
     _charge_parts(len(value) if isinstance(value, _CONTAINERS) else 0)
     if isinstance(value, tuple):
@@ -120,6 +121,7 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
     if isinstance(value, Record) or (isinstance(value, OrderedSet) and METER.semantics >= EXTENDED_COPIES):
         charge(1)
         return value._clone(0)
+
     made: Any
     if isinstance(value, PlainSet):
         return value.copy()

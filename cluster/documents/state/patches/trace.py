@@ -110,6 +110,7 @@ class Trace:
                 if trace.parts[step].old is not _ABSENT:
                     trace.removed.setdefault(step, sequence)
             trace = trace.parts[place]
+
         if trace.old is not _KEPT:
             return
         if operation == SPLICE:
@@ -205,6 +206,7 @@ class Trace:
         stretches = [(is_edit, list(chain(*stretch))) for is_edit, stretch in groupby(commands, _is_edit)]
         if not edits or len(stretches) > STRETCHES_MAX:
             stretches = [(False, list(chain(*commands)))]
+
         patch: Patch = []
         for place, (is_edit, writes) in enumerate(stretches, 1):
             if is_edit:

@@ -161,6 +161,7 @@ def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
     if origin is typing.Annotated:
         note_metadata(args[1:], owner)
         return _of(args[0], owner, sent)
+
     kind = origin or resolved
     instead = _INSTEAD.get(kind) if isinstance(kind, abc.Hashable) else None
     instead = instead or _INSTEAD_OF_NAMED.get(getattr(kind, "__name__", ""))

@@ -48,12 +48,14 @@ def normalized(media_type: str) -> str:
         raise ValueError(f"a media type must have at most {SENT_CHARACTERS_MAX} characters, including its parameters")
     if not media_type.strip(WHITESPACE):  # browsers report an unknown type as empty
         return DEFAULT_MEDIA_TYPE
+
     essence, parameters = without_parameters(media_type), parameters_of(media_type)
     stored = essence.lower()
     if not essence.isascii() or not is_storable(stored):
         raise ValueError(f"expected one media type, such as image/png, of at most {MEDIA_TYPE_CHARACTERS_MAX} characters")
     if parameters is None or _CONTROL.search(media_type):
         raise ValueError("the parameters of the media type are malformed or contradict each other")
+
     for name, value in parameters.items():
         parameter = f"; {name}={value}"
         if _PARAMETER.fullmatch(parameter) and len(stored) + len(parameter) <= MEDIA_TYPE_CHARACTERS_MAX:

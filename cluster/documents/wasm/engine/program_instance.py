@@ -118,6 +118,7 @@ class ProgramInstance(Instance):
             raise Trapped(problem.decode(errors="replace"))
         self._end_answer()
         self._look()
+
         parts = []
         for start in range(0, len(self.memory), _PART):
             place = slice(start, start + _PART)
@@ -126,6 +127,7 @@ class ProgramInstance(Instance):
                 parts.append((place, now))
         if len(parts) * _PART > LEFT_BYTES_MAX:
             raise Trapped(f"it uses more than {LEFT_BYTES_MAX >> 20} MiB of memory at startup")
+
         values = (c.wasmtime_val_t * globals)()
         for value, item in zip(values, self._globals(globals), strict=True):
             global_get(self.context, addressof(item) + ITEM, addressof(value))

@@ -64,6 +64,7 @@ def reusable(module: bytes) -> bytes | None:
         return None
     if len(mutable) > GLOBALS_MAX:
         return None
+
     added = [sized(b"%b%d" % (GLOBAL.encode(), place)) + _IS_GLOBAL + written(index) for place, index in enumerate(mutable)]
     added.append(sized(MARK.encode()) + _IS_MEMORY + b"\0")
     opened = written(count + len(added)) + exports[at:] + b"".join(added)
