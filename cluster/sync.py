@@ -51,7 +51,7 @@ from cluster.client.blocking import (
     BlockingClient,
     BlockingContext,
     BlockingSteps,
-    opened,
+    open_client,
 )
 from cluster.client.client import Arguments, Payload
 from cluster.client.credentials import Token
@@ -106,7 +106,7 @@ def connect(
     opened, raises Unavailable, HandshakeFailed, ForkedProcess, or an error from the cluster, such as Unauthenticated.
     """
     return Client(
-        *opened(
+        *open_client(
             asynchronous.connect(
                 *addresses,
                 principal=principal,

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 from chaos.checkers.violation import Violation
 from cluster.chaos.declaration import Declaration
 from cluster.documents.api.document import Document
-from cluster.documents.deploy.checks.used_names import names_used, reached
+from cluster.documents.deploy.checks.used_names import names_used, reachable_names
 from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.requests import Request
@@ -50,7 +50,7 @@ def spaces_of(document: type[Document], beside: tuple[type[Document], ...]) -> d
     """
     bundle, program, _ = _compiled(document)
     names = {base.__name__ for base in program.declaration.cls.__mro__}
-    reachable = reached(names_used(tree for _, tree in program.sources), names, frozenset())
+    reachable = reachable_names(names_used(tree for _, tree in program.sources), names, frozenset())
     others = {space_of(cls): cls for cls in program.declaration.documents if cls.__name__ in reachable - names}
     others |= {space_of(cls): cls for cls in beside}
     space = space_of(document) if others else SPACE

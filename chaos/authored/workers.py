@@ -34,7 +34,7 @@ from cluster.documents.handlers.context import EPOCH
 from cluster.documents.runtime import OpenAsk
 from cluster.errors import ClusterError, InvalidPayload, TooLarge
 from cluster.ids import DocumentId, Principal
-from cluster.workers.attempts import DispatchedAsk, attempt, chosen
+from cluster.workers.attempts import DispatchedAsk, attempt, choose_function
 from cluster.workers.calls import call
 from cluster.workers.functions import Ask, Function
 from cluster.workers.in_memory import AnsweringBackend
@@ -205,7 +205,7 @@ class _WorkerProcess(AnsweringBackend):
         """Start attempt `number` at an ask, unless the ask is closed."""
         if self._workers.is_open(ask.id):
             request = decoded(ask.request)
-            if not ask.is_undo and chosen(self._functions, request) is None:
+            if not ask.is_undo and choose_function(self._functions, request) is None:
                 raise Violation(f"worker {self.principal}", f"no @worker function of the test accepts this request: {request}")
             work = self._work.setdefault(ask.id, _AskState(ask, source, self.now()))
             tried = Ask(ask.id, self._workers.document, EPOCH + timedelta(milliseconds=ask.due_ms), number)
@@ -240,7 +240,7 @@ class _WorkerProcess(AnsweringBackend):
         first answer is used, because nothing would undo its work.
         """
         self._workers.note(self.principal, "is killed before it answers, and retries")
-        found = chosen(self._functions, decoded(self._work[ask.id].ask.request))
+        found = choose_function(self._functions, decoded(self._work[ask.id].ask.request))
         assert found is not None, "it has answered"
         function, request = found
         arguments = function.arguments(request, replace(ask, attempt=ask.attempt + 1))

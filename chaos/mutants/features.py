@@ -137,7 +137,7 @@ def answer_closes_all_asks(patch: Patch) -> None:
     checker="flows",
 )
 def row_copied(patch: Patch) -> None:
-    patch.set(VariableEncoder, "_place_of", lambda packing, value: None)
+    patch.set(VariableEncoder, "_path_of", lambda packing, value: None)
 
 
 @mutant("a feed's cursor stays valid when a deployment changes which documents are withheld", only("score"), checker="feeds")

@@ -54,7 +54,7 @@ def erasure_keeps_answers(patch: Patch) -> None:
 
 @mutant("an import drops pending alarms, as a fork does", only("transfers"), checker="transfers")
 def import_drops_alarms(patch: Patch) -> None:
-    patch.set(imports, "adopted", lambda program, document, state: forks.disarm(state))
+    patch.set(imports, "adopt_state", lambda program, document, state: forks.disarm(state))
 
 
 @mutant("a payment replaces the earlier payments of its space", only("till"), checker="balances")

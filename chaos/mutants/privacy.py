@@ -62,7 +62,7 @@ def overridden_gate_kept(patch: Patch) -> None:
     def resolved(reader: Any, named: Any, owner: type | None, role: str = "") -> Any:
         return named if role == "gate" else original(reader, named, owner, role)
 
-    original = patch.set(class_reader._ClassReader, "_resolved", resolved)
+    original = patch.set(class_reader._ClassReader, "_resolve_policy", resolved)
 
 
 @mutant("a record keeps the policy that a subclass has overridden", case="list/record policy/overridden/read/hidden write/live")
@@ -102,7 +102,7 @@ def late_answer_tells_the_text(patch: Patch) -> None:
     def refused(program: Any, refusal: Exception, invocation: Any, trigger: Any) -> Any:
         return original(program, refusal, invocation, None)
 
-    original = patch.set(failures, "refused", refused)
+    original = patch.set(failures, "refused_outcome", refused)
     patch.set(AnswerRedactor, "withholds_text", lambda redactor, channel: redactor.hides_text)
 
 
@@ -257,7 +257,7 @@ def upgrade_ignores_order(patch: Patch) -> None:
 
 @mutant("a link keeps the value of a source that it has left", case="field/field policy/plain/read/hidden write/linked again")
 def unlinked_value_kept(patch: Patch) -> None:
-    patch.set(DocumentLinks, "unlinked", lambda links: [])
+    patch.set(DocumentLinks, "unlinked_sources", lambda links: [])
 
 
 @mutant("old code serves a new link", case="field/field policy/plain/export/hidden write/late link")

@@ -37,7 +37,7 @@ def compact(chunks: Iterable[Chunk]) -> list[Chunk]:
         positions = data if kind.startswith("data-") else latest
         earlier = kept[positions[subject]] if subject in positions else {}
         if earlier.get("type") == kind and (kind in DELTAS or kind == "message-metadata" or positions is data):
-            kept[positions[subject]] = _folded(earlier, chunk)
+            kept[positions[subject]] = _fold(earlier, chunk)
             continue
         lasting = {}
         if earlier.get("type") == "tool-input-delta" and kind in ("tool-input-available", "tool-input-error"):
@@ -55,11 +55,11 @@ def compact(chunks: Iterable[Chunk]) -> list[Chunk]:
     return [chunk for chunk in kept if chunk]
 
 
-def merged(earlier: Any, later: Any) -> Any:
+def merge_metadata(earlier: Any, later: Any) -> Any:
     """Merge metadata as the AI SDK does: objects recursively, while any other value replaces the earlier one."""
     if not (isinstance(earlier, dict) and isinstance(later, dict)):
         return later
-    return earlier | {name: merged(earlier.get(name), value) for name, value in later.items()}
+    return earlier | {name: merge_metadata(earlier.get(name), value) for name, value in later.items()}
 
 
 def members(chunk: Chunk, *names: str) -> dict[str, Any]:
@@ -79,7 +79,9 @@ def _subject(chunk: Chunk) -> object:
     return chunk.get("messageMetadata") is not None and "metadata"
 
 
-def _folded(earlier: Chunk, later: Chunk) -> Chunk:
+def _fold(earlier: Chunk, later: Chunk) -> Chunk:
     if member := DELTAS.get(later["type"]):
         return earlier | {member: earlier[member] + later[member]} | members(later, "providerMetadata")
-    return dict(merged(earlier, later)) if later["type"] == "message-metadata" else earlier | {"data": later.get("data")}
+    return (
+        dict(merge_metadata(earlier, later)) if later["type"] == "message-metadata" else earlier | {"data": later.get("data")}
+    )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final, TypeAlias
 
-from cluster.ai.chunks import Chunk, members, merged
+from cluster.ai.chunks import Chunk, members, merge_metadata
 
 Part: TypeAlias = dict[str, Any]
 """A part of a UI message, such as `{"type": "text", "text": "Hi", "state": "done"}`."""
@@ -48,7 +48,7 @@ class MessageBuilder:
             del self.parts[self._step :]
             self._texts.clear()
         elif chunk.get("messageMetadata") is not None:
-            self.metadata = merged(self.metadata, chunk["messageMetadata"])
+            self.metadata = merge_metadata(self.metadata, chunk["messageMetadata"])
 
     def _add_text(self, kind: str, event: str, chunk: Chunk) -> None:
         key = kind, chunk["id"]
@@ -75,7 +75,7 @@ class MessageBuilder:
     def _add_tool(self, chunk: Chunk) -> None:
         match chunk["type"]:
             case "tool-input-start" | "tool-input-available" | "tool-input-error":
-                _update(self._begun(chunk), chunk, "input", "inputEncoding", "errorText")
+                _update(self._find_or_add_call(chunk), chunk, "input", "inputEncoding", "errorText")
             case "tool-output-available" | "tool-output-error":
                 _update(self._call(chunk), chunk, "output", "preliminary", "errorText")
             case "tool-input-delta":
@@ -85,19 +85,19 @@ class MessageBuilder:
                 self._call(chunk)["state"] = "output-denied"
             case "tool-approval-request":
                 approval = {"id": chunk["approvalId"]} | members(chunk, "inputSchemaInput", "isAutomatic", "signature")
-                approval |= _renamed(chunk, approvalDescriptor="descriptor", reason="requestReason")
+                approval |= _rename_members(chunk, approvalDescriptor="descriptor", reason="requestReason")
                 self._call(chunk).update(state="approval-requested", approval=approval)
             case "tool-approval-response":
                 part = {each["approval"]["id"]: each for each in self.parts if "approval" in each}[chunk["approvalId"]]
                 part["approval"] |= {"approved": chunk["approved"]} | members(chunk, "reason")
                 part |= {"state": "approval-responded"} | members(chunk, "providerExecuted")
-                part |= _renamed(chunk, providerMetadata="callProviderMetadata")
+                part |= _rename_members(chunk, providerMetadata="callProviderMetadata")
 
     def _call(self, chunk: Chunk) -> Part:
         """Return the latest call with a chunk's id, because a model may use the id again in a later step."""
         return {part["toolCallId"]: part for part in self.parts if "toolCallId" in part}[chunk["toolCallId"]]
 
-    def _begun(self, chunk: Chunk) -> Part:
+    def _find_or_add_call(self, chunk: Chunk) -> Part:
         """Return this step's call with a chunk's id, which is added if it is new."""
         call, name = chunk["toolCallId"], chunk["toolName"]
         for part in self.parts[self._step :]:
@@ -115,10 +115,10 @@ def _update(part: Part, chunk: Chunk, *replaced: str) -> None:
     part |= {name: chunk[name] for name in replaced if name in chunk}
     part |= members(chunk, "toolMetadata", "providerExecuted")
     if part["state"].startswith("output-"):
-        part |= _renamed(chunk, providerMetadata="resultProviderMetadata")
+        part |= _rename_members(chunk, providerMetadata="resultProviderMetadata")
     else:
-        part |= _renamed(chunk, providerMetadata="callProviderMetadata", title="title")
+        part |= _rename_members(chunk, providerMetadata="callProviderMetadata", title="title")
 
 
-def _renamed(chunk: Chunk, **names: str) -> dict[str, Any]:
+def _rename_members(chunk: Chunk, **names: str) -> dict[str, Any]:
     return {names[name]: value for name, value in members(chunk, *names).items()}

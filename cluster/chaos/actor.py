@@ -198,7 +198,7 @@ class Actor:
         return self._message(Call(self.who, f"{request.method} {route}", named | query | brought, request=payload))
 
     def _message(self, call: Call) -> Message:
-        message = Message(call, self._sent)
+        message = Message(call, self._send_call)
         self._messages.append(message)
         return message
 
@@ -218,7 +218,7 @@ class Actor:
 
         return message
 
-    def _sent(self, call: Call) -> None:
+    def _send_call(self, call: Call) -> None:
         self.calls.append(call)
         self._seat.send(call)
 

@@ -160,7 +160,7 @@ def rule(function: Any = None, /, *, weight: float = 1) -> Any:
 
     def decorate(decorated: RuleT) -> RuleT:
         _must_wait(decorated)
-        return _marked(decorated, _Mark(_Kind.RULE, weight))
+        return _attach_mark(decorated, _Mark(_Kind.RULE, weight))
 
     return decorate if function is None else decorate(function)
 
@@ -172,17 +172,17 @@ def _must_wait(function: Callable[..., Any]) -> None:
 
 def invariant(check: CheckT) -> CheckT:
     """Declare a check of the whole state that must pass after every command: `def check(self, document)`."""
-    return _marked(_plain(check, "invariant"), _Mark(_Kind.INVARIANT))
+    return _attach_mark(_plain(check, "invariant"), _Mark(_Kind.INVARIANT))
 
 
 def shown(check: CheckT) -> CheckT:
     """Declare a check that must pass for every view that an actor receives: `def check(self, me, view)`."""
-    return _marked(_plain(check, "shown"), _Mark(_Kind.SHOWN))
+    return _attach_mark(_plain(check, "shown"), _Mark(_Kind.SHOWN))
 
 
 def eventually(check: CheckT) -> CheckT:
     """Declare a check that must pass once faults have stopped and the cluster is idle: `def check(self, document, run)`."""
-    return _marked(_plain(check, "eventually"), _Mark(_Kind.EVENTUALLY))
+    return _attach_mark(_plain(check, "eventually"), _Mark(_Kind.EVENTUALLY))
 
 
 def answers(principal: str) -> Callable[[AnswerT], AnswerT]:
@@ -195,7 +195,7 @@ def answers(principal: str) -> Callable[[AnswerT], AnswerT]:
     def decorate(function: AnswerT) -> AnswerT:
         others: tuple[str, ...] = getattr(function, _MARK, _Mark(_Kind.ANSWERS)).principals
         mark = _Mark(_Kind.ANSWERS, principals=(str(Principal.parse(principal)), *others))
-        return _marked(_plain(function, "answers"), mark)
+        return _attach_mark(_plain(function, "answers"), mark)
 
     return decorate
 
@@ -206,7 +206,7 @@ def _plain(function: MarkedT, decorator: str) -> MarkedT:
     return function
 
 
-def _marked(function: MarkedT, mark: _Mark) -> MarkedT:
+def _attach_mark(function: MarkedT, mark: _Mark) -> MarkedT:
     before: _Mark | None = getattr(function, _MARK, None)
     if before is not None and before.kind is not mark.kind:
         raise TypeError(f"a function cannot be both @{before.kind.value} and @{mark.kind.value}")
@@ -238,11 +238,11 @@ def read_declaration(cls: type[Chaos[Any]]) -> Declaration:
     actors = tuple(str(Principal.parse(str(who))) for who in cls.actors)
     if cls.key:
         check_key(cls.key)
-    if unused := _unused(cls, found):
+    if unused := _find_misspelled_setting(cls, found):
         known = ", ".join(name for name in Chaos.__annotations__ if not name.startswith("_"))
         raise TypeError(f"{cls.__name__}.{unused} is not a setting, and no rule or check reads it; the settings are {known}")
     workers = tuple(_workers(marked))
-    given = tuple(_given(cls))
+    given = tuple(_check_given(cls))
     return Declaration(
         cls=cls,
         document=document,
@@ -262,7 +262,7 @@ def read_declaration(cls: type[Chaos[Any]]) -> Declaration:
     )
 
 
-def _given(cls: type[Chaos[Any]]) -> Iterator[Given]:
+def _check_given(cls: type[Chaos[Any]]) -> Iterator[Given]:
     """Validate the documents that a test creates beforehand. Raises TypeError, or InvalidName for an invalid key."""
     entries: Sequence[object] = cls.given if isinstance(cls.given, tuple | list) else [cls.given]
     for entry in entries:
@@ -306,7 +306,7 @@ def _functions(cls: type[Chaos[Any]], workers: Sequence[Worker]) -> tuple[Functi
     return functions
 
 
-def _unused(cls: type[Chaos[Any]], members: Mapping[str, Any]) -> str:
+def _find_misspelled_setting(cls: type[Chaos[Any]], members: Mapping[str, Any]) -> str:
     """Return the name of an unused class attribute that looks like a misspelled setting, or an empty string.
 
     Other unused attributes are allowed, because the class body may use them, as in `create = {"minutes": minutes}`.

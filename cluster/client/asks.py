@@ -198,7 +198,7 @@ class Asks:
             if (confirmed := self._unconfirmed.pop(id, None)) is not None:
                 confirmed.set()
 
-    def _renewed(self, token: str) -> None:
+    def _on_token_renewed(self, token: str) -> None:
         self._newer_token = token
         self._news.set()
 
@@ -236,7 +236,7 @@ class Asks:
         tasks: list[asyncio.Task[None]] = []
         try:
             await call.write(self._opening)
-            self._connection.renewal.further.add(self._renewed)
+            self._connection.renewal.further.add(self._on_token_renewed)
             self._connection.on_end.add(call.cancel)
             tasks.append(asyncio.ensure_future(self._tell(call)))
             while True:
@@ -253,7 +253,7 @@ class Asks:
         finally:
             self._confirms_starts, self._starting = False, []
             self._confirm(list(self._unconfirmed))
-            self._connection.renewal.further.discard(self._renewed)
+            self._connection.renewal.further.discard(self._on_token_renewed)
             self._connection.on_end.discard(call.cancel)
             for task in tasks:
                 task.cancel()

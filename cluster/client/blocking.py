@@ -169,7 +169,7 @@ class ClientOwner:
         self.background.wait(self.background.leave(self._opening))
 
 
-def opened(opening: AbstractAsyncContextManager[T]) -> tuple[T, ClientOwner]:
+def open_client(opening: AbstractAsyncContextManager[T]) -> tuple[T, ClientOwner]:
     """Open an asyncio client on the background loop."""
     own = background()
     client = own.wait(own.enter(opening))

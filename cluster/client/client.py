@@ -43,10 +43,10 @@ from cluster.client.editor import TextEditor
 from cluster.client.failures import NO_REFUSALS, error_of, error_of_rpc, is_inconclusive
 from cluster.client.local_text import Splice
 from cluster.client.tally_coalescing import TallyCoalescer
-from cluster.client.uploads import opened, type_of, uploaded
+from cluster.client.uploads import open_binary, type_of, upload_blob
 from cluster.client.watch import Watch
 from cluster.documents import sent_values
-from cluster.documents.state.values.blob import BLOB_BYTES_MAX, Blob, BlobReference, downloaded, is_blob_hash
+from cluster.documents.state.values.blob import BLOB_BYTES_MAX, Blob, BlobReference, blob_from_download, is_blob_hash
 from cluster.errors import (
     Applied,
     ClusterError,
@@ -207,8 +207,8 @@ class Client:
         Raises ClusterError, for example DocumentExists or HandlerRefused, in which case no document was created.
         """
         if idempotency_key is not None:
-            place, once = _address(space, key), _checked(idempotency_key)
-            request = wire.CreateRequest(document=place, payload=_body(payload), idempotency_key=once)
+            address, encoded_key = _address(space, key), _encode_idempotency_key(idempotency_key)
+            request = wire.CreateRequest(document=address, payload=_body(payload), idempotency_key=encoded_key)
             return await self._write_once("Create", request, wire.CreateResponse)
         return Answer(self._check(await self._issue(_CREATE, space, key, "", payload)))
 
@@ -223,9 +223,9 @@ class Client:
         messages.
         """
         if idempotency_key is not None:
-            place, once = _address(space, key), _checked(idempotency_key)
+            address, encoded_key = _address(space, key), _encode_idempotency_key(idempotency_key)
             check_channel(channel)
-            request = wire.SendRequest(document=place, channel=channel, payload=_body(payload), idempotency_key=once)
+            request = wire.SendRequest(document=address, channel=channel, payload=_body(payload), idempotency_key=encoded_key)
             return await self._write_once("Send", request, wire.SendResponse)
         return Answer(self._check(await self._issue(_SEND, space, key, channel, payload)))
 
@@ -261,7 +261,7 @@ class Client:
         """
         check_space(space)
         check_key(key)
-        intent = Intent(0, _READ, space, key, "", _asked(arguments), consistency.value, *_place(at_least))
+        intent = Intent(0, _READ, space, key, "", _encode_arguments(arguments), consistency.value, *_epoch_and_index(at_least))
         return Answer(self._check(await self._connection.submit(intent)))
 
     async def blob(
@@ -285,16 +285,16 @@ class Client:
         check_space(space)
         check_key(key)
 
-        place = (_asked(arguments), consistency.value, *_place(at_least))
-        shown = _decode(self._check(await self._connection.submit(Intent(0, _READ, space, key, hash, *place))).payload)
+        options = (_encode_arguments(arguments), consistency.value, *_epoch_and_index(at_least))
+        shown = _decode(self._check(await self._connection.submit(Intent(0, _READ, space, key, hash, *options))).payload)
         if "data" in shown:
             return Blob(base64.b64decode(shown["data"]), shown["media_type"])
 
         data = bytearray()
         while len(data) < shown["size"]:
-            part = Intent(0, _READ, space, key, f"{hash}/{len(data) // BLOB_BYTES_MAX + 1}", *place)
+            part = Intent(0, _READ, space, key, f"{hash}/{len(data) // BLOB_BYTES_MAX + 1}", *options)
             data += base64.b64decode(_decode(self._check(await self._connection.submit(part)).payload)["data"])
-        return downloaded(bytes(data), shown["media_type"])
+        return blob_from_download(bytes(data), shown["media_type"])
 
     async def upload(
         self,
@@ -318,8 +318,8 @@ class Client:
         """
         check_space(space)
         check_key(key)
-        with opened(file) as source:
-            return await uploaded(partial(self._bring, space, key), source, media_type or type_of(file), on_progress)
+        with open_binary(file) as source:
+            return await upload_blob(partial(self._bring, space, key), source, media_type or type_of(file), on_progress)
 
     async def _bring(self, space: str, key: str, part: bytes) -> Any:
         """Upload one chunk of a file, and return the decoded response."""
@@ -345,8 +345,8 @@ class Client:
             raise InvalidRequest("an answer must specify a valid ask ID")
         encoded = value if isinstance(value, bytes) else sent_values.encode(value)
         if idempotency_key is not None:
-            place, once = _address(space, key), _checked(idempotency_key)
-            request = wire.AnswerRequest(document=place, ask=ask, value=encoded, idempotency_key=once)
+            address, encoded_key = _address(space, key), _encode_idempotency_key(idempotency_key)
+            request = wire.AnswerRequest(document=address, ask=ask, value=encoded, idempotency_key=encoded_key)
             return await self._write_once("Answer", request, wire.AnswerResponse)
         return Answer(self._check(await self._connection.submit(Intent(0, _ANSWER, space, key, ask, encoded))))
 
@@ -357,8 +357,8 @@ class Client:
         reason (1 to 1,000 characters) in `ctx.refused`. Raises the same errors as `answer`, and InvalidPayload if the
         document's code was deployed with a release before 0.3.
         """
-        once = os.urandom(16) if idempotency_key is None else _checked(idempotency_key)
-        request = wire.RefuseRequest(document=_address(space, key), ask=ask, reason=reason, idempotency_key=once)
+        encoded_key = os.urandom(16) if idempotency_key is None else _encode_idempotency_key(idempotency_key)
+        request = wire.RefuseRequest(document=_address(space, key), ask=ask, reason=reason, idempotency_key=encoded_key)
         return await self._write_once("Refuse", request, wire.RefuseResponse)
 
     def asks(self, space: str, *, take: int = 1, lease: timedelta = timedelta(minutes=1), undoes: bool = False) -> Asks:
@@ -380,7 +380,7 @@ class Client:
         """
         check_space(space)
         check_key(key)
-        return self._connection.watch(space, key, *_place(resume_after), _asked(arguments), self._refusals)
+        return self._connection.watch(space, key, *_epoch_and_index(resume_after), _encode_arguments(arguments), self._refusals)
 
     async def list(self, space: str, prefix: str = "", page_size: int = 100) -> AsyncIterator[tuple[str, Position]]:
         """List the documents of a space as (key, position) pairs, fetching pages as needed. Raises ClusterError."""
@@ -475,8 +475,8 @@ class Client:
                 continue
 
             changes = _decode(page.changes)
-            for place, change in enumerate(changes, 1):
-                yield FeedChange(change["document"], change["value"], page.after if place == len(changes) else after)
+            for number, change in enumerate(changes, 1):
+                yield FeedChange(change["document"], change["value"], page.after if number == len(changes) else after)
             after = page.after
             if not page.more:
                 await asyncio.sleep(FEED_PAUSE_S)
@@ -599,8 +599,8 @@ class Client:
     def begin_adding(self, document: DocumentId, tally: str) -> TallyCoalescer[PendingAnswer]:
         """Create the coalescer for a tally that has no pending increments. Raises InvalidName."""
         check_channel(tally)
-        place = (document.space, document.key, tally)
-        message = Intent(0, _SEND, *place)
+        tally_id = (document.space, document.key, tally)
+        message = Intent(0, _SEND, *tally_id)
 
         def send(amount: int) -> asyncio.Future[Reply]:
             return self._connection.submit(msgspec.structs.replace(message, payload=b'{"by":%d}' % amount))
@@ -608,7 +608,7 @@ class Client:
         def pending(reply: asyncio.Future[Reply]) -> PendingAnswer:
             return PendingAnswer(reply, self._check)
 
-        found = self.additions[place] = TallyCoalescer(send, pending, lambda: self.additions.pop(place, None))
+        found = self.additions[tally_id] = TallyCoalescer(send, pending, lambda: self.additions.pop(tally_id, None))
         return found
 
     def _check(self, reply: Reply) -> Reply:
@@ -629,18 +629,18 @@ def _address(space: str, key: str) -> wire.Document:
     return wire.Document(space=space, key=key)
 
 
-def _checked(idempotency_key: str | bytes) -> bytes:
+def _encode_idempotency_key(idempotency_key: str | bytes) -> bytes:
     """Encode an idempotency key. Raises InvalidRequest if it is empty; the gateway enforces the maximum length."""
     if not idempotency_key or not isinstance(idempotency_key, str | bytes):
         raise InvalidRequest("an idempotency key must be a string of 1 to 64 bytes, such as the ID of the task being retried")
     return idempotency_key.encode(errors="surrogatepass") if isinstance(idempotency_key, str) else idempotency_key
 
 
-def _asked(arguments: Arguments | None) -> bytes:
+def _encode_arguments(arguments: Arguments | None) -> bytes:
     return sent_values.encode_arguments(arguments) if arguments else b""
 
 
-def _place(position: Position | None) -> tuple[int, int]:
+def _epoch_and_index(position: Position | None) -> tuple[int, int]:
     """Return (epoch, index), with index -1 for None. Raises InvalidRequest if the protocol cannot represent the numbers."""
     if position is None or position.index < 0:
         return 0, -1
@@ -841,8 +841,8 @@ class connect:
 
         def session(awake: set[UserConnection], credentials: Credentials) -> UserConnection:
             # Users that do not fit on one connection overflow to the next gateway.
-            place = (own.next_addresses, credentials, settings, open_timeout_ms)
-            return UserConnection(awake, *place, own.cluster_ms, own.lines)
+            options = (own.next_addresses, credentials, settings, open_timeout_ms)
+            return UserConnection(awake, *options, own.cluster_ms, own.lines)
 
         await own.start()
         self._users = UserSessions(proof, session)

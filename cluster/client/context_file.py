@@ -87,9 +87,9 @@ class Context:
 
     def encode(self) -> str:
         """Serialize the context as TOML."""
-        lines = [f"format = {FORMAT}", f"addresses = [{', '.join(map(_quoted, self.addresses))}]"]
+        lines = [f"format = {FORMAT}", f"addresses = [{', '.join(map(_quote, self.addresses))}]"]
         lines += [
-            f"{name} = {_quoted(value)}"
+            f"{name} = {_quote(value)}"
             for name in ("principal", "token_command", "token")
             if (value := str(getattr(self, name)))
         ]
@@ -103,18 +103,18 @@ class Context:
 
         commands: whether to allow `token_command`. A file from an untrusted source must not be able to run programs.
         """
-        place = ""
+        location = ""
         try:
             values = toml_of(text)
         except UnicodeDecodeError as error:
-            values, place = {}, f", and byte {error.start} is not valid UTF-8"
+            values, location = {}, f", and byte {error.start} is not valid UTF-8"
         except InvalidToml as error:
             values = {}  # do not chain the parser's error, which could quote a token
-            place = f", and line {error.line} is not valid TOML" + (f" ({error.advice})" if error.advice else "")
+            location = f", and line {error.line} is not valid TOML" + (f" ({error.advice})" if error.advice else "")
 
         if "format" not in values or "addresses" not in values:
             raise ContextInvalid(
-                f"{source} is not a context{place}: `moot token create --context FILE` writes one",
+                f"{source} is not a context{location}: `moot token create --context FILE` writes one",
                 field="context",
                 source=source,
             )
@@ -175,15 +175,15 @@ def check_no_url(address: str) -> None:
     """Raise ContextInvalid, with a suggested correction, if a gateway address is written as a URL."""
     scheme, _, rest = address.partition("://")
     if scheme.lower() in ("http", "https", "ws", "wss"):
-        place = rest.partition("/")[0]
+        host = rest.partition("/")[0]
     else:
-        place, slash, _ = address.partition("/")
-        if not slash or place.endswith(":"):  # such as `dns:///db.example:7400`, which gRPC understands
+        host, slash, _ = address.partition("/")
+        if not slash or host.endswith(":"):  # such as `dns:///db.example:7400`, which gRPC understands
             return
-    place = place.rpartition("@")[2]
-    wanted = place if place.rpartition(":")[2].isdecimal() else f"{place}:PORT"
+    host = host.rpartition("@")[2]
+    wanted = host if host.rpartition(":")[2].isdecimal() else f"{host}:PORT"
     raise ContextInvalid(
-        f"a gateway address must be host:port, without a scheme or a path: write {wanted!r}", field="addresses", value=place
+        f"a gateway address must be host:port, without a scheme or a path: write {wanted!r}", field="addresses", value=host
     )
 
 
@@ -212,5 +212,5 @@ def _text(values: dict[str, Any], name: str) -> str:
     return value.strip()
 
 
-def _quoted(text: str) -> str:
+def _quote(text: str) -> str:
     return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -10,13 +10,13 @@ from cluster.documents.state.values.blob import BlobReference
 from cluster.documents.state.values.scalars import SCALARS
 
 
-def converted(value: Any, kind: Any) -> Any:
+def convert_json(value: Any, kind: Any) -> Any:
     """Convert a JSON value to the given type. Raises msgspec.ValidationError."""
     # Not strict, because integers beyond 2**53 are encoded as strings. Values declared as strings are unaffected.
-    return msgspec.convert(value, kind, strict=False, str_keys=True, dec_hook=_made)
+    return msgspec.convert(value, kind, strict=False, str_keys=True, dec_hook=_decode_custom)
 
 
-def _made(kind: type, value: Any) -> Any:
+def _decode_custom(kind: type, value: Any) -> Any:
     """Decode a value of a type that msgspec does not support."""
     if kind is BlobReference:
         return BlobReference(value["hash"], value["size"], value["media_type"])

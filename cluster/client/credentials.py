@@ -86,9 +86,9 @@ class Credentials:
         self._calling: asyncio.Future[str | Awaitable[str]] | None = None
         self._metadata: Metadata = ()
         if token is None:
-            self._metadata = _named(principal)
+            self._metadata = _principal_metadata(principal)
         elif isinstance(token, str):
-            self._metadata = _shown(token)
+            self._metadata = _token_metadata(token)
 
     @property
     def ca(self) -> str:
@@ -150,7 +150,7 @@ class Credentials:
 
     async def _renew(self, source: Callable[[], str | Awaitable[str]]) -> str:
         token = _bare(await self._get(source))
-        self._metadata, self._expires_s, self._newest = _shown(token), claims_of(token).exp, token
+        self._metadata, self._expires_s, self._newest = _token_metadata(token), claims_of(token).exp, token
         return token
 
     def refused(self, metadata: Metadata, error: Exception) -> bool:
@@ -174,7 +174,7 @@ class Credentials:
             async with asyncio.timeout(TOKEN_TIMEOUT_S):
                 answer = source() if inspect.iscoroutinefunction(source) else await self._in_thread(source)
                 token = answer if isinstance(answer, str) else await answer
-            _shown(token)
+            _token_metadata(token)
         except Unavailable:
             raise
         except Exception as error:  # the application's token source may raise anything
@@ -206,7 +206,7 @@ class DelegatedCredentials(Credentials):
 
     def __init__(self, own: Credentials, user: str) -> None:
         self._own = own
-        self._named = _named(user)
+        self._named = _principal_metadata(user)
         self.trust, self.server_name, self.secure = own.trust, own.server_name, own.secure
 
     async def metadata(self) -> Metadata:
@@ -331,7 +331,7 @@ def _guest_of(token: str) -> str:
     return guest_of(_bare(token)) if _bare(token).startswith(GUEST_TOKEN) else ""
 
 
-def _named(principal: str) -> Metadata:
+def _principal_metadata(principal: str) -> Metadata:
     """Return the metadata that claims a principal. Raises ContextInvalid if it is not valid in gRPC metadata."""
     if not principal.isascii():
         raise ContextInvalid(
@@ -346,7 +346,7 @@ def _bare(token: str) -> str:
     return token.strip("\ufeff" + string.whitespace)
 
 
-def _shown(token: str) -> Metadata:
+def _token_metadata(token: str) -> Metadata:
     """Return the authorization metadata for a token. Raises ContextInvalid if the token is malformed."""
     bare = _bare(token)
     if not bare or not bare.isascii() or not bare.isprintable() or " " in bare:

@@ -12,7 +12,7 @@ import msgspec
 from google.protobuf.message import DecodeError
 from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-untyped]
 
-from cluster.client.conversion import converted
+from cluster.client.conversion import convert_json
 from cluster.documents.refusal import Refusal, refusal_of
 from cluster.errors import (
     Applied,
@@ -59,7 +59,7 @@ def error_of(failure: Failure, refusals: Mapping[str, type[Exception]] = NO_REFU
     arguments = refusal.arguments
     if issubclass(author, TypedRefusal):
         try:
-            typed = [converted(*each) for each in zip(arguments, author.argument_types, strict=False)]
+            typed = [convert_json(*each) for each in zip(arguments, author.argument_types, strict=False)]
         except msgspec.ValidationError:
             return refusal  # a later version of the document changed the arguments
         arguments[: len(typed)] = typed

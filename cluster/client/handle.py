@@ -26,7 +26,7 @@ from typing import Any, BinaryIO, ClassVar, Generic, Self, TypeVar
 import msgspec
 
 from cluster.client.client import Document
-from cluster.client.conversion import converted
+from cluster.client.conversion import convert_json
 from cluster.client.watch import Watch
 from cluster.documents import sent_values
 from cluster.documents.state.values.blob import Blob, BlobReference
@@ -213,7 +213,7 @@ class WatchWithArguments(TypedWatch[ViewT], Generic[ViewT, ArgumentsT]):
 def fitting(value: Any, kind: Any, space: str, applied: Applied = Applied.NO) -> Any:
     """Convert a JSON value to the given type. Raises ClientOutdated."""
     try:
-        return converted(value, kind)
+        return convert_json(value, kind)
     except msgspec.ValidationError as error:
         raise ClientOutdated(space, str(error), applied) from None
 

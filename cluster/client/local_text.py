@@ -29,7 +29,7 @@ Splice = tuple[int, int, str]
 """(offset, number of deleted characters, inserted text). Offsets count code points."""
 
 
-def applied(text: str, splices: Iterable[Splice]) -> str:
+def apply_splices(text: str, splices: Iterable[Splice]) -> str:
     """Apply splices to a text, each to the result of the previous one."""
     for at, delete, insert in splices:
         text = text[:at] + insert + text[at + delete :]
@@ -81,7 +81,7 @@ class LocalText:
             raise IndexError(f"cannot delete {delete} characters at offset {at} of a text of length {len(self.text)}")
         if not delete and not insert:
             return
-        self.text = applied(self.text, [(at, delete, insert)])
+        self.text = apply_splices(self.text, [(at, delete, insert)])
         if self._waiting and not delete:
             last_at, last_delete, last_insert = self._waiting[-1]
             if last_at + len(last_insert) == at:  # merge with the previous splice when typing continues at its end
@@ -151,7 +151,7 @@ class LocalText:
         """Apply remote splices, and transform the local edits against them."""
         self._sent, others = carry(self._sent, others)
         self._waiting, others = carry(self._waiting, others)
-        self.text = applied(self.text, others)
+        self.text = apply_splices(self.text, others)
         return others
 
     def _with_own(self, text: str, splices: list[Splice] | None) -> list[Splice]:
@@ -160,15 +160,15 @@ class LocalText:
         If the local edit cannot be found in the change, because the view was replaced or changes were coalesced, the whole
         remaining difference is treated as a remote edit.
         """
-        found = None if splices is None else _parted(self._sent, splices)
+        found = None if splices is None else _split_around(self._sent, splices)
         if found is None:
-            others = difference(applied(self._document, self._sent), text)
+            others = difference(apply_splices(self._document, self._sent), text)
         else:
             before, after = found
             _, carried = carry(self._sent, before)
             others = carried + after
         self._waiting, others = carry(self._waiting, others)
-        self.text = applied(self.text, others)
+        self.text = apply_splices(self.text, others)
         return others
 
 
@@ -200,7 +200,7 @@ def _shapes(splices: list[Splice]) -> list[Shape]:
     return [(at, delete, len(insert)) for at, delete, insert in splices]
 
 
-def _parted(own: list[Splice], splices: list[Splice]) -> tuple[list[Splice], list[Splice]] | None:
+def _split_around(own: list[Splice], splices: list[Splice]) -> tuple[list[Splice], list[Splice]] | None:
     """Split a change into the splices before and after the local edit; None if the edit is not found."""
     if len(splices) > SEARCHED_MAX:
         return None

@@ -148,14 +148,14 @@ TIMED_STEP: Final = """\
 NAMES: Final = {"__anext__": "__next__", "__aiter__": "__iter__", "__aenter__": "__enter__", "__aexit__": "__exit__"}
 
 
-def made() -> str:
+def generate() -> str:
     """Return the source code of sync.py."""
     parts = [HEAD, _connect(_class("client", "connect"))]
     parts += [_passing_on(_class(MODULES.get(name, "client"), name), base) for name, base in BASES.items()]
     translated = "\n\n".join(ast.unparse(_Translation().visit(_class("handle", name))) for name in TRANSLATED)
     assert STEP in translated
     parts.append(translated.replace(STEP, TIMED_STEP))
-    names = ["connect", *BASES, *TRANSLATED, *_reexported()]
+    names = ["connect", *BASES, *TRANSLATED, *_reexported_names()]
     parts.append(f"__all__ = {sorted(names)}")
     command = [sys.executable, "-m", "ruff", "format", "--stdin-filename", str(MADE), "-"]
     return subprocess.run(command, input="\n\n".join(parts), capture_output=True, text=True, check=True).stdout
@@ -166,7 +166,7 @@ def _class(module: str, name: str) -> ast.ClassDef:
     return next(node for node in tree.body if isinstance(node, ast.ClassDef) and node.name == name)
 
 
-def _reexported() -> list[str]:
+def _reexported_names() -> list[str]:
     """Return the names that sync.py re-exports from `cluster.client`."""
     tree = ast.parse(HEAD)
     (taken,) = (node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "cluster.client")
@@ -180,7 +180,7 @@ def _docstring(node: ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef) -> s
     return text
 
 
-def _quoted(text: str, indent: int) -> str:
+def _format_docstring(text: str, indent: int) -> str:
     margin = " " * indent
     lines = text.splitlines()
     if len(lines) == 1:
@@ -188,7 +188,7 @@ def _quoted(text: str, indent: int) -> str:
     return "\n".join([f'{margin}"""{lines[0]}', *(f"{margin}{line}" if line else "" for line in lines[1:]), f'{margin}"""'])
 
 
-def _given(arguments: ast.arguments) -> str:
+def _format_arguments(arguments: ast.arguments) -> str:
     """Format the argument list that forwards these parameters."""
     passed = [each.arg for each in arguments.args if each.arg != "self"]
     passed += [f"*{arguments.vararg.arg}"] if arguments.vararg else []
@@ -205,20 +205,20 @@ def _connect(node: ast.ClassDef) -> str:
     return "\n".join(
         [
             f"def connect({ast.unparse(start.args)}) -> Client:",
-            _quoted(text, 4),
-            f"    return Client(*opened(asynchronous.connect({_given(start.args)})))",
+            _format_docstring(text, 4),
+            f"    return Client(*opened(asynchronous.connect({_format_arguments(start.args)})))",
         ]
     )
 
 
 def _passing_on(node: ast.ClassDef, base: str) -> str:
-    lines = [f"class {node.name}({base}):", _quoted(_docstring(node), 4), "", "    __slots__ = ()"]
+    lines = [f"class {node.name}({base}):", _format_docstring(_docstring(node), 4), "", "    __slots__ = ()"]
     for name, (kind, text) in ATTRIBUTES.get(node.name, {}).items():
         lines += [
             "",
             "    @property",
             f"    def {name}(self) -> {kind}:",
-            _quoted(text, 8),
+            _format_docstring(text, 8),
             f"        return self._inner.{name}",
         ]
     for method in node.body:
@@ -230,7 +230,7 @@ def _passing_on(node: ast.ClassDef, base: str) -> str:
 
 def _method(owner: str, method: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[str]:
     assert method.returns is not None
-    kind, given = ast.unparse(method.returns), _given(method.args)
+    kind, given = ast.unparse(method.returns), _format_arguments(method.args)
     inner = f"self._inner.{method.name}"
     yield ""
     if method.decorator_list:
@@ -249,7 +249,7 @@ def _method(owner: str, method: ast.FunctionDef | ast.AsyncFunctionDef) -> Itera
     elif kind in BASES:
         call = f"{kind}({call}, self._opened)"
     yield f"    def {method.name}({ast.unparse(method.args)}) -> {kind.removeprefix('Async')}:"
-    yield _quoted(_docstring(method), 8)
+    yield _format_docstring(_docstring(method), 8)
     yield f"        return {call}" if kind != "None" else f"        {call}"
 
 
@@ -257,14 +257,14 @@ class _Translation(ast.NodeTransformer):
     """An AST transformer that converts asyncio code to synchronous code by removing `async` and `await`."""
 
     def visit_ClassDef(self, node: ast.ClassDef) -> ast.AST:
-        return self._documented(node)
+        return self._rename_and_document(node)
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.AST:
-        return self._documented(node)
+        return self._rename_and_document(node)
 
     def visit_AsyncFunctionDef(self, node: ast.AsyncFunctionDef) -> ast.AST:
         fields = {name: getattr(node, name) for name in node._fields}
-        return self._documented(ast.FunctionDef(**fields, lineno=node.lineno, col_offset=node.col_offset))
+        return self._rename_and_document(ast.FunctionDef(**fields, lineno=node.lineno, col_offset=node.col_offset))
 
     def visit_Await(self, node: ast.Await) -> ast.AST:
         return self.visit(node.value)  # type: ignore[no-any-return]
@@ -273,7 +273,7 @@ class _Translation(ast.NodeTransformer):
         node.attr = NAMES.get(node.attr, node.attr)
         return self.generic_visit(node)
 
-    def _documented(self, node: ast.ClassDef | ast.FunctionDef) -> ast.AST:
+    def _rename_and_document(self, node: ast.ClassDef | ast.FunctionDef) -> ast.AST:
         node.name = NAMES.get(node.name, node.name)
         if text := _docstring(node):
             margin = "\n" + " " * (node.col_offset + 4)
@@ -286,9 +286,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="compare with the committed file and change nothing")
     if not parser.parse_args().check:
-        MADE.write_text(made())
+        MADE.write_text(generate())
         return 0
-    if MADE.read_text() == made():
+    if MADE.read_text() == generate():
         return 0
     print(f"{MADE} is outdated: run python -m cluster.client.make_sync")
     return 1

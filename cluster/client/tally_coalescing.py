@@ -78,8 +78,8 @@ class TallyCoalescer(Generic[AnswerT]):
             return
         sent = self._waiting.popleft()
 
-        def answered(future: asyncio.Future[Reply]) -> None:
+        def on_reply(future: asyncio.Future[Reply]) -> None:
             sent.reply.set_result(future.result())
             self._next()
 
-        self._send(sent.amount).add_done_callback(answered)
+        self._send(sent.amount).add_done_callback(on_reply)

@@ -25,7 +25,7 @@ def current() -> str:
 
 
 @contextmanager
-def continued(traceparent: str, **about: str) -> Iterator[None]:
+def continue_trace(traceparent: str, **about: str) -> Iterator[None]:
     """Run a worker's processing of an ask in a span that continues the trace of the command that issued the ask."""
     if not traceparent or "opentelemetry.trace" not in sys.modules:
         yield

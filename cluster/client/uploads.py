@@ -13,7 +13,7 @@ from typing import Any, BinaryIO, Final
 import msgspec
 
 from cluster.documents.state.values.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS, Blob, uploaded_blob
-from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE, normalized
+from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE, normalize_media_type
 from cluster.errors import InvalidRequest, UploadLost
 
 PART_BYTES: Final = BLOB_BYTES_MAX
@@ -30,7 +30,7 @@ System MIME tables name them inconsistently, and minimal containers omit them.
 """
 
 
-def opened(file: str | os.PathLike[str] | bytes | BinaryIO) -> contextlib.AbstractContextManager[BinaryIO]:
+def open_binary(file: str | os.PathLike[str] | bytes | BinaryIO) -> contextlib.AbstractContextManager[BinaryIO]:
     """Return a binary stream for a path, bytes or an open file. Raises OSError, or TypeError for a file in text mode."""
     if isinstance(file, bytes | bytearray | memoryview):
         return io.BytesIO(file)
@@ -52,7 +52,7 @@ def type_of(file: object) -> str:
     return _SHOWN.get(os.path.splitext(name)[1].lower()) or guessed or DEFAULT_MEDIA_TYPE
 
 
-async def uploaded(
+async def upload_blob(
     send: Callable[[bytes], Awaitable[Any]], source: BinaryIO, media_type: str, on_progress: Callable[[int, int], None] | None
 ) -> Blob:
     """Upload a file if it is too large to inline, and return the Blob to use in messages.
@@ -60,12 +60,12 @@ async def uploaded(
     send: sends one chunk, in the format of `Read.upload`, and returns the response.
     Raises the errors of `send`, and InvalidRequest if the gateway is too old to support uploads.
     """
-    media_type = normalized(media_type)  # reject an invalid type before the file is sent
+    media_type = normalize_media_type(media_type)  # reject an invalid type before the file is sent
     try:
         start = source.tell()
         size = source.seek(0, io.SEEK_END) - start
     except OSError:  # buffer an unseekable source, because the size is needed up front and the upload may restart
-        return await uploaded(send, io.BytesIO(source.read()), media_type, on_progress)
+        return await upload_blob(send, io.BytesIO(source.read()), media_type, on_progress)
     source.seek(start)
 
     if size <= BLOB_BYTES_MAX:

@@ -98,9 +98,9 @@ class WorkerPool:
         """Start a background task that `stop` waits for."""
         task = asyncio.ensure_future(step)
         self._steps.add(task)
-        task.add_done_callback(self._done)
+        task.add_done_callback(self._on_step_done)
 
-    def _done(self, task: asyncio.Task[None]) -> None:
+    def _on_step_done(self, task: asyncio.Task[None]) -> None:
         self._steps.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             self.report(f"a worker has failed: {error!r}")
@@ -175,19 +175,19 @@ class _TaskBackend:
         return any(entry.running for entry in self.ledger.entries.values()) or await self._can_start(RETRY_S)
 
     async def _work(self, stream: Asks, leased: LeasedAsk, begins_before: datetime) -> None:
-        ask = _shown(leased)
+        ask = _to_ask(leased)
         question = DispatchedAsk(ask, leased.request, leased.age, leased._lost, leased._interrupted)
         entry = self.ledger.acquire(ask)  # an earlier attempt may close the ask while this one waits for a slot
         try:
             if entry.running:
                 return  # waiting for a slot could end in releasing the lease, which the running attempt needs
-            async with self._working.slots.held(0 if question.has_crashed else question.lost):
+            async with self._working.slots.hold(0 if question.has_crashed else question.lost):
                 if not await self._can_start(BLOCKED_S) or self._working.stopping or self.now() > begins_before:
                     self.give_back(ask, timedelta())
                     return
                 if ask.attempt > 1 and not question.has_crashed:  # a first attempt saves the round trip
                     await stream._announce(leased)
-                with traces.continued(leased.traceparent, space=self._space, handler=leased.handler):
+                with traces.continue_trace(leased.traceparent, space=self._space, handler=leased.handler):
                     await attempt(self._functions, question, self)
         finally:
             self.ledger.release(ask)
@@ -227,9 +227,9 @@ class _TaskBackend:
 
     async def refuse(self, who: str, ask: Ask, reason: str) -> ClusterError | None:
         """See TaskBackend."""
-        place = (ask.document.space, ask.document.key, ask.id)
+        target = (ask.document.space, ask.document.key, ask.id)
         key = key_of(ask, f" {reason}".encode())
-        return await self._insist(partial(self._client.refuse, *place, reason, idempotency_key=key))
+        return await self._insist(partial(self._client.refuse, *target, reason, idempotency_key=key))
 
     async def _insist(self, call: Callable[[], Awaitable[object]]) -> ClusterError | None:
         """Retry a call until its outcome is known, however long that takes, because it determines whether to undo the answer.
@@ -284,7 +284,7 @@ class _TaskBackend:
 
     async def _after(self, wait: Callable[[], Awaitable[object]], step: Step) -> None:
         await wait()
-        async with self._working.slots.held():
+        async with self._working.slots.hold():
             await step()
 
 
@@ -296,5 +296,5 @@ def key_of(ask: Ask, answer: bytes) -> str:
     return blake2b(ask.id.encode() + answer, digest_size=24).hexdigest()
 
 
-def _shown(leased: LeasedAsk) -> Ask:
+def _to_ask(leased: LeasedAsk) -> Ask:
     return Ask(leased.id, leased.document, leased.deadline, leased.attempt)

@@ -25,7 +25,7 @@ class Slots:
         self._turn = asyncio.Lock()
 
     @asynccontextmanager
-    async def held(self, lost: int = 0) -> AsyncIterator[None]:
+    async def hold(self, lost: int = 0) -> AsyncIterator[None]:
         """Hold the slots for one step. lost: how many attempts its ask has lost."""
         needed = self._count if lost >= ALONE_AFTER else math.isqrt(self._count) if lost else 1
         taken = 0

@@ -45,7 +45,7 @@ def another(value: Any, kind: StateType | None = None) -> Any:
             return {_other_key(name, kind.key): another(each, kind.value) for name, each in value.items()}
         return {name: another(each, _member(kind, name)) for name, each in value.items()}
     if isinstance(value, list):
-        return [another(each, item_type(kind, place)) for place, each in enumerate(value)]
+        return [another(each, item_type(kind, index)) for index, each in enumerate(value)]
 
     if isinstance(kind, EnumType | LiteralType):
         members: list[Any] = kind.json_schema({})["enum"]

@@ -20,7 +20,7 @@ import msgspec
 from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.http.requests import FORM_MEDIA_TYPE, JSON_MEDIA_TYPE, BadRequest, decoded, encoded
+from cluster.documents.http.requests import FORM_MEDIA_TYPE, JSON_MEDIA_TYPE, BadRequest, decode_request, encode_request
 from cluster.documents.runtime import HTTP_CHANNEL, Instance, Outcome, Settings
 from cluster.documents.state.patches.differences import diff
 from cluster.documents.state.values.scalars import FLIPPED
@@ -100,11 +100,11 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
     """
     wanted = epoch or epoch_at(exported, index, max((row["position"]["epoch"] for row in exported["commands"]), default=0))
     changed_at = Position(wanted, index)
-    place = next((number for number, row in enumerate(exported["commands"]) if position_of(row) == changed_at), None)
-    if place is None:
+    row_index = next((number for number, row in enumerate(exported["commands"]) if position_of(row) == changed_at), None)
+    if row_index is None:
         raise InvalidRequest(f"{exported['document']} has no command {wanted}.{index} in this history")
 
-    row = exported["commands"][place]
+    row = exported["commands"][row_index]
     if row["kind"] in BY_HAND:
         raise InvalidRequest(f"command {wanted}.{index} is an operator's repair: choose a command that a client sent")
     if row["kind"] not in SAYING:
@@ -116,7 +116,7 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
     program = Replay(exported).program(row["code_hash"])
     assert isinstance(program, DocumentProgram), "only user documents are exported"
     if row["kind"] == "answer":
-        canonical = _other_answer(exported, place, payload, program.settings)
+        canonical = _other_answer(exported, row_index, payload, program.settings)
     elif payload is not None:
         canonical = program.check(row["channel"], payload.encode()).decode()
     elif row["channel"] == HTTP_CHANNEL:
@@ -133,7 +133,7 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
 
     changed = copy.copy(exported)
     changed["commands"] = [*exported["commands"]]
-    changed["commands"][place] = row | {"payload": canonical}
+    changed["commands"][row_index] = row | {"payload": canonical}
     _compare(exported, changed, who, found)
     return found
 
@@ -161,21 +161,21 @@ def _compare(exported: dict[str, Any], changed: dict[str, Any], who: Principal, 
     for one, row, until_ms in zip(steps(exported), changed["commands"], [*times[1:], 0], strict=True):
         outcome = other.step(row)
         found.viewed += 1
-        before, heard = _view(one.instance, who), _heard(one.instance, one.outcome, who)
+        before, events = _view(one.instance, who), _visible_events(one.instance, one.outcome, who)
         own = row["sender"] == str(who) and one.position != found.changed  # the sender already knows the secret
         answered = own and (one.outcome.code, one.outcome.answer) != (outcome.code, outcome.answer)
-        views, now_heard = [_view(other.live.instance, who)], _heard(other.live.instance, outcome, who)
+        views, other_events = [_view(other.live.instance, who)], _visible_events(other.live.instance, outcome, who)
         for each, rung in other.catch_up(one.instance, row, until_ms):
             views.append(_view(each, who))
-            now_heard += _heard(each, rung, who)
+            other_events += _visible_events(each, rung, who)
         after = next((view for view in views if view != before), before)
-        if before != after or heard != now_heard or answered:
+        if before != after or events != other_events or answered:
             found.differing += 1
             if found.first is None:
                 found.first = one.position
-                found.seen = diff(_decoded(before), _decoded(after))
-                if heard != now_heard:
-                    found.seen.append({"op": "replace", "path": EVENTS, "value": now_heard})
+                found.seen = diff(_decode_view(before), _decode_view(after))
+                if events != other_events:
+                    found.seen.append({"op": "replace", "path": EVENTS, "value": other_events})
                 if answered:
                     found.seen.append({"op": "replace", "path": ANSWER, "value": msgspec.json.decode(outcome.answer)})
     found.unmatched = other.absent + other.added
@@ -187,7 +187,7 @@ def _view(instance: Instance | None, who: Principal) -> bytes:
     return instance.view(who)
 
 
-def _heard(instance: Instance | None, outcome: Outcome, who: Principal) -> list[dict[str, Any]]:
+def _visible_events(instance: Instance | None, outcome: Outcome, who: Principal) -> list[dict[str, Any]]:
     """Return the events of a command that a viewer would have received while watching."""
     if instance is None or not outcome.emitted or not instance.admits(who):
         return []
@@ -195,7 +195,7 @@ def _heard(instance: Instance | None, outcome: Outcome, who: Principal) -> list[
     return [{event.name: msgspec.json.decode(event.body)} for event in events]
 
 
-def _decoded(view: bytes) -> Any:
+def _decode_view(view: bytes) -> Any:
     return msgspec.json.decode(view) if view else {}
 
 
@@ -208,10 +208,10 @@ def _other_payload(payload: str, channel: Channel) -> bytes:
     return msgspec.json.encode({name: another(value, types[name]) for name, value in given.items()})
 
 
-def _other_answer(exported: dict[str, Any], place: int, payload: str | None, settings: Settings) -> str:
+def _other_answer(exported: dict[str, Any], row_index: int, payload: str | None, settings: Settings) -> str:
     """Return a different answer to an ask, as `{"ask": ..., "value": ...}`. It is taken from `payload` if that is given."""
-    before = next(itertools.islice(states(exported), place - ("record" not in exported), None))[1]
-    given = canonical_json.decode(exported["commands"][place]["payload"].encode())
+    before = next(itertools.islice(states(exported), row_index - ("record" not in exported), None))[1]
+    given = canonical_json.decode(exported["commands"][row_index]["payload"].encode())
     kind = None if before is None or before.pending is None else before.pending.answer_type(given["ask"])
     if payload is not None:
         other = canonical_json.parse(
@@ -225,7 +225,7 @@ def _other_answer(exported: dict[str, Any], place: int, payload: str | None, set
 
 def _other_request(payload: str) -> bytes:
     """Return an HTTP request with the same path but a different query and body."""
-    request = decoded(payload.encode())
+    request = decode_request(payload.encode())
     if request.media_type == FORM_MEDIA_TYPE:
         try:
             body = urlencode(another(request.form())).encode()
@@ -238,4 +238,4 @@ def _other_request(payload: str) -> bytes:
             body = request.body
     else:
         body = request.body.translate(FLIPPED)
-    return encoded(replace(request, query=another(request.query), body=body))
+    return encode_request(replace(request, query=another(request.query), body=body))

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
-from cluster.documents.declaration.compatibility import carried, lost
+from cluster.documents.declaration.compatibility import find_lost_fields, plan_migration
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import order_of
 from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation, Program
@@ -99,7 +99,7 @@ def _is_done(row: dict[str, Any], reason: str) -> bool:
 def _newest_drop(exported: dict[str, Any], replay: Replay, present: DocumentProgram) -> _LossyUpgrade | None:
     code = replay.live.code_hash.hex() if replay.live.program is not None else ""
     found = None
-    for place, row in enumerate(exported["commands"]):
+    for index, row in enumerate(exported["commands"]):
         if row["kind"] in ("create", "fork", "import") and row["code"] == Code.OK.name:  # any earlier document was deleted
             code, found = "", None
         if row["code"] != Code.OK.name or row["kind"] not in ("create", "upgrade", "thaw", "fork", "import"):
@@ -108,9 +108,9 @@ def _newest_drop(exported: dict[str, Any], replay: Replay, present: DocumentProg
             before, after = replay.program(code), replay.program(row["code_hash"])
             assert isinstance(before, DocumentProgram), "only user documents are replayed"
             assert isinstance(after, DocumentProgram), "only user documents are replayed"
-            ended = lost(before.declaration, after.declaration).keys()
-            fields = frozenset(ended - carried(before.declaration, present.declaration).dropped.keys())
-            found = _LossyUpgrade(place, before, after, fields) if fields else found
+            ended = find_lost_fields(before.declaration, after.declaration).keys()
+            fields = frozenset(ended - plan_migration(before.declaration, present.declaration).dropped.keys())
+            found = _LossyUpgrade(index, before, after, fields) if fields else found
         code = row["code_hash"]
     return found
 
@@ -133,26 +133,26 @@ States = tuple[Any, Any, Any]
 
 
 def _changes(found: _LossyUpgrade, present: DocumentProgram, states: States, left_out: list[str]) -> Iterator[dict[str, Any]]:
-    sources = carried(found.before.declaration, present.declaration).sources
+    sources = plan_migration(found.before.declaration, present.declaration).sources
     members = {name.rpartition(".")[2] for name in found.fields if "." in name}
-    members |= _renamed(present, members)
+    members |= _current_names(present, members)
     for name, source in sources.items():
         if any(name not in state for state in states) or name.startswith("-"):
             continue
         values = states[0][name], states[1][name], states[2][name]
         if source in found.fields:
-            yield from _replaced([name], values)
+            yield from _replace_operations([name], values)
         elif members:
             yield from _inside([name], values, members, left_out)
 
 
-def _renamed(present: DocumentProgram, members: set[str]) -> set[str]:
+def _current_names(present: DocumentProgram, members: set[str]) -> set[str]:
     """Return the current names of the `Record` fields that were renamed from these names."""
     records = [record_type_of(each) for each in present.classes.values() if issubclass(each, Record) and each is not Record]
     return {name for record in records for name, options in record.options.items() if options.was in members}
 
 
-def _replaced(path: list[str], values: States) -> Iterator[dict[str, Any]]:
+def _replace_operations(path: list[str], values: States) -> Iterator[dict[str, Any]]:
     wanted, left, now = values
     if same(left, now) and not same(wanted, now):
         yield {"op": "replace", "path": pointer(path), "value": wanted}
@@ -168,12 +168,12 @@ def _inside(path: list[str], values: States, members: set[str], left_out: list[s
         for name in wanted.keys() & left.keys() & now.keys():
             below = wanted[name], left[name], now[name]
             if name in members:
-                yield from _replaced([*path, name], below)
+                yield from _replace_operations([*path, name], below)
             else:
                 yield from _inside([*path, name], below, members, left_out)
     elif isinstance(wanted, list) and isinstance(left, list):
         if not same(left, now) or len(wanted) != len(left):
             left_out.append(pointer(path))
             return
-        for place, below in enumerate(zip(wanted, left, now, strict=True)):
-            yield from _inside([*path, str(place)], below, members, left_out)
+        for index, below in enumerate(zip(wanted, left, now, strict=True)):
+            yield from _inside([*path, str(index)], below, members, left_out)

@@ -111,19 +111,19 @@ def stored_rows(epoch: int, first: int, row: HistoryRow) -> list[dict[str, Any]]
     """Convert one stored history row to exported commands. `first` is the index of its first command."""
     return [
         {
-            "position": {"epoch": epoch, "index": first + place},
+            "position": {"epoch": epoch, "index": first + offset},
             "kind": CommandKind(command.kind).name.lower(),
             "sender": command.principal,
             "channel": command.channel,
             "payload": command.payload.decode(),
             "time_ms": row.now_ms,
-            "seed": command_seed(row.seed, row.offsets[place]).hex(),
-            "code": Code(row.codes[place]).name,
-            "answer": row.answers[place].decode(),
+            "seed": command_seed(row.seed, row.offsets[offset]).hex(),
+            "code": Code(row.codes[offset]).name,
+            "answer": row.answers[offset].decode(),
             "code_hash": command.code_hash.hex(),
             **({} if row.limits is None else {"limits": msgspec.to_builtins(row.limits)}),
         }
-        for place, command in enumerate(row.commands)
+        for offset, command in enumerate(row.commands)
     ]
 
 

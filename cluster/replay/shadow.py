@@ -180,7 +180,7 @@ def shadow(document: DocumentId, history: list[PastCommand], programs: Mapping[b
     Raises InvalidRequest if the history does not start at the document's creation, or if code is missing. Raises
     ReplayDiffers if the old code does not reproduce the logged outcomes.
     """
-    begins = [place for place, past in enumerate(history) if past.number in STARTS_STATE and past.code == Code.OK.name]
+    begins = [index for index, past in enumerate(history) if past.number in STARTS_STATE and past.code == Code.OK.name]
     if not begins:
         raise InvalidRequest(f"the history of {document} does not reach back to its creation")
     recent = history[begins[-1] :]
@@ -205,7 +205,7 @@ def telling(differences: Iterable[Difference], most: int) -> list[Difference]:
         turns.append(earlier[each.alike])
         earlier[each.alike] += 1
     chosen = sorted(range(len(ordered)), key=turns.__getitem__)[:most]
-    return [ordered[place] for place in sorted(chosen)]
+    return [ordered[index] for index in sorted(chosen)]
 
 
 def _compare(
@@ -261,7 +261,7 @@ class _Run:
             self._viewers[past.sender] = None
         at = f"{past.epoch}.{past.index}"
         where = _name_of(past)
-        payload = self._taken(past, at, where)
+        payload = self._check_payload(past, at, where)
         if self._apart and payload is not None and last is not None:
             self._join(last)
         old = self._run_old(past)
@@ -293,7 +293,7 @@ class _Run:
             raise mismatch.error(self._document)
         return outcome
 
-    def _taken(self, past: PastCommand, at: str, where: str) -> bytes | None:
+    def _check_payload(self, past: PastCommand, at: str, where: str) -> bytes | None:
         """Return the payload as the new code would accept it, or None if the new code rejects it regardless of state."""
         try:
             return self._after.check(past.channel, past.payload) if past.number in _CHECKED else past.payload
@@ -311,7 +311,7 @@ class _Run:
 
     def _upgrade_new(self, last: PastCommand) -> None:
         self._new.program, self._new.code_hash = self._after, self._after.code_hash
-        self._new.instance, _ = self._upgraded(last)
+        self._new.instance, _ = self._upgrade(last)
 
     def _run_new(self, past: PastCommand, payload: bytes, at: str) -> Outcome | None:
         """Run a command with the new code. Returns None if the new code would not have logged it."""
@@ -329,7 +329,7 @@ class _Run:
                 return None
         return _run(self._new, past, payload, self._after.code_hash, lambda _: self._after)
 
-    def _upgraded(self, last: PastCommand) -> tuple[Instance | None, str]:
+    def _upgrade(self, last: PastCommand) -> tuple[Instance | None, str]:
         """Upgrade the old document to the new code. Returns None and the reason if that fails."""
         old, code = self._old.instance, self._old.program
         assert old is not None, "a history begins with a creation"
@@ -346,7 +346,7 @@ class _Run:
         assert old is not None, "a history begins with a creation"
         assert last is not None, "a history has a command"
         at = f"{last.epoch}.{last.index}"
-        upgraded, why = (None, "") if self._deleted else self._upgraded(last)
+        upgraded, why = (None, "") if self._deleted else self._upgrade(last)
         self.found.note(at, "upgrade", "", "", why, why)
         if upgraded is not None:
             before, fields = _fields(old), _fields(upgraded)
@@ -355,7 +355,7 @@ class _Run:
             self._compare(at, "state", "", {name: before.get(name, b"") for name in news}, news)
             for who in self._viewers:
                 self._compare(at, "view", str(who), _members(old, who), _members(upgraded, who))
-            self._compare(at, "aggregate", "", _shown(old), _shown(upgraded))
+            self._compare(at, "aggregate", "", _contributions(old), _contributions(upgraded))
             if new is not None and not self._apart:
                 self._compare(at, "effect", "", fields, _fields(new))
         for channel, (now, then) in self.found.steps.items():
@@ -399,19 +399,19 @@ def _members(instance: Instance, who: Principal) -> dict[str, bytes]:
     """Return the members of a view by name, or nothing if the gate does not admit the viewer."""
     if not instance.admits(who):
         return {}
-    return _encoded(msgspec.json.decode(instance.view(who)).items())
+    return _encode_members(msgspec.json.decode(instance.view(who)).items())
 
 
-def _shown(instance: Instance) -> dict[str, bytes]:
+def _contributions(instance: Instance) -> dict[str, bytes]:
     """Return a document's contributions to aggregates, by export name."""
     assert instance.exports is not None, "only user documents are replayed"
-    return _encoded(msgspec.json.decode(instance.exports.shown() or b"{}").items())
+    return _encode_members(msgspec.json.decode(instance.exports.shown() or b"{}").items())
 
 
 def _fields(instance: Instance) -> dict[str, bytes]:
     """Return all state fields by name, including private fields and Moot's internal fields."""
     assert isinstance(instance, DocumentInstance), "only user documents are replayed"
-    return _encoded((_KEPT.get(name, name), value) for name, value in instance.state().items())
+    return _encode_members((_KEPT.get(name, name), value) for name, value in instance.state().items())
 
 
 _KEPT = {
@@ -432,5 +432,5 @@ _KEPT = {
 """Display names for internal fields."""
 
 
-def _encoded(members: Iterable[tuple[str, object]]) -> dict[str, bytes]:
+def _encode_members(members: Iterable[tuple[str, object]]) -> dict[str, bytes]:
     return {name: msgspec.json.encode(value) for name, value in members}

@@ -78,7 +78,7 @@ def steps(exported: dict[str, Any]) -> Iterator[Step]:
     Raises InvalidRequest if the history is unreadable or the state before its first command is unknown, and ReplayDiffers
     at the first command whose outcome differs from the log.
     """
-    replay = _begun(exported)
+    replay = _begin_replay(exported)
     for step in _run(replay, exported):
         replay.check()
         yield step
@@ -86,7 +86,7 @@ def steps(exported: dict[str, Any]) -> Iterator[Step]:
 
 def states(exported: dict[str, Any]) -> Iterator[tuple[Position, DocumentInstance | None]]:
     """Yield the document before the first command, if it existed, and after each command. Otherwise like `steps`."""
-    replay = _begun(exported)
+    replay = _begin_replay(exported)
     for state in _unchecked_states(replay, exported):
         replay.check()
         yield state
@@ -107,7 +107,7 @@ def _until(exported: dict[str, Any], epoch: int, index: int) -> dict[str, Any]:
     return cut(exported, Position(epoch, index or sys.maxsize))
 
 
-def _begun(exported: dict[str, Any]) -> Replay:
+def _begin_replay(exported: dict[str, Any]) -> Replay:
     with reading():
         replay = Replay(exported)
         replay.begin()
@@ -138,7 +138,7 @@ def at(exported: dict[str, Any], index: int, epoch: int = 0) -> tuple[Position, 
         return _seen_at(exported, index, epoch)
     reached: tuple[Position, DocumentInstance | None] | None = None
     history = _until(exported, wanted, index)
-    for position, instance in _unchecked_states(_begun(history), history):
+    for position, instance in _unchecked_states(_begin_replay(history), history):
         reached = (position, instance)
     if reached is None or reached[0].epoch != wanted or (index and reached[0].index != index):
         raise _no_position(exported, wanted, index)
@@ -146,13 +146,13 @@ def at(exported: dict[str, Any], index: int, epoch: int = 0) -> tuple[Position, 
 
 
 def _no_position(exported: dict[str, Any], epoch: int, index: int) -> UnknownDocument:
-    begins = f": it begins at {_begun(exported).live.position}" if "record" in exported else ""
+    begins = f": it begins at {_begin_replay(exported).live.position}" if "record" in exported else ""
     return UnknownDocument(f"{exported['document']} has no position {epoch}.{index} in this history{begins}")
 
 
 def _epoch_at(exported: dict[str, Any], index: int) -> int:
     epochs = [row["position"]["epoch"] for row in exported["commands"]]
-    return epoch_at(exported, index, max(epochs)) if epochs else _begun(exported).live.epoch
+    return epoch_at(exported, index, max(epochs)) if epochs else _begin_replay(exported).live.epoch
 
 
 def _seen_at(exported: dict[str, Any], index: int, epoch: int) -> tuple[Position, DocumentInstance]:
@@ -184,13 +184,13 @@ def seen_by(exported: dict[str, Any], who: Principal) -> tuple[dict[str, Any], l
     time_ms = max((row["time_ms"] for row in exported["commands"]), default=0)
     position = {"epoch": live.epoch, "index": live.index}
     past = seen_past(exported, live.code_hash, position, time_ms, who, shown(instance, who))
-    replay = _begun(past)
+    replay = _begin_replay(past)
     return past, replay.left_out
 
 
 def end(exported: dict[str, Any]) -> LiveDocument:
     """Return the document as a node would hold it at the end of a history. Propagates errors from `steps`."""
-    replay = _begun(exported)
+    replay = _begin_replay(exported)
     for _ in _run(replay, exported):
         pass
     replay.close()
@@ -256,7 +256,7 @@ def difference(
     reached: tuple[Position, DocumentInstance | None] | None = None
     start, wanted = Position(epoch or _epoch_at(exported, first), first), epoch or _epoch_at(exported, last)
     history = _until(exported, wanted, last)
-    replay = _begun(history)
+    replay = _begin_replay(history)
     for reached in _unchecked_states(replay, history):
         position, instance = reached
         if position == start and instance is not None:

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from cluster.documents.deploy.checks.filled_fields import fields_filled, unqualified
+from cluster.documents.deploy.checks.filled_fields import fields_filled, strip_class_name
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.state import Record
@@ -63,7 +63,7 @@ class FieldValueScan(SpaceScan):
         """Add the fields that one pending upgrade may fill. Raises like `ProgramCache.get`, and can then be retried."""
         old, new = min(self._upgrades)
         filled = fields_filled(self._programs.get(old), self._programs.get(new))
-        self.found |= {name for name in self._wanted if unqualified(name) in filled}
+        self.found |= {name for name in self._wanted if strip_class_name(name) in filled}
         self._upgrades.remove((old, new))
 
     def _note_upgrades(self, program: DocumentProgram, *, has_failed: bool) -> None:

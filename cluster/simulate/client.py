@@ -24,7 +24,7 @@ Execute = Callable[[Operation], Reply]
 _LIMITS: Final = Limits()
 
 
-def _unsupported(*_: object, **__: object) -> NoReturn:
+def _reject_unsupported(*_: object, **__: object) -> NoReturn:
     raise InvalidRequest("in tests and in `moot dev`, ask.client cannot watch, query, identify, get asks or call the admin API")
 
 
@@ -32,8 +32,8 @@ class _InProcessConnection:
     """Replaces a client's connection and the gateway behind it. Each operation runs as soon as it is submitted."""
 
     address = ""
-    watch = further_line = _unsupported
-    identified = property(_unsupported)
+    watch = further_line = _reject_unsupported
+    identified = property(_reject_unsupported)
 
     def __init__(self, principal: str, execute: Execute) -> None:
         self._principal = principal
@@ -75,7 +75,7 @@ class InProcessClient(Client):
         self._execute = execute
 
     async def _call(self, *_: object, **__: object) -> NoReturn:
-        _unsupported()
+        _reject_unsupported()
 
     async def _write_once(self, method: str, request: Message, response_type: object) -> Answer:
         match request:

@@ -216,9 +216,9 @@ class Connection:
         for frame in effects.frames:
             self._session = frame.session or self._session
             if self._stream:
-                self._node.submit(self._stream, [self._signed(operation) for operation in frame.operations], frame.grants)
+                self._node.submit(self._stream, [self._add_identity(operation) for operation in frame.operations], frame.grants)
 
-    def _signed(self, operation: Operation) -> Operation:
+    def _add_identity(self, operation: Operation) -> Operation:
         """Add the principal and the session, as a gateway does."""
         session = operation.session or (self._session if operation.sequence else b"")
         return msgspec.structs.replace(operation, principal=self._who, session=session)

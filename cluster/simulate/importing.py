@@ -62,10 +62,10 @@ def load(path: Path | str) -> type[Document]:
     file, named = document_and_class(whole)
     known = _LOADED.get(file)
     with classes_as_typed(Path(path)):
-        found = _loaded(file, f"{file.stem}{named}")  # holding the reference avoids compiling the same bundle again
+        found = _load_program(file, f"{file.stem}{named}")  # holding the reference avoids compiling the same bundle again
     cls = found.declaration.cls
     # Use the entry point that `simulate` would, so that both produce the same bundle.
-    program = _loaded(file, f"{inside(cls)}:{cls.__name__}")
+    program = _load_program(file, f"{inside(cls)}:{cls.__name__}")
     if known is None or known.code_hash != program.code_hash:
         _LOADED[file] = program
     return program.declaration.cls
@@ -77,22 +77,22 @@ def each_class(files: Bundle, program_of: Callable[[Bundle], Loaded]) -> list[Ch
     Raises InvalidBundle or TooLarge.
     """
 
-    def made(entry: str) -> Choice[Loaded]:
+    def choose_for(entry: str) -> Choice[Loaded]:
         return choose(replace(files, entry=entry), program_of)
 
     try:
-        first = made(files.entry)
+        first = choose_for(files.entry)
     except InvalidBundle as error:
         classes = error.details.get("classes", "").split()
         if not classes:
             raise
-        first = made(f"{files.entry}:{classes[0]}")
+        first = choose_for(f"{files.entry}:{classes[0]}")
     declaration = first.program.declaration
     others = [cls for cls in declaration.documents if cls is not declaration.cls] if ":" not in files.entry else []
-    return [first, *(made(f"{inside(cls)}:{cls.__name__}") for cls in others)]
+    return [first, *(choose_for(f"{inside(cls)}:{cls.__name__}") for cls in others)]
 
 
-def _loaded(file: Path, entry: str) -> DocumentProgram:
+def _load_program(file: Path, entry: str) -> DocumentProgram:
     return choose(local_bundle(file, entry=entry), local_loader(file.parent)).program
 
 

@@ -149,7 +149,7 @@ class TestKit:
                 found = simulation.find(request.name, **request.args, by=request.who)
                 return found if request.whole else {"rows": found.rows, "next": found.next}
             case "webhook":
-                return _response(simulation.webhook(request.name, **_sent(request.args)))
+                return _response(simulation.webhook(request.name, **_decode_http_arguments(request.args)))
             case "present":
                 return self._screens[request.screen].screen.present(request.value)
             case "close":
@@ -159,7 +159,7 @@ class TestKit:
             case "send":
                 return visitor.send(request.name, request.args)
             case "http":
-                return _response(visitor.http.request(request.name, **_sent(request.args)))
+                return _response(visitor.http.request(request.name, **_decode_http_arguments(request.args)))
             case "view":
                 view = visitor.view(request.args)
                 if failure := _failure_in(view, simulation):
@@ -194,7 +194,7 @@ class TestKit:
         return len(self._simulations) - 1
 
 
-def _sent(args: dict[str, Any]) -> dict[str, Any]:
+def _decode_http_arguments(args: dict[str, Any]) -> dict[str, Any]:
     """Decode the arguments of an HTTP request."""
     return args | {"body": body.encode()} if isinstance(body := args.get("body"), str) else args
 

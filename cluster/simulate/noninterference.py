@@ -71,8 +71,8 @@ def check_secrets(secrets: Sequence[object]) -> None:
     __tracebackhide__ = True
     if isinstance(secrets, str | bytes) or len(secrets) < 2:
         raise Inconclusive(f"secrets must be a list of at least two values, not {secrets!r}")
-    for place, secret in enumerate(secrets):
-        if secret in secrets[:place]:
+    for index, secret in enumerate(secrets):
+        if secret in secrets[:index]:
             raise Inconclusive(f"two secrets are equal ({secret!r}), so their runs cannot differ")
 
 

@@ -41,14 +41,14 @@ def declared_settings(code: Path) -> DeclaredSettings:
     if not isinstance(table, dict):
         raise InvalidBundle(f"{file}: settings must be a table of names and values")
 
-    def validated(values: Mapping[str, Any]) -> dict[str, Any]:
+    def validate(values: Mapping[str, Any]) -> dict[str, Any]:
         try:
             return {name: parse(name, json.dumps(value, default=str)) for name, value in values.items()}
         except InvalidSetting as error:
             raise InvalidBundle(f"{file}: {error.message}") from None
 
-    by_space = {name: validated(value) for name, value in table.items() if isinstance(value, dict) and name not in SETTINGS}
-    return DeclaredSettings(file, validated({name: table[name] for name in table if name not in by_space}), by_space)
+    by_space = {name: validate(value) for name, value in table.items() if isinstance(value, dict) and name not in SETTINGS}
+    return DeclaredSettings(file, validate({name: table[name] for name in table if name not in by_space}), by_space)
 
 
 @dataclass(frozen=True, slots=True)

@@ -101,7 +101,7 @@ class Tap:
         self._history = history
         self._operations: dict[int, Operation] = {}
 
-    def sent(self, operations: list[Operation]) -> None:
+    def note_sent(self, operations: list[Operation]) -> None:
         """Track the viewer's operations, so that their replies and deltas are recorded."""
         for operation in operations:
             if operation.kind == Kind.PRESENT:
@@ -110,7 +110,7 @@ class Tap:
                 # copied, because the node modifies the original
                 self._operations[operation.id] = msgspec.structs.replace(operation)
 
-    def arrived(self, events: list[Reply | Delta]) -> None:
+    def record_events(self, events: list[Reply | Delta]) -> None:
         """Record the replies and deltas that are for the viewer."""
         for event in events:
             operation = self._operations.get(event.id if isinstance(event, Reply) else event.watch)

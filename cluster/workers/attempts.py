@@ -57,7 +57,7 @@ class DispatchedAsk:
         return self.interrupted and self.lost > ALONE_AFTER
 
 
-def chosen(functions: Sequence[Function[..., Any]], request: Any) -> tuple[Function[..., Any], Any] | None:
+def choose_function(functions: Sequence[Function[..., Any]], request: Any) -> tuple[Function[..., Any], Any] | None:
     """Return the function that best matches a request, and the request converted to its type. None if no function matches."""
     found: list[tuple[int, int, Function[..., Any], Any]] = []
     for function in functions:
@@ -72,7 +72,7 @@ async def attempt(functions: Sequence[Function[..., Any]], question: DispatchedA
     """Make one attempt at an ask, and then deliver the result, schedule a retry, or give up."""
     ask = question.ask
     is_undo = ask.id.startswith(UNDO_PREFIX)
-    found = chosen(functions, question.request["request"] if is_undo else question.request)
+    found = choose_function(functions, question.request["request"] if is_undo else question.request)
     if found is None:
         names = ", ".join(f"{function.name} takes {function.takes.name}" for function in functions)
         backend.report(f"no worker function accepts the request from {ask.document}: {str(question.request)[:200]}\n{names}")
@@ -88,7 +88,7 @@ async def attempt(functions: Sequence[Function[..., Any]], question: DispatchedA
             return  # this is a duplicate dispatch, and the delivery in progress releases the ask
         elif question.has_crashed:
             age = None if is_undo else question.age
-            await _failed(Job(*found, ask, entry, backend), CRASHED, ask.attempt - 1, question.lost, age)
+            await _handle_failure(Job(*found, ask, entry, backend), CRASHED, ask.attempt - 1, question.lost, age)
         elif is_undo:
             with entry.call():
                 await undo_dropped(Job(*found, ask, entry, backend), question.request["value"])
@@ -111,7 +111,7 @@ async def _attempt(job: Job, age: timedelta) -> None:
             cause += (
                 f"\nthe ask had expired {late_s:.0f} s earlier by the local clock; check whether this machine's clock is ahead"
             )
-        await _failed(job, cause, number, number, age + (job.backend.now() - began))
+        await _handle_failure(job, cause, number, number, age + (job.backend.now() - began))
     else:
         await deliver(job, value)
 
@@ -134,7 +134,7 @@ def _await_late(job: Job, thread: Future[ThreadOutcome], since: datetime) -> Non
     """Deliver the value of an abandoned thread, if it ever returns one."""
     abandoned, name = job.backend.ledger.abandoned, job.function.name
 
-    async def ended() -> None:
+    async def on_thread_done() -> None:
         abandoned[name] -= 1
         value, error = thread.result()
         if isinstance(error, Abandoned):  # first its event loop was blocked, and now its thread is still running
@@ -145,10 +145,10 @@ def _await_late(job: Job, thread: Future[ThreadOutcome], since: datetime) -> Non
             await deliver(job, value, since)
 
     abandoned[name] += 1
-    job.backend.when_done(thread, job.deferred(ended))
+    job.backend.when_done(thread, job.wrap_deferred(on_thread_done))
 
 
-async def _failed(job: Job, cause: str, number: int, failures: int, age: timedelta | None) -> None:
+async def _handle_failure(job: Job, cause: str, number: int, failures: int, age: timedelta | None) -> None:
     """Report that the attempt `number` has failed, and schedule a retry or close the ask.
 
     failures: the count that determines the backoff. A crash takes two dispatches, so it can be lower than `number`.

@@ -97,7 +97,7 @@ class Job:
         """Return the ask to pass to the worker function or its `undo`."""
         return with_client(self.ask, partial(self.backend.client, self.function.principal))
 
-    def deferred(self, step: Step) -> Step:
+    def wrap_deferred(self, step: Step) -> Step:
         """Wrap a step that runs later, so that the ledger keeps the entry until then."""
 
         async def run() -> None:
@@ -154,7 +154,7 @@ async def _settle(job: Job, value: Any, send: Callable[[], Awaitable[str]], *, u
                 if number == 1:
                     backend.report(f"{job.function.name} will retry delivery for ask {ask.id} of {ask.document}: {why}")
                 pause = timedelta(seconds=REDELIVERY.pause_s(number, backend.draw()))
-                backend.later(min(pause, left), job.deferred(partial(step, number + 1)))
+                backend.later(min(pause, left), job.wrap_deferred(partial(step, number + 1)))
                 return
         job.entry.deliveries -= 1
         if why and undoes:
@@ -216,7 +216,7 @@ async def _refuse(job: Job, reason: str) -> bool:
 async def _undo(job: Job, value: Any, why: str, number: int) -> None:
     """Retry `undo` until it succeeds. number: the attempt number."""
     if (pause := await try_undo(job, value, why, number)) is not None:
-        job.backend.later(pause, job.deferred(partial(_undo, job, value, why, number + 1)))
+        job.backend.later(pause, job.wrap_deferred(partial(_undo, job, value, why, number + 1)))
 
 
 async def try_undo(job: Job, value: Any, why: str, number: int) -> timedelta | None:

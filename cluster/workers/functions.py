@@ -205,16 +205,16 @@ def worker(
     if within is not None and within <= timedelta():
         raise ValueError("`within` must be a positive duration")
 
-    def made(function: Callable[P, R]) -> Function[P, R]:
+    def decorate(function: Callable[P, R]) -> Function[P, R]:
         return Function(function, principal, retry, within, timeout)
 
-    return made
+    return decorate
 
 
 def check(functions: Sequence[Function[..., Any]]) -> None:
     """Raise ValueError if one request could match two functions."""
-    for place, one in enumerate(functions):
-        for other in functions[:place]:
+    for index, one in enumerate(functions):
+        for other in functions[:index]:
             if one.principal == other.principal and one.takes.overlaps(other.takes):
                 raise ValueError(
                     f"{other.name} and {one.name} both answer for {one.principal}, and a request could match both types, "

@@ -55,12 +55,12 @@ class NodeTaskBackend(AnsweringBackend, Protocol):
 def run_to_end(step: Awaitable[None], loop: Callable[[], asyncio.AbstractEventLoop]) -> None:
     """Run a step from synchronous code, even inside a running event loop. loop: creates the event loop for the step."""
 
-    async def taken() -> None:
+    async def run_step() -> None:
         await step
 
     def run() -> None:
         with asyncio.Runner(loop_factory=loop) as runner:
-            runner.run(taken())
+            runner.run(run_step())
 
     if asyncio._get_running_loop() is None:
         run()

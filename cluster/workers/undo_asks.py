@@ -24,7 +24,7 @@ async def undo_dropped(job: Job, value: Any) -> None:
     """Make one attempt to undo a dropped answer, and close the undo ask unless a retry is needed. value: the answer as JSON."""
     ask, backend = job.ask, job.backend
     original = replace(job, ask=replace(ask, id=ask.id.removeprefix(UNDO_PREFIX)))
-    pause = await try_undo(original, _typed(job.function, value), "a flow dropped it", ask.attempt)
+    pause = await try_undo(original, _convert_answer(job.function, value), "a flow dropped it", ask.attempt)
     if pause is not None:
         backend.give_back(ask, pause)
     elif verdict_of(await backend.answer(job.function.principal, ask, b"null", backend.now())) in (
@@ -37,7 +37,7 @@ async def undo_dropped(job: Job, value: Any) -> None:
         backend.give_back(ask, HOLD)
 
 
-def _typed(function: Function[..., Any], value: Any) -> Any:
+def _convert_answer(function: Function[..., Any], value: Any) -> Any:
     """Convert an answer to the function's return type, or else to `undo`'s parameter type. Falls back to plain JSON."""
     for owner in filter(None, (function.function, function.undoes)):
         try:

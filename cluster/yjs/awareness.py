@@ -48,7 +48,7 @@ class Awareness:
                     self._client = client
                 if client == self._client:
                     self._watch.present(
-                        None if state == "null" else {"client": client, "clock": clock, "state": _fitted(state)}
+                        None if state == "null" else {"client": client, "clock": clock, "state": _trim_to_limit(state)}
                     )
                     return True
         return False
@@ -78,14 +78,16 @@ class Awareness:
         return FIRST_SPARE_ID + int.from_bytes(blake2b(f"{principal} {claimed}".encode(), digest_size=6).digest())
 
 
-def _fitted(state: str) -> str:
+def _trim_to_limit(state: str) -> str:
     """Return a state without its largest fields, if it exceeds the limit."""
     if _size(state) <= STATE_BYTES_MAX:
         return state
     fields = parse_json(state)
     members = [json.dumps({name: fields[name]}, separators=(",", ":"))[1:-1] for name in fields] if type(fields) is dict else []
-    room = STATE_BYTES_MAX - _size("{}")
-    return "{" + ",".join(member for member in sorted(members, key=_size) if (room := room - _size(member)) >= 0) + "}"
+    bytes_left = STATE_BYTES_MAX - _size("{}")
+    return (
+        "{" + ",".join(member for member in sorted(members, key=_size) if (bytes_left := bytes_left - _size(member)) >= 0) + "}"
+    )
 
 
 def _size(text: str) -> int:

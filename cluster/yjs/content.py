@@ -48,7 +48,7 @@ async def _check_mergeable(document: Document, *updates: bytes) -> None:
 
 async def _doc_of(update: bytes, convert: Callable[[int, bytes], bytes]) -> Doc[Any]:
     doc: Doc[Any] = Doc()
-    doc.apply_update(await asyncio.to_thread(lambda: Outline(update).converted(convert)))
+    doc.apply_update(await asyncio.to_thread(lambda: Outline(update).map_values(convert)))
     return doc
 
 
@@ -121,4 +121,4 @@ async def restore(document: Document, version: bytes) -> None:
     doc.apply_update(past.get_update(doc.get_state()))
     doc.unobserve(subscription)
     if updates:
-        await document.send(*await message_for(document, Outline(merge_updates(*updates)).converted(unmask)))
+        await document.send(*await message_for(document, Outline(merge_updates(*updates)).map_values(unmask)))

@@ -80,7 +80,7 @@ class Outline(Reader):
             for _ in range(count):
                 self._range(self.deleted, client, self.number(), self.number())
 
-    def converted(self, convert: Callable[[int, bytes], bytes]) -> bytes:
+    def map_values(self, convert: Callable[[int, bytes], bytes]) -> bytes:
         """Return the update with each value replaced by `convert(kind, value)`."""
         parts, copied = [], 0
         for kind, start, end in self._values:
@@ -161,7 +161,7 @@ class Outline(Reader):
         raise ValueError("a value has an unknown tag")
 
 
-def joined(ranges: Iterable[Range]) -> list[Range]:
+def merge_ranges(ranges: Iterable[Range]) -> list[Range]:
     """Return the same IDs as sorted ranges that do not touch."""
     result: list[Range] = []
     for client, start, end in sorted(ranges):
@@ -173,7 +173,7 @@ def joined(ranges: Iterable[Range]) -> list[Range]:
 
 
 def covers(known: list[Range], ranges: Iterable[Range]) -> bool:
-    """Whether `known`, a result of `joined`, includes all the ranges."""
+    """Whether `known`, a result of `merge_ranges`, includes all the ranges."""
     for client, start, end in ranges:
         after = bisect(known, (client, start, CLOCK_MAX))
         if not after or known[after - 1][0] != client or known[after - 1][2] < end:

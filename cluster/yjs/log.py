@@ -23,11 +23,11 @@ async def updates_after(document: Document, view: Any, seen: int) -> list[bytes]
     updates = [(await document.blob(view["snapshot"]["hash"])).data if seen < view["through"] else EMPTY_UPDATE]
     for number in range(max(seen, view["through"]) + 1, view["last"] + 1):
         row = view["updates"][str(number)]
-        updates.append((await document.blob(row["file"]["hash"])).data if row["file"] else _decoded(row["data"]))
+        updates.append((await document.blob(row["file"]["hash"])).data if row["file"] else _decode_base64(row["data"]))
     return updates
 
 
-def _decoded(data: str) -> bytes:
+def _decode_base64(data: str) -> bytes:
     """Decode base64 as a browser does, which allows white space and needs no padding."""
     compact = b"".join(data.encode().split())
     with suppress(ValueError):

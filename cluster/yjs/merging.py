@@ -20,7 +20,7 @@ from typing import IO, Final
 import msgspec
 import pycrdt
 
-from cluster.yjs.encoding import ANY, EMBED, FORMAT, SUBDOCUMENT, TYPE, Outline, Reader, covers, joined
+from cluster.yjs.encoding import ANY, EMBED, FORMAT, SUBDOCUMENT, TYPE, Outline, Reader, covers, merge_ranges
 
 CPU_S: Final = 3.0
 CPU_S_PER_BYTE: Final = 2e-5
@@ -97,7 +97,7 @@ def _read(pipe: IO[bytes]) -> bytes:
     return data
 
 
-def _merged(updates: Sequence[bytes], gc: bool) -> bytes:
+def _merge_updates(updates: Sequence[bytes], gc: bool) -> bytes:
     outlines = [Outline(updates[0])]
     for update in updates[1:]:
         with suppress(ValueError):
@@ -106,7 +106,7 @@ def _merged(updates: Sequence[bytes], gc: bool) -> bytes:
     if any(pairs & outline.cuts for outline in outlines):
         return b""
 
-    masked = [outline.converted(mask) for outline in outlines]
+    masked = [outline.map_values(mask) for outline in outlines]
     doc: pycrdt.Doc[pycrdt.Text] = pycrdt.Doc(skip_gc=not gc)
     with doc.transaction():  # a single one, as in js/snapshot.js
         for update in masked:
@@ -117,9 +117,9 @@ def _merged(updates: Sequence[bytes], gc: bool) -> bytes:
     merged = Outline(pycrdt.merge_updates(doc.get_update(), *(pycrdt.get_update(update, state) for update in masked)))
     pycrdt.Doc().apply_update(merged.data)  # `load` does the same, outside a child process
 
-    inserted, deleted = joined(merged.inserted), joined(merged.deleted)
+    inserted, deleted = merge_ranges(merged.inserted), merge_ranges(merged.deleted)
     is_complete = all(covers(inserted, outline.inserted) and covers(deleted, outline.deleted) for outline in outlines)
-    return merged.converted(unmask) if is_complete else b""
+    return merged.map_values(unmask) if is_complete else b""
 
 
 def _serve() -> None:
@@ -134,7 +134,7 @@ def _serve() -> None:
         if sys.platform != "win32":
             signal.setitimer(signal.ITIMER_PROF, cpu_s + CPU_S_PER_BYTE * len(request))  # SIGPROF ends the process
         try:
-            merged = _merged(updates, gc)
+            merged = _merge_updates(updates, gc)
         except Exception:  # a panic is not an Exception, and ends the process
             merged = b""
         _write(sys.stdout.buffer, merged)

@@ -14,7 +14,7 @@ from starlette.websockets import WebSocket, WebSocketDisconnect, WebSocketState
 from cluster import errors
 from cluster.client import Change, Document, PendingAnswer, Refusal, Watch
 from cluster.yjs.awareness import Awareness
-from cluster.yjs.encoding import EMPTY_UPDATE, Outline, Range, Reader, covers, joined
+from cluster.yjs.encoding import EMPTY_UPDATE, Outline, Range, Reader, covers, merge_ranges
 from cluster.yjs.log import message_for, updates_after
 
 STEP_1, STEP_2, UPDATE, AWARENESS, DENIED = b"\0\0", b"\0\1", b"\0\2", b"\1", b"\2\0"
@@ -90,7 +90,7 @@ def _ids_of(updates: list[bytes]) -> tuple[list[Range], list[Range]]:
             outline = Outline(update)
             inserted += outline.inserted
             deleted += outline.deleted
-    return joined(inserted), joined(deleted)
+    return merge_ranges(inserted), merge_ranges(deleted)
 
 
 class _Connection:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.client.local_text import LocalText, Splice, applied, carry, difference
+from cluster.client.local_text import LocalText, Splice, apply_splices, carry, difference
 from tests.client.text_editors import Author, Server, play
 
 
@@ -105,7 +105,7 @@ def test_a_splice_outside_the_text_is_an_error_and_changes_nothing(at: int, dele
 
 @given(old=st.text(alphabet="ab", max_size=12), new=st.text(alphabet="ab", max_size=12))
 def test_the_diff_transforms_the_old_text_into_the_new(old: str, new: str) -> None:
-    assert applied(old, difference(old, new)) == new
+    assert apply_splices(old, difference(old, new)) == new
 
 
 @pytest.mark.slow
@@ -125,4 +125,4 @@ def test_transforming_two_authors_edits_converges(data: st.DataObject) -> None:
 
     own, others = typed("xy"), typed("uv")
     carried, moved = carry(own, others)
-    assert applied(applied(text, others), carried) == applied(applied(text, own), moved)
+    assert apply_splices(apply_splices(text, others), carried) == apply_splices(apply_splices(text, own), moved)

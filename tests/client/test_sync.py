@@ -50,7 +50,7 @@ def until(condition: Callable[[], bool]) -> None:
 
 
 def test_signatures_and_docstrings_match_the_asyncio_client() -> None:
-    made = make_sync.made()
+    made = make_sync.generate()
     assert make_sync.MADE.read_text() == made, "write it anew: python -m cluster.client.make_sync"
     assert re.findall(r".*(?:async with|async for|await\b).*", made) == []
 

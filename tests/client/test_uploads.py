@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from cluster.client.uploads import opened, type_of, uploaded
+from cluster.client.uploads import open_binary, type_of, upload_blob
 from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE, PICTURES, PLAYED
 
 
@@ -17,8 +17,8 @@ async def bytes_of(file: Any) -> bytes:
     async def send(part: bytes) -> None:
         raise AssertionError("a small file goes with its message")
 
-    with opened(file) as source:
-        return (await uploaded(send, source, DEFAULT_MEDIA_TYPE, None)).data
+    with open_binary(file) as source:
+        return (await upload_blob(send, source, DEFAULT_MEDIA_TYPE, None)).data
 
 
 async def test_pipes_and_buffers_can_be_uploaded_but_strings_cannot() -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import cluster.examples
-from cluster.client.local_text import LocalText, Splice, applied
+from cluster.client.local_text import LocalText, Splice, apply_splices
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation, Settings
@@ -65,7 +65,7 @@ class Author:
         delete = choose.choice([0, 0, 0, 1, 3]) if at < length else 0
         splice = (at, min(delete, length - at), letter * choose.randint(0, 3))
         self.editing.splice(*splice)
-        self.cursor_text = applied(self.cursor_text, [splice])
+        self.cursor_text = apply_splices(self.cursor_text, [splice])
 
     def sends(self) -> None:
         if splices := self.editing.take():
@@ -88,7 +88,7 @@ class Author:
             done, index = self.answer
             self.answer = None
             moved = self.editing.answered(index) if done else self.editing.refused(index)
-            self.cursor_text = applied(self.cursor_text, moved)
+            self.cursor_text = apply_splices(self.cursor_text, moved)
 
     def catch_up(self, *, reset: bool) -> None:
         server = self.server
@@ -99,7 +99,7 @@ class Author:
         assert self.view == {"body": server.text}
         splices = None if patch is None else [(each["at"], each["delete"], each["insert"]) for each in patch]
         self.seen = server.index
-        self.cursor_text = applied(self.cursor_text, self.editing.changed(server.index, server.text, splices))
+        self.cursor_text = apply_splices(self.cursor_text, self.editing.changed(server.index, server.text, splices))
 
 
 def play(seed: int, authors_count: int, steps: int, retained: int, resets: bool) -> tuple[Server, list[Author]]:

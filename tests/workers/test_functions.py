@@ -14,7 +14,7 @@ from moot.workers import Ask, Backoff, Function, worker
 
 from cluster.errors import InvalidName
 from cluster.ids import DocumentId
-from cluster.workers.attempts import DispatchedAsk, attempt, chosen
+from cluster.workers.attempts import DispatchedAsk, attempt, choose_function
 from cluster.workers.functions import check
 from cluster.workers.ledger import Ledger
 
@@ -83,12 +83,12 @@ def test_a_request_goes_to_the_function_that_knows_all_its_fields_and_lacks_the_
     functions = [taking(New), taking(Old), taking(int), taking(str)]
 
     def found(request: Any) -> Any:
-        each = chosen(functions, request)
+        each = choose_function(functions, request)
         return None if each is None else (functions.index(each[0]), each[1])
 
     assert found({"name": "a", "note": "b"}) == (1, Old("a", "b"))
     assert found({"name": "a", "note": "b", "gift": True}) == (0, New("a", "b", True))
-    assert chosen(functions[:1], {"name": "a", "note": "b"}) == (functions[0], New("a", "b")), "older code asks"
+    assert choose_function(functions[:1], {"name": "a", "note": "b"}) == (functions[0], New("a", "b")), "older code asks"
     assert (found(7), found("7"), found(None), found({"name": "a", "size": 1})) == ((2, 7), (3, "7"), None, None)
 
 

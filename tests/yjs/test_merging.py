@@ -71,7 +71,7 @@ def test_every_kind_of_content_is_well_formed_unless_truncated():
     whole = text.doc.get_update()
     assert all(map(is_well_formed, [whole, *updates, merge_updates(updates[0], updates[2])]))
     assert not any(is_well_formed(whole[:size]) for size in range(len(whole)))
-    assert Outline(Outline(whole).converted(mask)).converted(unmask) == whole
+    assert Outline(Outline(whole).map_values(mask)).map_values(unmask) == whole
 
 
 @pytest.mark.parametrize("update", MALFORMED.values(), ids=MALFORMED)

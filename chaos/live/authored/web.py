@@ -22,7 +22,7 @@ from cluster.chaos.actor import Call
 from cluster.client.credentials import Credentials
 from cluster.documents.http.calls import Answer
 from cluster.documents.http.requests import RESPONSE_HEADERS, Request
-from cluster.documents.http.requests import decoded as request_of
+from cluster.documents.http.requests import decode_request as request_of
 from cluster.errors import Applied, OutcomeUnknown
 from cluster.foundation.session.failures import error_of
 from cluster.foundation.session.operations import Failure

@@ -72,7 +72,7 @@ def check(
 def effects(bundle: Bundle, program: DocumentProgram, target: int) -> dict[str, list[str]]:
     """Return the effects of pinning a later edition, under the keys of `HEADINGS`."""
     changes = [change for change in CHANGES if change.since <= target and not change.applies_to(bundle)]
-    changed = sorted((place, change.since, change.what) for change in changes for place in change.places(program))
+    changed = sorted((place, change.since, change.what) for change in changes for place in change.affected_lines(program))
     try:
         rejected, remaining = [], choose(bundle.pinned(target), load).program.declaration.exposures
     except InvalidBundle as error:

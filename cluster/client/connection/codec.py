@@ -112,7 +112,7 @@ def _add_runs(request: wire.SessionRequest, operations: list[Operation]) -> bool
     """
     starts: list[int] = []
     before: Operation | None = None
-    for place, operation in enumerate(operations):
+    for offset, operation in enumerate(operations):
         if operation.kind != _SEND or operation.pin:
             return False
         if before is None or not (
@@ -123,7 +123,7 @@ def _add_runs(request: wire.SessionRequest, operations: list[Operation]) -> bool
             and operation.sequence == before.sequence + 1
             and operation.acked_through == before.acked_through
         ):
-            starts.append(place)
+            starts.append(offset)
         before = operation
     if len(starts) * RUN_MIN > len(operations):
         return False
@@ -157,7 +157,7 @@ def decode_events(response: wire.SessionResponse) -> list[Reply | Delta]:
             run = event.replies
             id, epoch, index = run.first_id, run.first_position.epoch, run.first_position.index
             payloads = cast("Iterable[Relayed]", run.payloads)
-            events += [Reply(id + place, epoch, index + place, payload) for place, payload in enumerate(payloads)]
+            events += [Reply(id + offset, epoch, index + offset, payload) for offset, payload in enumerate(payloads)]
     return events
 
 

@@ -206,7 +206,7 @@ class Connection:
     def _begin(self) -> None:
         """Start the task that keeps a stream open."""
         self._serving = asyncio.ensure_future(self._serve())
-        self._serving.add_done_callback(self._served)
+        self._serving.add_done_callback(self._on_serving_done)
 
     async def stop(self) -> None:
         """End the session and its watches. Pending operations fail, with OUTCOME_UNKNOWN if they may have executed."""
@@ -238,7 +238,7 @@ class Connection:
             arrivals.close()
         self._watches.clear()
 
-    def _served(self, serving: asyncio.Task[None]) -> None:
+    def _on_serving_done(self, serving: asyncio.Task[None]) -> None:
         """Handle the exit of the reconnect task. If it crashed, fail all pending operations and watches."""
         self._serving = None
         error = None if serving.cancelled() else serving.exception()
@@ -283,7 +283,7 @@ class Connection:
         if not self._intents:
             self._loop.call_soon(self._submit_collected)
         self._intents.append(intent)
-        self._used()
+        self._note_use()
         return future
 
     def watch(
@@ -307,26 +307,26 @@ class Connection:
             self.check_use()
             self._unwatch(name)
 
-        def consumed(size: int) -> None:
+        def on_consumed(size: int) -> None:
             if name in self._watches:
                 self._step(Consumed(name, size))
 
-        def asked(wanted: bytes, version: int) -> None:
+        def set_arguments(wanted: bytes, version: int) -> None:
             if name in self._watches:
                 self._step(ArgumentsChanged(name, wanted, version))
 
-        def presented(value: bytes) -> None:
+        def set_presence(value: bytes) -> None:
             if name in self._watches:
                 self._step(PresenceChanged(name, value))
 
-        watch = Watch(close, consumed, asked, presented, refusals, self.check_use)
+        watch = Watch(close, on_consumed, set_arguments, set_presence, refusals, self.check_use)
         if self._over is not None:
             watch.arrivals.end(self._over)
             return watch
         self._watches[name] = watch.arrivals
         weakref.finalize(watch, self._on_left, name).atexit = False
         self._step(WatchOpened(name, space, key, epoch, index, arguments, query))
-        self._used()
+        self._note_use()
         return watch
 
     def _unwatch(self, name: int) -> None:
@@ -339,7 +339,7 @@ class Connection:
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(self._unwatch, name)
 
-    def _used(self) -> None:
+    def _note_use(self) -> None:
         """A hook for subclasses, called after each operation or watch is issued."""
 
     @property
@@ -525,7 +525,7 @@ class Connection:
         After a failure there, or after a redirect, rotate through all addresses.
         """
         if not self._sent_on and failures % 2 == 0:
-            shared = self._gateways.open_to(self.lines.with_room, "", self._loop.time() * 1000)
+            shared = self._gateways.open_to(self.lines.with_capacity, "", self._loop.time() * 1000)
             if shared:
                 return shared[0]
             if self.lines.serving:
@@ -615,10 +615,10 @@ class Connection:
             if isinstance(why, HandshakeFailed) or (isinstance(why, Unavailable) and why.applied is Applied.UNKNOWN):
                 line.failed = True  # a transport failure; the rejection of one user would not affect the others
             self._credentials.refused(metadata, why)
-            return self._refused(why)
+            return self._stream_error(why)
         except ClusterError as why:  # one user's session ended, but the shared stream did not
             self._credentials.refused(metadata, why)
-            return self._refused(why)
+            return self._stream_error(why)
         finally:
             self._permit.release()
             try:
@@ -635,7 +635,7 @@ class Connection:
         self._opened_s = self._loop.time()
         self._pulse = self._pulses.of(line.address, opened.gateways)
         self._line = line
-        line.opened(opened)
+        line.note_opened(opened)
         self._call = call
         self.address = line.address
         self._frames = []
@@ -673,7 +673,7 @@ class Connection:
             return False
         return bool(cluster) and cluster != known
 
-    def _refused(self, error: ClusterError) -> ClusterError:
+    def _stream_error(self, error: ClusterError) -> ClusterError:
         """Return the error to report for a failed stream.
 
         If the cluster reports that the local clock is ahead, correct for the skew and create a new session, so that the next
@@ -692,7 +692,7 @@ class Connection:
             queued = self._session.queued
             self._step(Received(decode_events(response)))
             if self._pacer is not None:
-                self._pacer.received(completes=self._session.queued < queued)
+                self._pacer.note_received(completes=self._session.queued < queued)
             if response.HasField("opened"):
                 self.renewal.begin(response.opened)
                 self.identified.repeat(self.submit, response.opened.token_expires_ms)

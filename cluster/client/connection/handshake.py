@@ -71,13 +71,15 @@ async def _trouble_with(address: str, credentials: Credentials, error: object) -
         certificate = await _shake(address, credentials.server_name, tls_context(None))
         if isinstance(certificate, OSError):
             return None
-        return _failed("plain_text", address, f"{address} requires TLS: configure the cluster's CA certificate and a token")
+        return _handshake_error(
+            "plain_text", address, f"{address} requires TLS: configure the cluster's CA certificate and a token"
+        )
     if error is None:
         error = await _shake(address, credentials.server_name, tls_context(credentials.trust))
     if isinstance(error, ssl.SSLCertVerificationError):
-        return await _untrusted(address, credentials, error)
+        return await _certificate_error(address, credentials, error)
     if isinstance(error, ssl.SSLError) and error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
-        return _failed(
+        return _handshake_error(
             "plain_gateway",
             address,
             f"{address} does not use TLS: it belongs to a plain cluster, which requires a principal instead of a token",
@@ -85,9 +87,9 @@ async def _trouble_with(address: str, credentials: Credentials, error: object) -
     return None
 
 
-async def _untrusted(address: str, credentials: Credentials, error: ssl.SSLCertVerificationError) -> HandshakeFailed:
+async def _certificate_error(address: str, credentials: Credentials, error: ssl.SSLCertVerificationError) -> HandshakeFailed:
     if error.verify_code in _WRONG_TIME:
-        return _failed(
+        return _handshake_error(
             "time", address, f"the certificate of {address} is expired or not yet valid according to the local clock"
         )
 
@@ -100,7 +102,7 @@ async def _untrusted(address: str, credentials: Credentials, error: ssl.SSLCertV
             else [name for kind, name in certificate.get("subjectAltName", ()) if kind != "URI"]
         )
         known = f", only for {', '.join(names)}" if names else ""
-        return _failed(
+        return _handshake_error(
             "name",
             address,
             f"the certificate of {address} is not valid for {host}{known}; use one of its names, or add this one to that "
@@ -114,10 +116,10 @@ async def _untrusted(address: str, credentials: Credentials, error: ssl.SSLCertV
         )
     else:
         problem = "was signed by an unknown CA: configure the client with the cluster's CA certificate"
-    return _failed("authority", address, f"the certificate of {address} {problem}")
+    return _handshake_error("authority", address, f"the certificate of {address} {problem}")
 
 
-def _failed(cause: str, address: str, message: str) -> HandshakeFailed:
+def _handshake_error(cause: str, address: str, message: str) -> HandshakeFailed:
     return HandshakeFailed(message, cause=cause, address=address)
 
 

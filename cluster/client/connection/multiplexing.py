@@ -77,7 +77,7 @@ class SharedStream:
     def _probe(self) -> None:
         self.send(wire.UserRequest(user=next(iter(self._users)), request=SESSION_PROBE))
 
-    async def room(self) -> None:
+    async def wait_for_capacity(self) -> None:
         """Block while the send queue is over its limit."""
         while self._waiting_bytes > WAITING_BYTES_MAX and not self.is_over:
             self._room.clear()
@@ -102,13 +102,13 @@ class SharedStream:
 
     async def _read(self) -> None:
         """Dispatch responses to their users until the stream ends."""
-        heard = False
+        has_received = False
         end: object
         try:
             while (response := await self.call.read()) is not None:
-                if not heard:
+                if not has_received:
                     self._tasks.append(asyncio.ensure_future(monitor(self.call, self._probe)))
-                heard = True
+                has_received = True
                 for part in response.users:
                     user = self._users.get(part.user)
                     if user is None:
@@ -123,7 +123,7 @@ class SharedStream:
             end = response
         except Exception as error:  # a transport error
             end = error
-        if not heard:
+        if not has_received:
             # A proxy may have routed this stream to an older gateway than the one that advertised multiplexing.
             self._refused()
             end = Unavailable("the gateway did not accept the multiplexed stream", applied=Applied.UNKNOWN)
@@ -160,7 +160,7 @@ class UserCall:
             part.authorization = shown.get("authorization", "")
             part.principal = shown.get("moot-principal", "")
         self._stream.send(part)
-        await self._stream.room()
+        await self._stream.wait_for_capacity()
 
     async def read(self) -> Any:
         """Return the next response, or None if the stream ended with OK. Raises the error that ended the session or stream."""

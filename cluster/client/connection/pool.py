@@ -79,8 +79,7 @@ class PooledConnection:
             self._shared = SharedStream(self.channel, self._refuse_users)
         return self._shared.join(metadata)
 
-    def opened(self, opened: wire.Opened) -> None:
-        """Record that a session was opened on this connection."""
+    def note_opened(self, opened: wire.Opened) -> None:
         self.serves = True
         if self._takes_users is None:
             self._takes_users = opened.takes_users
@@ -89,7 +88,7 @@ class PooledConnection:
     def _refuse_users(self) -> None:
         self._takes_users = False
 
-    def left(self) -> None:
+    def note_ended(self) -> None:
         """Record that a session has ended or failed to open."""
         self.streams -= 1
         self._answered.set()
@@ -123,13 +122,13 @@ class ConnectionPool:
 
     async def leave(self, line: PooledConnection) -> None:
         """Release a connection. When its last stream ends, the connection is closed and its in-flight calls fail."""
-        line.left()
+        line.note_ended()
         if not line.streams:
             self._lines.remove(line)
             await line.channel.close()
 
     @property
-    def with_room(self) -> list[str]:
+    def with_capacity(self) -> list[str]:
         """The addresses of the working connections that have capacity for more sessions."""
         return [line.address for line in self.serving if line.streams < STREAMS_MAX]
 

@@ -35,7 +35,7 @@ class SlowStart:
         self._received = asyncio.Event()
         self.has_progressed = False
 
-    def received(self, *, completes: bool) -> None:
+    def note_received(self, *, completes: bool) -> None:
         """Record that a session has processed a frame, and whether that completed an operation."""
         self.has_progressed |= completes
         self._received.set()

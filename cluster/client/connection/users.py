@@ -64,7 +64,7 @@ class UserConnection(Connection):
     async def _call_over(self, line: PooledConnection, metadata: Metadata) -> SessionCall:
         return await line.call_of_user(metadata)
 
-    def _used(self) -> None:
+    def _note_use(self) -> None:
         self._uses += 1
         if self._serving is None and self._is_needed():
             self._awake.add(self)
@@ -73,7 +73,7 @@ class UserConnection(Connection):
     def _wake(self) -> None:
         """Open a stream even though there is nothing to send."""
         self._called = self._call is None
-        self._used()
+        self._note_use()
 
     def _is_needed(self) -> bool:
         return not self._closed and self._over is None and (self._called or self._is_busy)
@@ -102,8 +102,8 @@ class UserConnection(Connection):
         elif self._serving is not None:
             self._serving.cancel()
 
-    def _served(self, serving: asyncio.Task[None]) -> None:
-        super()._served(serving)
+    def _on_serving_done(self, serving: asyncio.Task[None]) -> None:
+        super()._on_serving_done(serving)
         if self._next_look is not None:
             self._next_look.cancel()
             self._next_look = None

@@ -86,8 +86,7 @@ def class_of(function: Callable[..., Any]) -> type[Document] | None:
     return found if isinstance(found, type) and issubclass(found, Document) else None
 
 
-def marked(function: F, mark: Mark) -> F:
-    """Attach a mark to a function."""
+def attach_mark(function: F, mark: Mark) -> F:
     if not callable(function) and METER.semantics >= DECLARATION_CHECKS:
         raise TypeError(f"{mark} can only decorate a function, not a {type(function).__name__}")
     check_loading(str(mark))
@@ -102,12 +101,12 @@ def _check_policy(name: str, policy: object) -> None:
     check_option(name, policy, fits, "the name of a @read.policy that takes (self, who: Principal)")
 
 
-def _routed(mark: Mark) -> Callable[[F], F]:
+def _route_decorator(mark: Mark) -> Callable[[F], F]:
     if inspect.isfunction(mark.path):  # `@read.http` without a path; rejected when the class is read
-        return marked(mark.path, mark)
+        return attach_mark(mark.path, mark)
 
     def decorate(function: F) -> F:
-        return marked(function, mark)
+        return attach_mark(function, mark)
 
     return decorate
 
@@ -121,14 +120,14 @@ class _On:
         """Declares the constructor, which initializes a new document from the parameters of the create request. If it raises a
         refusal, the document is not created.
         """
-        return marked(handler, Mark("construct"))
+        return attach_mark(handler, Mark("construct"))
 
     def delete(self, handler: P) -> P:
         """Decides whether the sender may delete the document: `(self, ctx) -> bool`.
 
         The handler runs after the gate has admitted the sender. If a class has no such handler, deletion is denied.
         """
-        return marked(handler, Mark("delete"))
+        return attach_mark(handler, Mark("delete"))
 
     def upgrade(self, *, since: int, record: type[Record] | None = None) -> Callable[[F], F]:
         """Declares an upgrade hook, which migrates the state from schema version `since` to the current version: `(self, ctx)`
@@ -145,7 +144,7 @@ class _On:
         check_option("record", record, is_record, "the Record class that the hook returns")
 
         def decorate(function: F) -> F:
-            return marked(function, Mark("upgrade", since=since, record=record))
+            return attach_mark(function, Mark("upgrade", since=since, record=record))
 
         return decorate
 
@@ -161,11 +160,11 @@ class _On:
         allow: a policy that decides who may call the handler. It is checked after the gate.
         """
         if handler is not None:
-            return marked(handler, Mark("message"))
+            return attach_mark(handler, Mark("message"))
         _check_policy("allow", allow)
 
         def decorate(function: F) -> F:
-            return marked(function, Mark("message", allow))
+            return attach_mark(function, Mark("message", allow))
 
         return decorate
 
@@ -174,14 +173,14 @@ class _On:
 
         Schedule the alarm with `ctx.after`, `ctx.at`, `ctx.every` or `ctx.cron`. Clients cannot call the handler.
         """
-        return marked(handler, Mark("alarm"))
+        return attach_mark(handler, Mark("alarm"))
 
     def answer(self, handler: F) -> F:
         """Handles the answer to an ask: `(self, ctx, value: Maybe[T])`.
 
         The client that answered receives the handler's result.
         """
-        return marked(handler, Mark("answer"))
+        return attach_mark(handler, Mark("answer"))
 
     def link(self, linked: object) -> Callable[[F], F]:
         """Runs when the link `linked` receives a new value: `(self, ctx)`. The link keeps that value even if the handler fails.
@@ -191,9 +190,9 @@ class _On:
         """
 
         def decorate(function: F) -> F:
-            return marked(function, Mark("link", link=linked))
+            return attach_mark(function, Mark("link", link=linked))
 
-        return marked(decorate, Mark("link"))  # a bare `@on.link` leaves this in the class, where it is rejected
+        return attach_mark(decorate, Mark("link"))  # a bare `@on.link` leaves this in the class, where it is rejected
 
     def adopt(self, handler: F) -> F:
         """Carries a guest's data over to the user who has logged in: `(self, ctx, guest: Principal)`.
@@ -201,7 +200,7 @@ class _On:
         The gateway has verified that `ctx.sender` holds the credential of `guest`. The handler runs after the gate has admitted
         either of them (without a pin of edition 0.5 or later, the sender), and may run again for the same guest.
         """
-        return marked(handler, Mark("adopt"))
+        return attach_mark(handler, Mark("adopt"))
 
     def identify(self, handler: F) -> F:
         """Receives the verified email and groups of `ctx.sender`: `(self, ctx, user: Identity)`. Requires edition 0.7.
@@ -210,7 +209,7 @@ class _On:
         denial by the gate. While the gate admits a user, the handler does not run again for a token that it has accepted, or
         for an older one. Identifying never creates the document.
         """
-        return marked(handler, Mark("identify"))
+        return attach_mark(handler, Mark("identify"))
 
     def connect(self, handler: F) -> F:
         """Runs when a watch opens: `(self, ctx)`.
@@ -219,7 +218,7 @@ class _On:
         `ctx.cause` is a name that identifies the connection. If the handler refuses or fails, its changes are rolled back and
         the watch ends with the handler's error.
         """
-        return marked(handler, Mark("connect"))
+        return attach_mark(handler, Mark("connect"))
 
     def disconnect(self, handler: F) -> F:
         """Runs when a watch ends: `(self, ctx)`.
@@ -227,7 +226,7 @@ class _On:
         The handler runs once per connection, regardless of why the watch ended. The document records the connection as closed
         even if the handler fails.
         """
-        return marked(handler, Mark("disconnect"))
+        return attach_mark(handler, Mark("disconnect"))
 
     def http(
         self,
@@ -247,7 +246,7 @@ class _On:
         sent as JSON. None produces status 204.
         """
         _check_policy("allow", allow)
-        return _routed(Mark("write-http", allow, method=method, path=path))
+        return _route_decorator(Mark("write-http", allow, method=method, path=path))
 
     def webhook(self, name: str) -> Callable[[F], F]:
         """Handles the signed deliveries to `POST /SPACE/KEY/-webhook/NAME`: `(self, ctx, request: Request) -> None`.
@@ -272,7 +271,7 @@ class _Read:
 
         If the method raises an exception, access is denied.
         """
-        return marked(function, Mark("gate"))
+        return attach_mark(function, Mark("gate"))
 
     def listing(self, function: P) -> P:
         """Decides who may list the keys of the space: `(self, who) -> bool`.
@@ -281,7 +280,7 @@ class _Read:
         principals. By default, only operators and the space's owners may list the keys. Whoever may list them can also follow
         full feeds, which carry the public fields of every document's export, regardless of an index's `of`.
         """
-        return marked(function, Mark("listing"))
+        return attach_mark(function, Mark("listing"))
 
     def policy(self, function: P) -> P:
         """Declares a policy, which returns whether the principal `who` has access: `(self, who)`, or `(self, row, who)` for
@@ -289,14 +288,14 @@ class _Read:
 
         If the method raises an exception, access is denied.
         """
-        return marked(function, Mark("policy"))
+        return attach_mark(function, Mark("policy"))
 
     def view(self, function: F) -> F:
         """Adds the method's result to the view: `(self, ...)`, or `(self, who, ...)` to compute a result for each viewer.
 
         The result appears under the method's name. Viewers supply the arguments, other than `who`, when they read or watch.
         """
-        return marked(function, Mark("view"))
+        return attach_mark(function, Mark("view"))
 
     @overload
     def export(self, function: F, /) -> F: ...
@@ -313,11 +312,11 @@ class _Read:
         In that case, the linking document's space must have one of those owners too.
         """
         if function is not None:
-            return marked(function, Mark("export"))
+            return attach_mark(function, Mark("export"))
         _check_policy("to", to)
 
         def decorate(exported: F) -> F:
-            return marked(exported, Mark("export", to))
+            return attach_mark(exported, Mark("export", to))
 
         return decorate
 
@@ -327,7 +326,7 @@ class _Read:
         The method may omit the parameters `who` and `request`. Paths, results and `allow` work as in `on.http`.
         """
         _check_policy("allow", allow)
-        return _routed(Mark("read-http", allow, method="GET", path=path))
+        return _route_decorator(Mark("read-http", allow, method="GET", path=path))
 
 
 class _Field:
@@ -414,7 +413,7 @@ def anyone(self: object, who: Principal) -> bool:
     return True
 
 
-marked(anyone, Mark("gate"))
+attach_mark(anyone, Mark("gate"))
 
 
 def excludes(cls: type[Document], who: Principal) -> bool:

@@ -40,9 +40,9 @@ class AllOf:
 
     def __call__(self, *arguments: object) -> bool:
         for policy in self.policies:
-            said: bool = inspect.isfunction(policy) and policy(*arguments)
-            if said is not True:
-                return said
+            verdict: bool = inspect.isfunction(policy) and policy(*arguments)
+            if verdict is not True:
+                return verdict
         return True
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from cluster.documents.api.document import anyone
-from cluster.documents.declaration.compatibility import Change, carried
+from cluster.documents.declaration.compatibility import Change, plan_migration
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.state import StateType
 from cluster.documents.state.conversion import PARTS, source_of
@@ -20,35 +20,37 @@ _Pair = tuple[str, Any, Any]
 """The name of a field in the new code, and its old and new visibility."""
 
 
-def widened(old: Declaration, new: Declaration) -> list[Change]:
+def find_wider_audiences(old: Declaration, new: Declaration) -> list[Change]:
     """Find the existing values whose audience may grow when documents move from `old` to `new`."""
     changes = []
     for name, was, now in _pairs(old, new):
-        before, after = _described(was), _described(now)
+        before, after = _describe_visibility(was), _describe_visibility(now)
         if before not in (after, "public") and after != "private":
             reason = f"the audience of {name} {'grows' if before == 'private' or after == 'public' else 'may grow'}"
             changes.append(Change(name, "audience", f"{reason}: it was {before}, and becomes {after}", _ADVICE))
-    if _described(old.gate) != "public" and _described(new.gate) == "public":
+    if _describe_visibility(old.gate) != "public" and _describe_visibility(new.gate) == "public":
         changes.append(Change("", "audience", "the audience of every visible field grows: the gate admits anyone", _ADVICE))
     return list(dict.fromkeys(changes))
 
 
-def _described(visibility: Any) -> str:
+def _describe_visibility(visibility: Any) -> str:
     if isinstance(visibility, str):
         return visibility
     return "public" if visibility in (None, anyone) else f"visible by the policy {getattr(visibility, '__name__', '')}"
 
 
 def _pairs(old: Declaration, new: Declaration) -> Iterator[_Pair]:
-    sources = carried(old, new).sources
+    sources = plan_migration(old, new).sources
     seen: set[tuple[int, int]] = set()
     for name, spec in new.fields.items():
         if (before := old.fields.get(sources.get(name, name))) is not None:
             yield name, before.visibility, spec.visibility
-            yield from _nested(before.type, spec.type, seen)  # even in a private field, because a view may show its records
+            yield from _nested_fields(
+                before.type, spec.type, seen
+            )  # even in a private field, because a view may show its records
 
 
-def _nested(old: StateType, new: StateType, seen: set[tuple[int, int]]) -> Iterator[_Pair]:
+def _nested_fields(old: StateType, new: StateType, seen: set[tuple[int, int]]) -> Iterator[_Pair]:
     """Yield the record fields inside two versions of a type."""
     old, new = old.without_none, new.without_none
     if (id(old), id(new)) in seen:
@@ -59,10 +61,10 @@ def _nested(old: StateType, new: StateType, seen: set[tuple[int, int]]) -> Itera
         for name, kind in new.fields.items():
             if (source := source_of(old, new, name)) in old.fields:
                 yield f"{new.name}.{name}", _visibility(old, source), _visibility(new, name)
-                yield from _nested(old.fields[source], kind, seen)
+                yield from _nested_fields(old.fields[source], kind, seen)
         return
     for before, after in zip(_parts(old), _parts(new), strict=False):
-        yield from _nested(before, after, seen)
+        yield from _nested_fields(before, after, seen)
 
 
 def _visibility(kind: MembersType, name: str) -> Any:

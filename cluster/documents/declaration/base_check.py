@@ -42,7 +42,7 @@ def check_python_bases(
     """
     cls, is_strict = declaration.cls, declaration.semantics >= STRICT_BASES
     bases = [kind for kind in cls.__mro__ if kind.__module__.partition(".")[2] in modules]
-    for base, mixin, name in _shadowed(cls, bases):
+    for base, mixin, name in _shadowed_members(cls, bases):
         reason = f"{base.__name__}.{name} overrides {mixin.__name__}.{name}"
         instead = f"list {mixin.__name__} before {base.__name__} among the base classes, or rename {mixin.__name__}.{name}"
         finding = located(((mixin, name), "policy", reason, instead))
@@ -70,7 +70,7 @@ def typescript_exposures(declaration: Declaration, program: bytes) -> Iterator[s
         yield "yjsVisible has no mayRead, so everyone who passes the gate may read the content"
 
 
-def _shadowed(cls: type, bases: list[type]) -> Iterator[tuple[type, type, str]]:
+def _shadowed_members(cls: type, bases: list[type]) -> Iterator[tuple[type, type, str]]:
     """Yield (base, mixin, name) for each member of an author's class that a base takes precedence over."""
     order = cls.__mro__
     for base in bases:

@@ -24,7 +24,7 @@ from cluster.documents.meter import METER, charge, charge_since
 from cluster.documents.runtime import CONSTRUCT_CHANNEL
 from cluster.documents.state import FieldSpec, StateType, Tally
 from cluster.documents.state.blob_store import sent_form
-from cluster.documents.state.json_coercion import respelled
+from cluster.documents.state.json_coercion import coerce_json
 from cluster.documents.state.record_redaction import public_form, redactor_of
 from cluster.documents.state.types import NoneType
 from cluster.documents.state.values.blob import naming_uploads, uploads_in
@@ -130,7 +130,7 @@ class Channel:
             raise InvalidPayload(f"{self.name or 'construct'}.{why}")
         return canonical_json.encode(members)
 
-    def respelled(self, given: dict[str, object]) -> bytes:
+    def coerce_values(self, given: dict[str, object]) -> bytes:
         """Convert the values of a leniently decoded payload, which `canonical` rejected, to the forms that it accepts.
 
         Raises InvalidPayload, or InvalidArguments for a valid value that the handler cannot represent. Both name the parameter.
@@ -142,7 +142,7 @@ class Channel:
             if kind is None:
                 raise InvalidPayload(f"{self.name or 'construct'} has no parameter {name!r}", parameters="other")
             try:
-                members[name] = respelled(kind, value)
+                members[name] = coerce_json(kind, value)
                 kind.from_json(members[name])
             except (TypeError, ValueError, InvalidName) as error:
                 raise InvalidPayload(f"{self.name or 'construct'}.{name}: {error}", field=name) from None
@@ -163,7 +163,7 @@ class Channel:
         """Decode the handler's arguments from a canonical payload."""
         if payload == b"{}" or not self.parameters:
             return {}
-        given = _paid(payload)
+        given = _decode_and_charge(payload)
         with naming_uploads() if self.takes_files else NO_CONTEXT:
             for parameter in self.parameters:
                 name = parameter.name
@@ -179,7 +179,7 @@ class Channel:
         }
 
 
-def _paid(payload: bytes) -> dict[str, Any]:
+def _decode_and_charge(payload: bytes) -> dict[str, Any]:
     """Decode a canonical payload and charge for converting its values. Free before format 3. Raises Exhausted."""
     given: dict[str, Any] = canonical_json.decode(payload)
     if METER.semantics >= PARSING_STEPS and len(payload) >= canonical_json.SMALL_BYTES:
@@ -219,7 +219,7 @@ class AnswerChannel(Channel):
 
     def arguments(self, payload: bytes) -> dict[str, Any]:
         """Decode the handler's argument from {"ask", "value"}. `value` is absent if there was no answer."""
-        given = _paid(payload)
+        given = _decode_and_charge(payload)
         parameter = self.parameters[0]
         if "value" not in given:
             return {parameter.name: NOTHING}

@@ -228,18 +228,18 @@ def read_links(
     """
     found = []
     for owner, name, link in _links_of(cls):
-        place = (owner, name)
+        where = (owner, name)
         if not callable(link.keys):
             way_out = "write a function of the document: key=lambda self: self.host"
-            refuse(place, "link", f"{name}: the key must be a function, not a {type(link.keys).__name__}", way_out)
+            refuse(where, "link", f"{name}: the key must be a function, not a {type(link.keys).__name__}", way_out)
             continue
         space, why = _space_of(link.export, cls)
         if why:
-            refuse(place, "link", f"{name}: {why}", "link to an @read.export of a document class: link(Profile.card, key=...)")
+            refuse(where, "link", f"{name}: {why}", "link to an @read.export of a document class: link(Profile.card, key=...)")
             continue
         kind = type_of(link.export)
         if kind is not None and holds_blobs(kind):
-            refuse(place, "link", f"{name} contains a blob, which cannot be shared between documents", "export its hash")
+            refuse(where, "link", f"{name} contains a blob, which cannot be shared between documents", "export its hash")
         elif kind is not None:
             found.append(Linked(name, link, f"{space}.{link.export.__name__}", kind))
             setattr(owner, name, found[-1])

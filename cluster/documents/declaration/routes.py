@@ -40,9 +40,9 @@ from cluster.documents.http.requests import (
     BadRequest,
     Request,
     Response,
-    answered,
-    checked,
-    decoded,
+    check_request,
+    decode_request,
+    response_to_json,
 )
 from cluster.documents.http.static_files import STATIC, StaticFile
 from cluster.documents.http.webhooks import DELIVERY_BYTES_MAX, WEBHOOK_NAME
@@ -181,7 +181,7 @@ class Route(Channel):
         super().__init__(HTTP_CHANNEL, function, (), body.shown, allow, viewing=method == "GET")
         self.result = body
         show = self.show
-        self.show = answered if body.shown is None else lambda value: as_json(show(value))
+        self.show = response_to_json if body.shown is None else lambda value: as_json(show(value))
         self.redactor = None if self.redactor is None else _JsonBodyRedactor(self.redactor)
         self.method = method
         self.path = path
@@ -220,7 +220,7 @@ class Route(Channel):
 
     def arguments(self, payload: bytes) -> dict[str, Any]:
         """See Channel. Used for write requests."""
-        return self.arguments_of(decoded(payload))
+        return self.arguments_of(decode_request(payload))
 
     def schema(self, definitions: dict[str, Any]) -> dict[str, Any]:
         """Describe the route's parameters and response."""
@@ -242,14 +242,14 @@ class Webhook(Route):
         super().__init__(function, "POST", path, tuple(parts_of(path)), given, {}, body, lambda document, who: False)
         self.webhook = path.removeprefix(WEBHOOK_PATH)
         if body.shown is None:
-            self.show = _acknowledged
+            self.show = _encode_acknowledgment
 
 
-def _acknowledged(response: Response) -> dict[str, Any]:
+def _encode_acknowledgment(response: Response) -> dict[str, Any]:
     """Encode a webhook's response. An error status would request a redelivery, which would be dropped as a duplicate."""
     if response.status >= 300:
         raise ValueError("a webhook must respond with a 2xx status; raise a refusal to reject the delivery")
-    return answered(response)
+    return response_to_json(response)
 
 
 def _types(named: Iterable[str | tuple[str, bool]]) -> dict[str, Any]:
@@ -346,7 +346,7 @@ class Routes:
         semantics: the code's bundle format. Replicas repeat this check after an upgrade, so its limits belong to the format.
         """
         may_be_large = semantics >= LARGE_WEBHOOKS and str(given.get("path")).startswith(WEBHOOK_PATH)
-        request = checked(given, DELIVERY_BYTES_MAX if may_be_large else REQUEST_BODY_BYTES_MAX)
+        request = check_request(given, DELIVERY_BYTES_MAX if may_be_large else REQUEST_BODY_BYTES_MAX)
         if request.method not in WRITE_METHODS:
             raise self.unknown(request)
         self.route_of(request)

@@ -86,7 +86,7 @@ def channel_schema(channel: Channel, definitions: dict[str, Any]) -> dict[str, A
     """Return a handler's parameters with their defaults, its result and its docstring."""
     schema = channel.schema(definitions)
     _add_defaults(schema["parameters"]["properties"], channel.parameters, channel.function)
-    return _described(channel.function) | schema
+    return _description_of(channel.function) | schema
 
 
 def _add_defaults(properties: dict[str, Any], parameters: tuple[Parameter, ...], function: Callable[..., Any]) -> None:
@@ -100,7 +100,7 @@ def _add_defaults(properties: dict[str, Any], parameters: tuple[Parameter, ...],
 
 def view_schema(view: View, definitions: dict[str, Any]) -> dict[str, Any]:
     """Return a view's type, whether it is per viewer, and its arguments, if any."""
-    schema = _described(view.function) | {"perViewer": view.per_viewer}
+    schema = _description_of(view.function) | {"perViewer": view.per_viewer}
     if view.parameters:
         schema["arguments"] = members_schema(view.parameters, definitions)
         _add_defaults(schema["arguments"]["properties"], view.parameters, view.function)
@@ -109,7 +109,7 @@ def view_schema(view: View, definitions: dict[str, Any]) -> dict[str, Any]:
 
 def route_schema(route: Route, definitions: dict[str, Any]) -> dict[str, Any]:
     """Return the request and response schema of an HTTP handler."""
-    return {"handler": route.function.__name__} | _described(route.function) | route.schema(definitions)
+    return {"handler": route.function.__name__} | _description_of(route.function) | route.schema(definitions)
 
 
 def refusal_schema(refusal: type[Refused], definitions: dict[str, Any]) -> dict[str, Any]:
@@ -129,7 +129,7 @@ def refusal_schema(refusal: type[Refused], definitions: dict[str, Any]) -> dict[
     return {"description": _docstring(refusal), "arguments": arguments}
 
 
-def _described(function: object) -> dict[str, Any]:
+def _description_of(function: object) -> dict[str, Any]:
     """Return a handler's docstring as a `description`, if it has one."""
     text = _docstring(function) if inspect.isfunction(function) else ""
     return {"description": text} if text else {}

@@ -51,7 +51,7 @@ class StatelessGate:
         try:
             return QUARANTINE.run((type(self._owner).__module__, ALL_DOCUMENTS, self._what), partial(self._run, who))
         except ReadAborted as aborted:
-            return self._failed(aborted.diagnostic, 0)
+            return self._failure_verdict(aborted.diagnostic, 0)
 
     def _run(self, who: Principal) -> Verdict:
         """Evaluate the policy under a budget. Raises Runaway or another ApplyHalted."""
@@ -71,7 +71,7 @@ class StatelessGate:
         except FAULTS as error:
             METER.end()
             raise halt_for(error, "a gate") from error
-        return Verdict(admitted, steps) if failed is None else self._failed(text, steps)
+        return Verdict(admitted, steps) if failed is None else self._failure_verdict(text, steps)
 
     def _describe(self, error: BaseException) -> str:
         """Format an error. This may run author code, so call it while metering."""
@@ -79,5 +79,5 @@ class StatelessGate:
             return budget_error(error, self.files, Settings(steps_max=GATE_STEPS_MAX, call_depth_max=GATE_DEPTH_MAX))
         return shortened(traceback_of(error, self.files, self._function))
 
-    def _failed(self, text: str, steps: int) -> Verdict:
+    def _failure_verdict(self, text: str, steps: int) -> Verdict:
         return Verdict(False, steps, CodeFailure(self._what, read_error_id(type(self._owner).__module__, self._what), text))

@@ -30,7 +30,7 @@ from cluster.documents.local_time.packing import installed_rules
 from cluster.documents.local_time.rules import RULES_FILE, Database
 from cluster.documents.local_time.zones import NO_ZONES, Zones
 from cluster.documents.meter import SEMANTICS
-from cluster.documents.wasm.packing import MODULE_BYTES_MAX, packed
+from cluster.documents.wasm.packing import MODULE_BYTES_MAX, pack_module
 from cluster.documents.wasm.source_map import BUILD, MAP
 from cluster.errors import InvalidBundle, TooLarge
 from cluster.foundation.decoding import UNDECODABLE
@@ -196,7 +196,7 @@ def code_hash(data: bytes) -> bytes:
 
 def from_source(source: str, *, name: str = "document", entry: str = "") -> Bundle:
     """Create a bundle with a single module."""
-    return Bundle(entry or name, _completed({f"{name}.py": source.encode()})).with_own_pin()
+    return Bundle(entry or name, _add_dependencies({f"{name}.py": source.encode()})).with_own_pin()
 
 
 def from_path(path: Path, *, entry: str = "") -> Bundle:
@@ -223,23 +223,23 @@ def from_path(path: Path, *, entry: str = "") -> Bundle:
         found, listed = _with_module(path) if kind == ".json" else (_with_helpers(path), {})
         entry = entry or f"{path.stem}{cls}"
     else:
-        listed = _listed(path, PurePosixPath(path.name))
+        listed = _list_files(path, PurePosixPath(path.name))
         found = _files(in_every_edition(listed))
-        found |= vendoring.vendored(vendoring.requirements(path), found)
+        found |= vendoring.collect_vendored_files(vendoring.requirements(path), found)
         entry = entry or f"{path.name}{cls}"
-    bundle = Bundle(entry, _completed(found)).with_own_pin(lambda: pin_of_project(path))
+    bundle = Bundle(entry, _add_dependencies(found)).with_own_pin(lambda: pin_of_project(path))
     files = with_site(dict(bundle.files), listed, bundle.format if bundle.is_pinned else None, _files)
     return replace(bundle, files=tuple(sorted(files.items())))
 
 
-def _completed(files: dict[str, bytes]) -> tuple[tuple[str, bytes], ...]:
+def _add_dependencies(files: dict[str, bytes]) -> tuple[tuple[str, bytes], ...]:
     """Return the files in order, with the base classes that they import, and the time zone rules if they import `zoneinfo`."""
     hints = {b"zoneinfo", *(name.rpartition(".")[2].encode() for name in vendoring.BASES)}  # most files need no parsing
     names = {
         name
         for path, source in files.items()
         if path.endswith(".py") and not is_static(path) and any(hint in source for hint in hints)
-        for name in vendoring.imported(source, module_name(path), package=path.endswith("/__init__.py"))
+        for name in vendoring.imported_modules(source, module_name(path), package=path.endswith("/__init__.py"))
     }
     rules = {RULES_FILE: installed_rules()} if "zoneinfo" in names else {}
     return tuple(sorted((files | vendoring.bases(names) | rules).items()))
@@ -275,10 +275,10 @@ def _with_module(manifest: Path) -> tuple[dict[str, bytes], Listing]:
     except (ValueError, RecursionError, LookupError, TypeError, AttributeError):
         return found, {}
     if plain and (manifest.parent / named).is_file():
-        found[named] = packed(_read(manifest.parent / named, MODULE_BYTES_MAX))
+        found[named] = pack_module(_read(manifest.parent / named, MODULE_BYTES_MAX))
     if members.get("time_zones"):
         found[RULES_FILE] = installed_rules()
-    listed = _listed(manifest.parent / STATIC, PurePosixPath(manifest.stem, STATIC)) if members.get("page") else {}
+    listed = _list_files(manifest.parent / STATIC, PurePosixPath(manifest.stem, STATIC)) if members.get("page") else {}
     found |= _files(in_every_edition(listed))
     for path in (named, manifest.name):
         if (map := manifest.parent / f"{path}{MAP}").is_file():
@@ -286,8 +286,8 @@ def _with_module(manifest: Path) -> tuple[dict[str, bytes], Listing]:
     return found, listed
 
 
-def _listed(folder: Path, place: PurePosixPath) -> Listing:
-    """List the files in a directory that belong to a document in some edition. `place` is the directory's path in the bundle.
+def _list_files(folder: Path, prefix: PurePosixPath) -> Listing:
+    """List the files in a directory that belong to a document in some edition. `prefix` is the directory's path in the bundle.
 
     Symbolic links are skipped, because they may point anywhere on the machine. The exception is a package that consists of
     links, as Kubernetes and Bazel create.
@@ -295,12 +295,12 @@ def _listed(folder: Path, place: PurePosixPath) -> Listing:
     found = {}
     of_links = (folder / "__init__.py").is_symlink()
     for here, folders, names in os.walk(folder, followlinks=of_links):
-        inside = place.joinpath(*Path(here).relative_to(folder).parts)
+        inside = prefix.joinpath(*Path(here).relative_to(folder).parts)
         is_served = inside.parts[1:2] == (STATIC,)
         belongs = is_servable if is_served else is_authors
         folders[:] = sorted(filter(belongs, folders))
         for name in sorted(filter(belongs, names)):
-            file, path = Path(here, name), _named(inside / name)
+            file, path = Path(here, name), _normalize_path(inside / name)
             if not file.is_file() or (file.is_symlink() and not of_links) or (is_served and _is_misnamed(path)):
                 continue
             found[path] = file
@@ -322,19 +322,23 @@ def _with_helpers(file: Path) -> dict[str, bytes]:
     waiting = [file]
     while waiting:
         source = waiting.pop()
-        path = _named(PurePosixPath(source.relative_to(file.parent)))
+        path = _normalize_path(PurePosixPath(source.relative_to(file.parent)))
         if path in found:
             continue
         found[path] = _read(source)
 
         package = source.name == "__init__.py"
-        for name in vendoring.imported(found[path], module_name(path), package=package):
+        for name in vendoring.imported_modules(found[path], module_name(path), package=package):
             parts = name.split(".")
             if parts[0] in _NEVER_BESIDE:
                 continue
             for count in range(1, len(parts) + 1):
-                place = file.parent.joinpath(*parts[:count])
-                modules = (place.parent / f"{place.name}.py", place.parent / f"{place.name}.PY", place / "__init__.py")
+                candidate = file.parent.joinpath(*parts[:count])
+                modules = (
+                    candidate.parent / f"{candidate.name}.py",
+                    candidate.parent / f"{candidate.name}.PY",
+                    candidate / "__init__.py",
+                )
                 waiting += [module for module in modules if module.is_file()]
     return found
 
@@ -383,8 +387,8 @@ def _named_document(folder: Path) -> Path:
 
     found = folder / str(named)
     plain = isinstance(named, str) and all(part not in ("", ".", "..") for part in named.split("/"))
-    place, _ = split_class(found)
-    if not plain or not (place.is_file() or any((place / name).is_file() for name in (MANIFEST, "__init__.py"))):
+    path, _ = split_class(found)
+    if not plain or not (path.is_file() or any((path / name).is_file() for name in (MANIFEST, "__init__.py"))):
         raise InvalidBundle(f"{file}: [tool.moot] document must be a Python file or a package in {folder}, not {named!r}")
     return found
 
@@ -414,7 +418,7 @@ def has_workers(source: bytes) -> bool:
     # The wheel's build would rename literal names.
     names = {f"{package}.{name}" for package in ("moot", "cluster") for name in ("workers", "yjs.compactor")}
     may_match = b"workers" in source or b"compactor" in source
-    return may_match and not names.isdisjoint(vendoring.imported(source, "", package=False))
+    return may_match and not names.isdisjoint(vendoring.imported_modules(source, "", package=False))
 
 
 def _has_typescript_workers(path: str, source: bytes) -> bool:
@@ -432,7 +436,7 @@ def _read(file: Path, bytes_max: int = FILE_BYTES_MAX) -> bytes:
     return content
 
 
-def _named(path: PurePosixPath) -> str:
+def _normalize_path(path: PurePosixPath) -> str:
     """Normalize a path for the bundle. Some systems write `GAME.PY` for the module that Python imports as `GAME`."""
     return str(path.with_suffix(".py") if path.suffix.lower() == ".py" else path)
 

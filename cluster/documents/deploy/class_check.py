@@ -54,7 +54,7 @@ def unstorable_in(modules: BundleModules, analysis: Analysis, declaration: Decla
     fields, records = declaration.fields, modules.classes(Record)
     mark_unchanging(analysis.uses, records, declaration.cls, fields)
     for kind in declaration.cls.__mro__:
-        written, (path, _) = analysis.written(kind), modules.place_of(kind, "")
+        written, (path, _) = analysis.facts_of(kind), modules.place_of(kind, "")
         findings += stored_twice(path, written.stored_again, fields, records)
         findings += stored_subclasses(path, written.stored_new, fields, vars(sys.modules[kind.__module__]))
     return findings
@@ -89,8 +89,8 @@ def _unsuitable_refusal(modules: BundleModules, refusal: type[Refused]) -> list[
     lost = [one.name for one in constructor.parameters if one.type is None and _is_authored_class(one.annotation)]
     lost += [f"**{constructor.loose}"] if constructor.loose else []
     reason, instead = f"{refusal.__name__} cannot serialize the parameter", "pass the values as named parameters"
-    place = modules.place_of(refusal, "__init__")
-    return [Finding(*place, "annotation", f"{reason} {name}", instead) for name in lost]
+    location = modules.place_of(refusal, "__init__")
+    return [Finding(*location, "annotation", f"{reason} {name}", instead) for name in lost]
 
 
 def _is_authored_class(annotation: object) -> bool:
@@ -113,18 +113,18 @@ def _unsuitable_record(modules: BundleModules, record: type[Record]) -> list[Fin
         findings.append(Finding(*modules.place_of(record, ""), "construct", reason, replacement))
     elif METER.semantics >= DECLARATION_CHECKS and constructor and "__init__" not in constructor.__code__.co_names:
         reason = f"the __init__ of {record.__name__} does not call super().__init__(), which sets the fields"
-        place = modules.place_of(record, "__init__")
-        findings.append(Finding(*place, "construct", reason, "call it with the fields, or write a __post_init__ instead"))
+        location = modules.place_of(record, "__init__")
+        findings.append(Finding(*location, "construct", reason, "call it with the fields, or write a __post_init__ instead"))
 
     for name, option in options.items():
-        what, place = f"{record.__name__}.{name}", modules.place_of(record, name)
+        what, location = f"{record.__name__}.{name}", modules.place_of(record, name)
         policy = option.visibility
         if callable(policy) and (not is_policy(policy) or len(inspect.signature(policy).parameters) != 2):
             replacement = "write a @read.policy of the record that takes (self, who: Principal)"
-            findings.append(Finding(*place, "policy", f"the visibility of {what} is not a valid policy", replacement))
+            findings.append(Finding(*location, "policy", f"the visibility of {what} is not a valid policy", replacement))
         if option.window is not None or option.add is not None or option.key is not None or option.index:
             findings.append(
-                Finding(*place, "annotation", f"{what} has an option that only document fields support", "remove it")
+                Finding(*location, "annotation", f"{what} has an option that only document fields support", "remove it")
             )
 
     if issubclass(record, Event) and redactor_of(record_type_of(record)) is not None:

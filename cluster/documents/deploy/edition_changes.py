@@ -79,7 +79,7 @@ class EditionChange(NamedTuple):
     advisory: str = ""
     is_in_base: bool = False
 
-    def places(self, program: DocumentProgram) -> list[SourceLine]:
+    def affected_lines(self, program: DocumentProgram) -> list[SourceLine]:
         """Return the lines of a program that the change may affect, in order."""
         return sorted(set(self.search(program)))
 
@@ -286,4 +286,4 @@ def missing_features(bundle: Bundle, program: DocumentProgram) -> list[SourceLin
     ):
         return [program.place_of("")]
     later = [change for change in CHANGES if change.is_feature and not change.applies_to(bundle)]
-    return [place for change in later for place in change.places(program)]
+    return [location for change in later for location in change.affected_lines(program)]

@@ -56,14 +56,14 @@ class Choice(Generic[Loaded]):
     def advisories(self) -> Iterator[str]:
         """Yield the ways in which the code may lose or repeat work in this edition, each with the pin that prevents it."""
         for change in CHANGES:
-            if change.advisory and not change.applies_to(self.bundle) and (places := self._places(change)):
+            if change.advisory and not change.applies_to(self.bundle) and (locations := self._format_locations(change)):
                 edition = EDITIONS[self.bundle.semantics]
-                yield f"{places}: in edition {edition}, {change.advisory}. To get the fix, {self.how_to_pin(change.since)}"
+                yield f"{locations}: in edition {edition}, {change.advisory}. To get the fix, {self.how_to_pin(change.since)}"
 
     def lost_protections(self) -> list[str]:
         """Return the ways in which the code may expose data that a later edition protects."""
         changes = [change for change in CHANGES if change.protects and not change.applies_to(self.bundle)]
-        found = [f"{places}: {change.before}" for change in changes if (places := self._places(change))]
+        found = [f"{locations}: {change.before}" for change in changes if (locations := self._format_locations(change))]
         return [*self.program.declaration.exposures, *found]
 
     def _fallback(self) -> Iterator[str]:
@@ -85,18 +85,18 @@ class Choice(Generic[Loaded]):
 
     def _conflicts(self) -> Iterator[str]:
         for change in () if self.bundle.is_pinned else CHANGES:
-            if change.before and (places := self._places(change)):
+            if change.before and (locations := self._format_locations(change)):
                 earlier, later = (change.since - 1, change.before), (change.since, change.what)
                 (same, here), (other, there) = (later, earlier) if change.applies_to(self.bundle) else (earlier, later)
                 yield (
-                    f"{places}: as in edition {EDITIONS[same]}, {here}. In {EDITIONS[other]}, {there}. "
+                    f"{locations}: as in edition {EDITIONS[same]}, {here}. In {EDITIONS[other]}, {there}. "
                     f"If the code expects that, {self.how_to_pin(other)}"
                 )
 
     def _gated_asks(self) -> Iterator[str]:
-        if self.bundle.gates_asks and not self.bundle.is_pinned and (places := self._places(GATED_ASKS)):
+        if self.bundle.gates_asks and not self.bundle.is_pinned and (locations := self._format_locations(GATED_ASKS)):
             yield (
-                f"{places}: as in edition 0.6, {GATED_ASKS.what}. In 0.5, an answer bypasses the gate. "
+                f"{locations}: as in edition 0.6, {GATED_ASKS.what}. In 0.5, an answer bypasses the gate. "
                 f"If the code expects that, {self.how_to_pin(5)}"
             )
 
@@ -112,8 +112,8 @@ class Choice(Generic[Loaded]):
                 "`moot space check` lists what else that edition changes in the code"
             )
 
-    def _places(self, change: EditionChange) -> str:
-        return ", ".join(f"{file}:{line}" for file, line in change.places(self.program))
+    def _format_locations(self, change: EditionChange) -> str:
+        return ", ".join(f"{file}:{line}" for file, line in change.affected_lines(self.program))
 
 
 def candidates(files: Bundle, deployed: Bundle | None = None, newest: int = FORMAT) -> list[Bundle]:
@@ -151,7 +151,7 @@ def choose(
     try:
         for bundle in candidates(files, deployed, newest):
             try:
-                program = _checked(bundle, load(bundle))
+                program = _check_new_deployment(bundle, load(bundle))
             except InvalidBundle as error:
                 if "classes" in error.details:  # the caller must select a class, which an earlier edition might guess
                     raise
@@ -172,10 +172,10 @@ def choose(
         errors.clear()  # their tracebacks would form a cycle with this frame
 
 
-def _checked(bundle: Bundle, program: Loaded) -> Loaded:
+def _check_new_deployment(bundle: Bundle, program: Loaded) -> Loaded:
     """Apply the checks that only a new deployment must pass, because deployed code has to keep loading."""
     reason = f"edition {EDITIONS[program.semantics]} does not have a feature that this line uses"
-    findings = [Finding(*place, "edition", reason, "pin a later edition") for place in missing_features(bundle, program)]
+    findings = [Finding(*location, "edition", reason, "pin a later edition") for location in missing_features(bundle, program)]
     if findings := [*findings, *program.declaration.undeployable]:
         raise invalid(findings)
     return program

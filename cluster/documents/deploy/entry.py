@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from cluster.documents.api.document import Document
 from cluster.documents.deploy.checks.findings import Finding
-from cluster.documents.deploy.checks.used_names import reached
+from cluster.documents.deploy.checks.used_names import reachable_names
 from cluster.documents.deploy.importer import BundleModules, defined_in
 from cluster.documents.edition_rules import ENTRY_CLASS_SEARCH
 
@@ -60,5 +60,5 @@ def foreign_names(named: Mapping[str, set[str]], cls: type[Document], documents:
     # `documents` is deduplicated by name, so it may contain a different class with the name of `cls`.
     names = {each: {base.__name__ for base in each.__mro__} for each in (cls, *documents)}
     every = set().union(*names.values())
-    uses = {each: reached(named, own, every - own) for each, own in names.items()}
+    uses = {each: reachable_names(named, own, every - own) for each, own in names.items()}
     return frozenset(set().union(*uses.values()) - uses[cls])

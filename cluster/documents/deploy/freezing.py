@@ -45,20 +45,20 @@ class _Freezer:
         members = dict(vars(cls))
         for name in class_variables(cls) if has_state_fields(cls) else ():
             if not is_constant(members[name]):
-                value = self._frozen(members[name])
+                value = self._freeze_once(members[name])
                 setattr(cls, name, value if is_constant(value) else CopiedVariable(value))
         for name, member in members.items():
             if is_special(name) and is_authored(member):
-                self._frozen(member)
+                self._freeze_once(member)
         for _, default in defaults_in(cls):  # those of a Struct cannot be replaced
-            self._frozen(default)
+            self._freeze_once(default)
         for field in members.get("__dataclass_fields__", {}).values():
-            field.default, field.default_factory = self._frozen(field.default), self._frozen(field.default_factory)
+            field.default, field.default_factory = self._freeze_once(field.default), self._freeze_once(field.default_factory)
         if issubclass(cls, tuple) and (defaults := members.get("_field_defaults")):
             defaults.update(self._values(defaults, LEVELS_MAX))
             members["__new__"].__func__.__defaults__ = tuple(defaults.values())
 
-    def _frozen(self, value: Any, levels: int = LEVELS_MAX) -> Any:
+    def _freeze_once(self, value: Any, levels: int = LEVELS_MAX) -> Any:
         if id(value) not in self._known:
             self._known[id(value)] = value, value
             if levels and not is_constant(value):
@@ -66,10 +66,10 @@ class _Freezer:
         return self._known[id(value)][1]
 
     def _values(self, entries: dict[Any, Any], levels: int) -> dict[Any, Any]:
-        return {key: self._frozen(each, levels) for key, each in entries.items()}
+        return {key: self._freeze_once(each, levels) for key, each in entries.items()}
 
     def _freeze(self, value: Any, levels: int) -> Any:
-        kind, frozen = ORDINARY.get(type(value), type(value)), partial(self._frozen, levels=levels)
+        kind, frozen = ORDINARY.get(type(value), type(value)), partial(self._freeze_once, levels=levels)
         if kind is list:
             return ConstantList(map(frozen, value))
         if kind is dict:

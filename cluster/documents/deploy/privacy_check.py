@@ -69,14 +69,16 @@ class PrivacyCheck:
         """Return the markers without effect. Call it after the class is read, because that evaluates string annotations."""
         files = self._modules.files
         unplaced = [marker for marker in self._census.markers if id(marker.options) not in self._placed]
-        places = {(files[marker.file], marker.line) for marker in unplaced if marker.file in files}
+        locations = {(files[marker.file], marker.line) for marker in unplaced if marker.file in files}
         for module in {marker.module for marker in unplaced if marker.file not in files}:
-            places |= self._annotations_in(module)
-        if not places:  # a marker that also declares a field, or that a function creates for an annotation
-            places = {self._place_in(owner) for value, owner in self._census.metadata if _visibility_of(value) is not None}
-        if unplaced and not places:
-            places = {(min(files.values()), 1)}
-        return [*self._misplaced, *(Finding(*place, *_IGNORED) for place in places)]
+            locations |= self._annotations_in(module)
+        if not locations:  # a marker that also declares a field, or that a function creates for an annotation
+            locations = {
+                self._location_in(owner) for value, owner in self._census.metadata if _visibility_of(value) is not None
+            }
+        if unplaced and not locations:
+            locations = {(min(files.values()), 1)}
+        return [*self._misplaced, *(Finding(*location, *_IGNORED) for location in locations)]
 
     def loses_hiding_marker(self) -> bool:
         """Whether one of the `ignored_markers` is meant to hide data, unlike `field.public`."""
@@ -120,9 +122,9 @@ class PrivacyCheck:
     def _settle(self, record_type: RecordType, name: str) -> None:
         """Resolve the visibility of a record field."""
         record, options = record_type.record, record_type.options[name]
-        meant = [(options.visibility, record._declared[name][2]), *self._inherited(record, name)]
+        meant = [(options.visibility, record._declared[name][2]), *self._dropped_visibility(record, name)]
         if self._semantics < POLICY_RESOLUTION:
-            meant += self._annotated(record, name)
+            meant += self._annotated_visibilities(record, name)
         if name in record_type.masked and options.visibility != "private":
             masked = masked_field(record_type.masked[name], name)
             self._report(*masked.where, "privacy", masked.reason, masked.replacement)
@@ -149,7 +151,7 @@ class PrivacyCheck:
         elif settled != options.visibility:
             record_type.narrowed[name] = settled
 
-    def _inherited(self, record: type[Record], name: str) -> list[tuple[Any, type]]:
+    def _dropped_visibility(self, record: type[Record], name: str) -> list[tuple[Any, type]]:
         """Return (visibility, base class) if the record dropped a field's inherited visibility without a marker of its own."""
         bases = [kind for kind in record.__mro__ if issubclass(kind, Record) and name in kind._declared]
         own = [(kind._declared[name][1], kind) for kind in bases if kind._declared[name][2] is kind]
@@ -169,7 +171,7 @@ class PrivacyCheck:
             self._report(record, name, "privacy", f"{name} has no type, so it does not change the hidden field", instead)
         return []
 
-    def _annotated(self, record: type[Record], name: str) -> list[tuple[Any, type]]:
+    def _annotated_visibilities(self, record: type[Record], name: str) -> list[tuple[Any, type]]:
         """Return the visibilities of the markers in a field's annotation, each with the class that has the annotation."""
         if not self._census.metadata:
             return []
@@ -191,7 +193,7 @@ class PrivacyCheck:
         annotations = [getattr(node, "annotation", None) or getattr(node, "returns", None) for node in nodes]
         return {(path, each.lineno) for each in annotations if each is not None and _MARKER.search(ast.unparse(each))}
 
-    def _place_in(self, owner: type) -> tuple[str, int]:
+    def _location_in(self, owner: type) -> tuple[str, int]:
         """Return the location of a class's first `Annotated` field, or else of the class."""
         annotations = inspect.get_annotations(owner)
         return self._modules.place_of(owner, next((name for name in annotations if "Annotated" in str(annotations[name])), ""))

@@ -78,10 +78,10 @@ def with_site(
     if pin is not None and pin < ALL_SERVABLE_FILES:
         return files
     rest = {path: file for path, file in listed.items() if _barriers(path)}
-    while wanted := _needed(rest, files) if pin is None else rest:
+    while wanted := _select_needed(rest, files) if pin is None else rest:
         files |= read(wanted)
         rest = {path: file for path, file in rest.items() if path not in wanted}
-    if immutable := sorted(files.keys() & _hashed(listed)):
+    if immutable := sorted(files.keys() & _hashed_paths(listed)):
         files[IMMUTABLE_FILE] = "\n".join(immutable).encode()
     return files
 
@@ -89,17 +89,19 @@ def with_site(
 def _barriers(path: str) -> set[PurePosixPath]:
     """Return the parts of a path that edition 0.4 leaves out, each with its parents. A package may have any name."""
     file = PurePosixPath(path)
-    return {place for place in (file, *file.parents[:-2]) if len(place.parts) > 1 and not is_authors(place.name)}
+    return {entry for entry in (file, *file.parents[:-2]) if len(entry.parts) > 1 and not is_authors(entry.name)}
 
 
-def _needed(rest: Listing, files: Mapping[str, bytes]) -> Listing:
+def _select_needed(rest: Listing, files: Mapping[str, bytes]) -> Listing:
     """Select the files that code without a pin gets, given those that it already has."""
     if not rest:
         return {}
     named = {name for path, content in files.items() for name in _references(path, content)}
-    used = {place for path in rest if _in_site(path) in named for place in _barriers(path) if place.name in _OUTPUT}
+    used = {barrier for path in rest if _in_site(path) in named for barrier in _barriers(path) if barrier.name in _OUTPUT}
     return {
-        path: file for path, file in rest.items() if all(place in used or place.name == WELL_KNOWN for place in _barriers(path))
+        path: file
+        for path, file in rest.items()
+        if all(barrier in used or barrier.name == WELL_KNOWN for barrier in _barriers(path))
     }
 
 
@@ -119,14 +121,14 @@ def _in_site(path: str) -> str:
     return path.split("/", 2)[2]
 
 
-def _hashed(listed: Listing) -> Iterator[str]:
+def _hashed_paths(listed: Listing) -> Iterator[str]:
     """Yield the bundle paths that have a hash according to the manifests under `static/`, which are not deployed themselves."""
     folders = {
-        place: folder
+        prefix: folder
         for path, file in listed.items()
         if is_static(path)
-        for place, folder in zip(PurePosixPath(path).parents[:-2], file.parents, strict=False)
+        for prefix, folder in zip(PurePosixPath(path).parents[:-2], file.parents, strict=False)
     }
-    for place, folder in folders.items():
+    for prefix, folder in folders.items():
         if (manifest := folder / VITE_MANIFEST).is_file():
-            yield from (str(place / path) for path in hashed_paths(manifest.read_bytes()))
+            yield from (str(prefix / path) for path in hashed_paths(manifest.read_bytes()))

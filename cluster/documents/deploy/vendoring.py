@@ -50,7 +50,7 @@ def requirements(package: Path) -> list[str]:
     return []
 
 
-def vendored(named: Iterable[str], own: Mapping[str, bytes]) -> dict[str, bytes]:
+def collect_vendored_files(named: Iterable[str], own: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return the files to add to a bundle that has the files `own`, by path: the imported modules and `vendored.json`.
 
     Raises InvalidBundle if a distribution is not installed, has a different version than required, or is not pure Python.
@@ -76,7 +76,7 @@ def vendored(named: Iterable[str], own: Mapping[str, bytes]) -> dict[str, bytes]
         path, content = sources[module]
         if module in available:
             found[path] = content
-        for name in imported(content, module, package=path.endswith("__init__.py")):
+        for name in imported_modules(content, module, package=path.endswith("__init__.py")):
             parts = name.split(".")
             for known in [".".join(parts[:count]) for count in range(1, len(parts) + 1)]:
                 if known in available and known not in seen:
@@ -128,7 +128,7 @@ def _distribution(requirement: str) -> tuple[str, str, list[tuple[str, str, byte
     return name, distribution.version, found
 
 
-def imported(source: bytes, module: str, *, package: bool) -> Iterable[str]:
+def imported_modules(source: bytes, module: str, *, package: bool) -> Iterable[str]:
     """Yield the modules that a source file may import. A name imported from a module may itself be a module."""
     try:
         tree = parsed(source)

@@ -37,7 +37,7 @@ from cluster.documents.wasm.compiling import compile_module
 from cluster.documents.wasm.document_class import DocumentClasses, ManifestPath
 from cluster.documents.wasm.guest import Guest, Program, UnfitModule
 from cluster.documents.wasm.manifest import Manifest
-from cluster.documents.wasm.packing import unpacked
+from cluster.documents.wasm.packing import unpack_module
 from cluster.documents.wasm.source_map import SourceMap
 from cluster.errors import InvalidBundle
 from cluster.foundation.text_files import json_of, text_of
@@ -91,10 +91,10 @@ class ManifestModule:
         sys.modules[self.module.__name__] = self.module
         linecache.cache[self.filename] = (len(text), None, text.splitlines(keepends=True), self.filename)
 
-    def line_of(self, place: ManifestPath) -> int:
+    def line_of(self, manifest_path: ManifestPath) -> int:
         """Return the line number of a member in the manifest."""
         at = 0
-        for name in place:
+        for name in manifest_path:
             found = re.compile(rf"{re.escape(json.dumps(name, ensure_ascii=False))}\s*:").search(self.text, at)
             if found is None:
                 break
@@ -104,21 +104,21 @@ class ManifestModule:
     def place_of(self, owner: type, member: str) -> tuple[str, int]:
         """Return the file and line that declare a member of the document class or a record."""
         if issubclass(owner, Record):
-            return self._author_place(("records", owner.__name__))
-        return self._author_place(self.places.get(member, ("document",)))
+            return self._source_location(("records", owner.__name__))
+        return self._source_location(self.places.get(member, ("document",)))
 
-    def _author_place(self, place: ManifestPath) -> tuple[str, int]:
+    def _source_location(self, manifest_path: ManifestPath) -> tuple[str, int]:
         """Return the original source location of a member, or else of the nearest preceding line that has one."""
-        line = self.line_of(place)
+        line = self.line_of(manifest_path)
         written = self._written
-        found = None if written is None else next(filter(None, map(written.place, range(line, 0, -1))), None)
+        found = None if written is None else next(filter(None, map(written.locate, range(line, 0, -1))), None)
         return (self.path, line) if found is None else (found.source, found.line)
 
-    def finding(self, place: ManifestPath, reason: str, instead: str = "") -> Finding:
+    def finding(self, manifest_path: ManifestPath, reason: str, instead: str = "") -> Finding:
         """Build a finding about a member of the manifest. For a generated manifest, it links to the TypeScript guide."""
         instead = instead or (_HOW_IN_TYPESCRIPT if self.is_generated else _HOW)
-        reason = f"{'.'.join(place)}: {reason}" if place else reason
-        return spelt(Finding(*self._author_place(place), CODE, reason, instead), self.text)
+        reason = f"{'.'.join(manifest_path)}: {reason}" if manifest_path else reason
+        return spelt(Finding(*self._source_location(manifest_path), CODE, reason, instead), self.text)
 
     def unknown_options(self) -> list[Finding]:
         """Return a finding for each unknown option in the source of a generated manifest."""
@@ -146,7 +146,7 @@ def module_of(bundle: Bundle) -> tuple[str, bytes]:
     except (ValueError, RecursionError, LookupError, TypeError):
         return "", b""
     try:
-        return path, unpacked(module)
+        return path, unpack_module(module)
     except UnfitModule as error:
         raise unfit(path, error) from None
 
@@ -264,7 +264,9 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
         made = read_class(found.document, found.refusals, found.events, aggregates, bundle.semantics, lambda cls: ClassSource())
     except InvalidDeclaration as error:
         advised = _ADVISED_IN_TYPESCRIPT if module.is_generated else ()
-        findings = [(_place_of(where, found), why, how if code in advised else "") for where, code, why, how in error.findings]
+        findings = [
+            (_manifest_path_of(where, found), why, how if code in advised else "") for where, code, why, how in error.findings
+        ]
         raise invalid([module.finding(*each) for each in findings]) from None
     made.documents = (found.document,)
     made.warnings += found.warnings
@@ -278,7 +280,7 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     return made
 
 
-def _place_of(where: object, found: DocumentClasses) -> ManifestPath:
+def _manifest_path_of(where: object, found: DocumentClasses) -> ManifestPath:
     """Map a finding about the generated class to a location in the manifest."""
     owner = where[0] if isinstance(where, tuple) else where
     if isinstance(owner, type) and owner in found.aggregates.values():

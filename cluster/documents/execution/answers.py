@@ -63,12 +63,12 @@ class AnswerRedactor:
                 answer = self._refusal(answer, hides_text=hides_text)
         elif self.tallies and code == Code.OK:
             if channel == ADDED_CHANNEL:
-                answer = self._added(payload, answer)
+                answer = self._redact_tally_result(payload, answer)
             elif channel in self.tallies:
                 answer = b"null"
         return Redacted(answer)
 
-    def _added(self, payload: bytes, answer: bytes) -> bytes:
+    def _redact_tally_result(self, payload: bytes, answer: bytes) -> bytes:
         """Redact the result of coalesced tally increments. The payload of a retry may not have been validated."""
         try:
             if decode_additions(payload).tally not in self.tallies:

@@ -94,12 +94,12 @@ class CommandGate:
                 admitted = verdict_of(channel.allow(self._document, who))
             check_no_fault()
             error = METER.refusal or (Exhausted(METER.limit) if METER.limit else None)
-            return None if admitted and error is None else failures.denied(self._program, denied, invocation, error)
+            return None if admitted and error is None else failures.denied_outcome(self._program, denied, invocation, error)
         except (MemoryError, RecursionError, SystemError):
             raise
         except (Exception, Exhausted) as raised:
             check_no_fault()
-            return failures.denied(self._program, denied, invocation, raised)
+            return failures.denied_outcome(self._program, denied, invocation, raised)
         finally:
             journal.read_only = False
 

@@ -20,26 +20,25 @@ if TYPE_CHECKING:
     from cluster.documents.execution.program import DocumentProgram
 
 
-def caught(program: DocumentProgram, invocation: Invocation, trigger: Trigger | None) -> Outcome:
+def caught_outcome(program: DocumentProgram, invocation: Invocation, trigger: Trigger | None) -> Outcome:
     """Return the outcome for a limit, a fault or (in format 1) a refusal. These take effect even if the handler catches
     them.
     """
     check_no_fault()
     if METER.limit:
-        return exhausted(program, Exhausted(METER.limit), invocation)
+        return exhausted_outcome(program, Exhausted(METER.limit), invocation)
     assert METER.refusal is not None
-    return refused(program, METER.refusal, invocation, trigger)
+    return refused_outcome(program, METER.refusal, invocation, trigger)
 
 
-def exhausted(program: DocumentProgram, error: Exhausted, invocation: Invocation) -> Outcome:
-    """Return the outcome for an exceeded limit."""
+def exhausted_outcome(program: DocumentProgram, error: Exhausted, invocation: Invocation) -> Outcome:
     diagnostic = budget_error(error, program.files, program.settings_for(invocation))
     return Outcome(
         Code.BUDGET, canonical_json.encode({"limit": error.limit}), error=diagnostic, error_id=error_id_of(invocation)
     )
 
 
-def refused(program: DocumentProgram, refusal: Exception, invocation: Invocation, trigger: Trigger | None) -> Outcome:
+def refused_outcome(program: DocumentProgram, refusal: Exception, invocation: Invocation, trigger: Trigger | None) -> Outcome:
     """Return the outcome for a declared refusal, whose arguments must be encodable as JSON.
 
     If no caller receives the refusal, it is reported to operators.
@@ -52,13 +51,13 @@ def refused(program: DocumentProgram, refusal: Exception, invocation: Invocation
     try:
         answer = canonical_json.encode(refusal_body(refusal))
     except Exhausted as error:
-        return exhausted(program, error, invocation)
+        return exhausted_outcome(program, error, invocation)
     except (MemoryError, RecursionError, SystemError):
         raise
     except Exception as error:  # the refusal is not encodable as JSON, or the author's __str__ failed
-        return failed(program, error, invocation)
+        return failed_outcome(program, error, invocation)
     if len(answer) > program.settings.answer_bytes_max:
-        return exhausted(program, Exhausted("answer"), invocation)
+        return exhausted_outcome(program, Exhausted("answer"), invocation)
 
     if trigger is None or trigger.returns_refusal:
         return Outcome(Code.REFUSED, answer)
@@ -66,7 +65,7 @@ def refused(program: DocumentProgram, refusal: Exception, invocation: Invocation
     return Outcome(Code.REFUSED, answer, error=diagnostic, error_id=error_id_of(invocation))
 
 
-def failed(
+def failed_outcome(
     program: DocumentProgram, error: Exception, invocation: Invocation, handler: Callable[..., Any] | None = None
 ) -> Outcome:
     """Return the outcome for an unexpected exception in the author's code."""
@@ -75,7 +74,7 @@ def failed(
     return Outcome(Code.FAILED, answer, error=traceback_of(error, program.files, handler), error_id=error_id)
 
 
-def denied(program: DocumentProgram, answer: bytes, invocation: Invocation, error: BaseException | None) -> Outcome:
+def denied_outcome(program: DocumentProgram, answer: bytes, invocation: Invocation, error: BaseException | None) -> Outcome:
     """Build a DENIED outcome. `error` is the exception that the gate or policy raised, if any."""
     if error is None:
         return Outcome(Code.DENIED, answer)

@@ -22,7 +22,7 @@ from cluster.foundation.decoding import UNDECODABLE
 from cluster.ids import DocumentId
 
 
-def adopted(program: Program, document: DocumentId, state: bytes) -> bytes:
+def adopt_state(program: Program, document: DocumentId, state: bytes) -> bytes:
     """Return the state with which an imported document starts. Raises InvalidRequest."""
     assert isinstance(program, DocumentProgram), "the system document is never imported"
     try:

@@ -16,7 +16,7 @@ from cluster.documents import canonical_json
 from cluster.documents.declaration.routes import Route, Routes
 from cluster.documents.handlers.author_errors import refusal_body
 from cluster.documents.http.conditions import has_content
-from cluster.documents.http.requests import Request, checked
+from cluster.documents.http.requests import Request, check_request
 from cluster.documents.http.response_headers import PRIVATE_FOREVER, PUBLIC_FOREVER, REVALIDATE
 from cluster.documents.http.static_files import StaticFile
 from cluster.documents.meter import METER, Exhausted
@@ -42,7 +42,7 @@ def respond(evaluator: Evaluator, routes: Routes, settings: Settings, who: Princ
     Raises InvalidPayload, TooLarge, UnknownRoute, PermissionDenied, HandlerRefused, HandlerFailed or BudgetExceeded.
     """
     given = canonical_json.parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max)
-    request = checked(given)
+    request = check_request(given)
     if request.method != "GET":
         raise routes.unknown(request)
     if (file := routes.file_of(request.path)) is not None:
@@ -55,7 +55,9 @@ def respond(evaluator: Evaluator, routes: Routes, settings: Settings, who: Princ
 
 def public_file(routes: Routes, settings: Settings, payload: bytes) -> bytes:
     """Serve a public static file, in the format of `respond`. Raises UnknownRoute for any other request."""
-    request = checked(canonical_json.parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max))
+    request = check_request(
+        canonical_json.parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max)
+    )
     file = routes.file_of(request.path) if routes.page and request.method == "GET" else None
     if file is None:
         raise routes.unknown(request)
@@ -73,7 +75,7 @@ def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal,
         shown: Any = route.show(admitted) if route.redactor is None else evaluator.redact_result(route.redactor, admitted, who)
         return canonical_json.encode(shown)
 
-    def refused(refusal: Exception) -> HandlerRefused:
+    def refusal_error(refusal: Exception) -> HandlerRefused:
         """Convert a refusal to the caller's error. As for a message, it must be JSON-encodable and within the size limit."""
         body = canonical_json.encode(refusal_body(refusal))
         if len(body) > settings.answer_bytes_max:
@@ -85,9 +87,9 @@ def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal,
         try:
             made = answer()
         except Refused as refusal:
-            return refused(refusal)
+            return refusal_error(refusal)
         if METER.refusal is not None:
-            return refused(METER.refusal)
+            return refusal_error(METER.refusal)
         if len(made) > settings.answer_bytes_max:
             METER.exhaust("answer")
         return made

@@ -29,7 +29,7 @@ from cluster.documents.execution.get_requests import public_file
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.increments import decode_additions, encode_additions
 from cluster.documents.handlers.outbox import Delivery
-from cluster.documents.http.requests import encoded
+from cluster.documents.http.requests import encode_request
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
     ADOPT_CHANNEL,
@@ -190,7 +190,7 @@ class DocumentProgram:
         settings = self._settings
         if channel == HTTP_CHANNEL:
             given = canonical_json.parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max)
-            return encoded(self.declaration.routes.check(given, self.semantics))
+            return encode_request(self.declaration.routes.check(given, self.semantics))
         if channel == ADDED_CHANNEL:
             additions = decode_additions(payload)
             self.tally(additions.tally)
@@ -214,7 +214,7 @@ class DocumentProgram:
         if steps_max:
             _check_steps(given, steps_max)
         with self._reading(channel):
-            return self._check(channel, self.channel(channel).respelled(given), 0)
+            return self._check(channel, self.channel(channel).coerce_values(given), 0)
 
     def check_delivered(self, delivery: Delivery, steps_max: int = 0) -> bytes:
         """Return the canonical payload of a message from another document. Raises the same errors as `check`."""

@@ -180,9 +180,9 @@ def _changed_fields(root: StateRoot, state: WholeState, load: Callable[[bytes], 
     except StorageDamaged as error:  # the request is invalid, and this node's storage is fine
         raise InvalidPatch(error.message) from None
 
-    def stored(holder: StateRoot, name: str) -> bytes:
+    def encode_field(holder: StateRoot, name: str) -> bytes:
         """Encode a field, because equal dictionaries and tables can differ in their order."""
         return msgspec.msgpack.encode(holder.type_of(name).to_plain(holder.raw(name))) if holder.is_set(name) else b""
 
     names = [name for name in source.names() if not name.startswith("-") and source.is_set(name) and name not in state.kept]
-    return {name: source.raw(name) for name in names if stored(source, name) != stored(root, name)}
+    return {name: source.raw(name) for name in names if encode_field(source, name) != encode_field(root, name)}

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Before, Document
-from cluster.documents.declaration.compatibility import carried, flows_changed, handlers_gone, place_after
+from cluster.documents.declaration.compatibility import flows_changed, handlers_gone, plan_migration, translate_path
 from cluster.documents.edition_rules import RECORD_UPGRADES
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.author_errors import error_id_of
@@ -53,40 +53,42 @@ def upgrade(
             hand_out(row, row._moot_reached())
         return hook(*running, Before(row, None, record))
 
-    taken = carried(old, new, run)
+    taken = plan_migration(old, new, run)
     if taken.changes and old.version not in new.upgrades:
-        return None, _refused(invocation, "; ".join(change.reason for change in taken.changes))
+        return None, _refuse_upgrade(invocation, "; ".join(change.reason for change in taken.changes))
     previous = (_with_new_classes(before, program) if new.semantics >= RECORD_UPGRADES else before).load(document, state)
     instance = DocumentInstance(program, document)
     try:
         instance.take_over(state, {name: source for name, source in taken.sources.items() if name not in taken.conversions})
     except StorageDamaged as error:  # the old class loaded this state, so it is intact but incompatible
-        return None, _refused(invocation, error.message)
+        return None, _refuse_upgrade(invocation, error.message)
     pending = previous.pending_handlers()
     gone = handlers_gone(pending, new)
     if old.flows:  # `deploy` does not check documents that revert to earlier code
         gone += [change for name, change in flows_changed(old, new).items() if name in pending]
     if gone:
-        return None, _refused(invocation, "; ".join(change.reason for change in gone))
+        return None, _refuse_upgrade(invocation, "; ".join(change.reason for change in gone))
 
     def run_all(document: Document, ctx: Command) -> None:
         running[:] = document, ctx
         if taken.conversions:
             instance.take((name, convert(previous.raw(taken.sources[name]))) for name, convert in taken.conversions.items())
         if instance.pending is not None and instance.pending.flows is not None:
-            instance.pending.flows.take_over(lambda place: place_after(place, old, new, taken.sources), invocation.now_ms)
+            instance.pending.flows.take_over(lambda path: translate_path(path, old, new, taken.sources), invocation.now_ms)
         if instance.pending is not None and old.zones.rules:
             instance.pending.adopt_zone_rules(old.zones)
         hooks = [hook for since, hook in sorted(new.upgrades.items()) if since >= old.version]
-        for place, (hook, _) in enumerate(itertools.groupby(hooks)):  # a hook that covers several versions runs once
+        for path, (hook, _) in enumerate(itertools.groupby(hooks)):  # a hook that covers several versions runs once
             if hook.takes_before:
-                hook.function(document, ctx, Before(previous.document, document if place else None))
+                hook.function(document, ctx, Before(previous.document, document if path else None))
             else:
                 hook.function(document, ctx)
 
     outcome = instance.run_channel(program.upgrade_channel(run_all), invocation)
     if outcome.code is not Code.OK:
-        return None, outcome if outcome.code is Code.FAILED else _refused(invocation, _ended(outcome), outcome.steps)
+        return None, outcome if outcome.code is Code.FAILED else _refuse_upgrade(
+            invocation, _explain_failure(outcome), outcome.steps
+        )
     # Carried-over fields are not tracked writes, but replicas must agree on them, so the chain gets a digest of the state.
     outcome.writes = hashlib.blake2b(instance.dump(), digest_size=STATE_DIGEST_BYTES).digest()
     outcome.changes = None
@@ -108,7 +110,7 @@ def carry_over(
     def run(hook: Callable[..., Any], record: type[Record], row: object) -> object:
         raise refuse(f"the rows of {record.__name__} need an upgrade hook")
 
-    taken = carried(before.declaration, program.declaration, run)
+    taken = plan_migration(before.declaration, program.declaration, run)
     if taken.changes:
         raise refuse("; ".join(change.reason for change in taken.changes))
     instance = DocumentInstance(program, document)
@@ -131,7 +133,7 @@ def _with_new_classes(before: DocumentProgram, after: DocumentProgram) -> Docume
     return renewed
 
 
-def _ended(outcome: Outcome) -> str:
+def _explain_failure(outcome: Outcome) -> str:
     """Explain to operators why the hooks did not succeed."""
     answer = canonical_json.decode(outcome.answer)
     if outcome.code is Code.BUDGET:
@@ -139,7 +141,7 @@ def _ended(outcome: Outcome) -> str:
     return f"the hook refused: {answer.get('name', '')} {answer.get('message', '')}"
 
 
-def _refused(invocation: Invocation, why: str, steps: int = 0) -> Outcome:
+def _refuse_upgrade(invocation: Invocation, why: str, steps: int = 0) -> Outcome:
     """Return the outcome of an upgrade that cannot be performed. The document is unchanged.
 
     A missing hook normally causes the deployment to be rejected, unless the old version had already been forgotten.

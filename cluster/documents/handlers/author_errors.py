@@ -74,11 +74,11 @@ def check_no_fault() -> None:
         raise Fault(str(METER.fault)) from METER.fault
 
 
-def verdict_of(said: object) -> bool:
+def verdict_of(result: object) -> bool:
     """Validate the result of a gate or policy. Raises TypeError unless it is True or False, so other values deny access."""
-    if said is not True and said is not False:
-        raise TypeError(f"a policy must return True or False, not {type(said).__name__}")
-    return said
+    if result is not True and result is not False:
+        raise TypeError(f"a policy must return True or False, not {type(result).__name__}")
+    return result
 
 
 def read_error_id(owner: str, what: str) -> str:
@@ -152,10 +152,10 @@ def _beginning(function: Callable[..., Any] | None, files: Mapping[str, str]) ->
     line = code.co_firstlineno
     while linecache.getline(code.co_filename, line).lstrip().startswith("@"):
         line += 1
-    return _shown(files[code.co_filename], code, line)
+    return _format_frame(files[code.co_filename], code, line)
 
 
-def _shown(path: str, code: CodeType, line: int) -> list[str]:
+def _format_frame(path: str, code: CodeType, line: int) -> list[str]:
     return [f"  {path}, line {line}, in {code.co_name.strip('@')}", f"    {linecache.getline(code.co_filename, line).strip()}"]
 
 
@@ -176,4 +176,4 @@ def _frames(error: BaseException, files: Mapping[str, str]) -> list[str]:
         if code.co_filename in files:
             frames.append((code, traceback.tb_lineno))
         traceback = traceback.tb_next
-    return [text for code, line in frames[-FRAMES_MAX:] for text in _shown(files[code.co_filename], code, line)]
+    return [text for code, line in frames[-FRAMES_MAX:] for text in _format_frame(files[code.co_filename], code, line)]

@@ -95,7 +95,7 @@ def take(evaluator: Evaluator) -> list[Emission]:
     emitted, METER.emitted = METER.emitted, []
     emissions = []
     for one in emitted:
-        policy = one.policy if one.policy is None or one.is_bound else evaluator.resolved(one.policy)
+        policy = one.policy if one.policy is None or one.is_bound else evaluator.resolve(one.policy)
         admits = _question(policy, one.shown, evaluator)
         audience = None if admits is None and evaluator.gate is anyone else _Audience(evaluator, policy, admits)
         emissions.append(Emission(one.name, one.body, admits, audience))

@@ -157,9 +157,9 @@ class DocumentLinks:
                 evaluator.remember(f"link {link.name}", partial(link.sources, evaluator.document), {}, link.steps)
             if evaluator.aborts != aborts:
                 return {}
-        return self._linked()
+        return self._linked_sources()
 
-    def _linked(self) -> dict[str, None]:
+    def _linked_sources(self) -> dict[str, None]:
         """Like `wanted`, for use in commands. Raises Runaway."""
         if self._revision != self._evaluator.revision:
             found: dict[str, None] = {}
@@ -183,7 +183,7 @@ class DocumentLinks:
     def expect(self, payload: bytes) -> Update:
         """Decode an update. Raises NotArmed unless its source is linked and it is newer than the stored value."""
         update = decode_update(payload)
-        if update.link not in self._linked():
+        if update.link not in self._linked_sources():
             raise NotArmed(f"the document has no link to {update.link}")
         held = self._received.get(update.link)
         if held is None:
@@ -206,11 +206,11 @@ class DocumentLinks:
         held = self._received.get(update.link)
         return held is None or held.value != value_of(update)
 
-    def unlinked(self) -> list[str]:
+    def unlinked_sources(self) -> list[str]:
         """Return the sources that have a value but are no longer linked. Call this only between commands. Raises Runaway."""
         if not self._received:
             return []
-        linked = self._linked()
+        linked = self._linked_sources()
         return [source for source in self._received if source not in linked]
 
     def drop(self, sources: list[str]) -> None:

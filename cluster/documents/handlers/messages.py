@@ -62,7 +62,7 @@ class Message:
 
     def payload(self, args: tuple[object, ...]) -> bytes:
         """Encode positional arguments as canonical JSON. Raises TypeError or ValueError."""
-        return bound(f"after the key of the document, {self.name}", self.parameters, args)
+        return bind_arguments(f"after the key of the document, {self.name}", self.parameters, args)
 
 
 _MESSAGE: Final = "_moot_message"
@@ -106,7 +106,7 @@ def target_of(key: object) -> str:
     return text
 
 
-def bound(name: str, parameters: Any, args: tuple[object, ...]) -> bytes:
+def bind_arguments(name: str, parameters: Any, args: tuple[object, ...]) -> bytes:
     """Encode positional arguments as a handler's canonical payload. Raises TypeError or ValueError."""
     if len(args) > len(parameters):
         raise TypeError(f"{name} takes {len(parameters)} arguments, {len(args)} were given")

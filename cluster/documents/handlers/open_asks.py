@@ -90,11 +90,11 @@ class OpenAsks:
 
     # Between commands
 
-    def asked(self, asks: Mapping[str, Any]) -> tuple[str, ...]:
+    def principals(self, asks: Mapping[str, Any]) -> tuple[str, ...]:
         """The principals with open asks, sorted."""
         if self._asked is None:
             if self._entries > _STALE_MAX + 2 * len(asks):
-                self._places = {who: [each for each in place if each[1] in asks] for who, place in self._places.items()}
+                self._places = {who: [each for each in queue if each[1] in asks] for who, queue in self._places.items()}
                 self._entries = sum(map(len, self._places.values()))
             self._asked = tuple(sorted(who for who in list(self._places) if self.next_to(who, 0, asks)[1]))
         return self._asked
@@ -102,24 +102,24 @@ class OpenAsks:
     def newly_asked(self, asks: Mapping[str, Any]) -> Iterable[str]:
         """Return the principals that may have received new asks since the last call."""
         new, self._new = self._new, {}
-        return self.asked(asks) if new is None else new
+        return self.principals(asks) if new is None else new
 
     def next_to(self, who: str, after: int, asks: Mapping[str, Any]) -> tuple[int, str]:
         """Return the number and id of the first open ask to `who` with a number above `after`.
 
         If there is none, returns the highest number and an empty id.
         """
-        place = self._places.get(who)
-        if place is None:
+        queue = self._places.get(who)
+        if queue is None:
             return self._last, ""
 
-        first = at = bisect_right(place, after, key=_number) if after else 0
-        while at < len(place) and place[at][1] not in asks:
+        first = at = bisect_right(queue, after, key=_number) if after else 0
+        while at < len(queue) and queue[at][1] not in asks:
             at += 1
-        if at < len(place):
-            found = place[at]
+        if at < len(queue):
+            found = queue[at]
             if at - first > _STALE_MAX:
-                del place[first:at]
+                del queue[first:at]
                 self._entries -= at - first
             return found
 

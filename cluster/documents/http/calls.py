@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl, quote_plus, unquote
 import msgspec
 
 from cluster.documents import sent_values
-from cluster.documents.http.requests import FORM_MEDIA_TYPE, JSON_MEDIA_TYPE, Request, decoded, payload_of
+from cluster.documents.http.requests import FORM_MEDIA_TYPE, JSON_MEDIA_TYPE, Request, decode_request, payload_of
 from cluster.documents.http.response_headers import response_of
 
 ResultT = TypeVar("ResultT")
@@ -55,7 +55,7 @@ class Answer:
 
 def answer_of(plain: Mapping[str, Any], payload: bytes) -> Answer:
     """Build an Answer from a document's result `plain` for the request in `payload`."""
-    request = decoded(payload)
+    request = decode_request(payload)
     asked = request.headers.get("if-none-match", "")
     status, headers, body = response_of(plain, asked, reads=request.method == "GET")
     return Answer(status, body, plain.get("media_type", ""), Headers(headers))

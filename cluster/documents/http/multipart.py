@@ -73,7 +73,7 @@ def parts_of(body: bytes, *, nested: bool = True) -> dict[str, str | SentFile]:
     """
     parts = [_part(raw) for raw in _split(body)]
     if nested:
-        parts = [inner for part in parts for inner in _unpacked(part)]
+        parts = [inner for part in parts for inner in _expand_file_group(part)]
     charset = next((part.content for part in parts if part.disposition.get("name") == "_charset_"), b"")
     codec = _codec(charset.decode("latin-1"))
     return dict(_field(part, codec) for part in parts)
@@ -127,7 +127,7 @@ def _part(raw: bytes) -> _Part:
     return _Part(_parameters(headers.get("content-disposition", "")), headers.get("content-type", ""), content)
 
 
-def _unpacked(part: _Part) -> list[_Part]:
+def _expand_file_group(part: _Part) -> list[_Part]:
     """Replace a group of files (RFC 7578, section 4.3) with its files, each under the group's field name."""
     is_file = any(key.startswith("filename") for key in part.disposition)
     if is_file or without_parameters(part.content_type).lower() != "multipart/mixed":

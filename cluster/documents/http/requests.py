@@ -112,7 +112,7 @@ class BadRequest(Refused):
         setattr(self, AUTHORED, True)  # expose the message to clients: it does not depend on the Python version
 
 
-def _folded(name: Any) -> Any:
+def _fold_case(name: Any) -> Any:
     """Lower-case a header name, because HTTP ignores case. Format 1 code must use lower-case names itself."""
     return name.lower() if isinstance(name, str) and METER.semantics >= HTTP_HEADERS else name
 
@@ -124,14 +124,14 @@ class Headers(dict[str, str]):
     __slots__ = ()
 
     def __getitem__(self, name: str, /) -> str:
-        return super().__getitem__(_folded(name))
+        return super().__getitem__(_fold_case(name))
 
     def __contains__(self, name: object, /) -> bool:
-        return super().__contains__(_folded(name))
+        return super().__contains__(_fold_case(name))
 
     def get(self, name: str, default: Any = None, /) -> Any:
         """See dict.get."""
-        return super().get(_folded(name), default)
+        return super().get(_fold_case(name), default)
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,10 +232,10 @@ class Request:
         if METER.semantics >= NESTED_JSON:
             value = without_unknown(wanted, value)
         try:
-            return _converted(wanted, value)
+            return _convert_json(wanted, value)
         except (TypeError, ValueError, InvalidName):
-            place = _misfit(wanted, value) if METER.semantics >= NESTED_JSON else ""
-            raise BadRequest(f"the body does not fit {wanted.name}{place and f': {place}'}") from None
+            path = _misfit(wanted, value) if METER.semantics >= NESTED_JSON else ""
+            raise BadRequest(f"the body does not fit {wanted.name}{path and f': {path}'}") from None
 
     def _json_value(self, *, exact: bool) -> Any:
         text = self.body
@@ -256,7 +256,7 @@ def _json_before_format_5(body: bytes, *, typed: bool) -> Any:
     return given["value"] if given.keys() == {"value"} else None
 
 
-def _converted(kind: StateType, value: Any) -> Any:
+def _convert_json(kind: StateType, value: Any) -> Any:
     """Convert decoded JSON to a value of this type. Raises TypeError, ValueError or InvalidName."""
     if METER.semantics < JSON_COERCION:
         return kind.from_json(value)
@@ -281,7 +281,7 @@ def _misfit(kind: StateType, value: Any) -> str:
     for name in value:
         field_type = kind.fields[name] if isinstance(kind, MembersType) else kind.value
         try:
-            _converted(field_type, value[name])
+            _convert_json(field_type, value[name])
         except (TypeError, ValueError, InvalidName):
             inner = _misfit(field_type, value[name])
             return f"{name}.{inner}" if inner else name
@@ -319,11 +319,11 @@ class Response:
 def _sendable(headers: Mapping[str, str]) -> dict[str, str]:
     """Validate response headers and lower-case their names. Raises ValueError for a header that is not allowed."""
     for name, value in headers.items():
-        if _folded(name) not in RESPONSE_HEADERS:
+        if _fold_case(name) not in RESPONSE_HEADERS:
             raise ValueError(f"a Response has no header {name!r}; it has {', '.join(RESPONSE_HEADERS)}")
         if not _is_header(value):
             raise ValueError(f"the header {name} must be printable ASCII of at most {REQUEST_HEADER_BYTES_MAX} characters")
-    return {_folded(name): value for name, value in headers.items()}
+    return {_fold_case(name): value for name, value in headers.items()}
 
 
 def _is_header(value: object) -> bool:
@@ -348,11 +348,11 @@ def fields_of(body: bytes) -> dict[str, str]:
     for part in body.split(b"&"):
         if part:
             name, _, value = part.partition(b"=")
-            found[_unquoted(name)] = _unquoted(value)
+            found[_unquote(name)] = _unquote(value)
     return found
 
 
-def _unquoted(quoted: bytes) -> str:
+def _unquote(quoted: bytes) -> str:
     """Percent-decode, treating + as a space. A library is not used because its handling of malformed input could change."""
     first, *rest = quoted.replace(b"+", b" ").split(b"%")
     plain = bytearray(first)
@@ -372,8 +372,7 @@ def _unquoted(quoted: bytes) -> str:
 # JSON encoding
 
 
-def encoded(request: Request) -> bytes:
-    """Encode a request as a payload."""
+def encode_request(request: Request) -> bytes:
     return canonical_json.encode(_plain(request))
 
 
@@ -416,16 +415,16 @@ def body_of(plain: Mapping[str, Any]) -> bytes:
 
 def canonical(given: Mapping[str, object]) -> bytes:
     """Validate a request's payload and return its canonical encoding. Raises InvalidPayload or TooLarge."""
-    return encoded(checked(given))
+    return encode_request(check_request(given))
 
 
 def payload_of(request: Request, body_bytes_max: int = REQUEST_BODY_BYTES_MAX) -> bytes:
     """Validate an incoming request and encode it as a payload. Raises InvalidPayload or TooLarge."""
     _check(request, body_bytes_max)
-    return encoded(request)
+    return encode_request(request)
 
 
-def checked(given: Mapping[str, object], body_bytes_max: int = REQUEST_BODY_BYTES_MAX) -> Request:
+def check_request(given: Mapping[str, object], body_bytes_max: int = REQUEST_BODY_BYTES_MAX) -> Request:
     """Validate a decoded payload and return its request. Raises InvalidPayload, or TooLarge with the exceeded limit."""
     for name in given:
         if name not in _MEMBERS:
@@ -480,7 +479,7 @@ def _checked_body(given: Mapping[str, object]) -> bytes:
         raise InvalidPayload("the `bytes` of a request are not valid base64") from None
 
 
-def decoded(payload: bytes) -> Request:
+def decode_request(payload: bytes) -> Request:
     """Decode a canonical payload without validating it again."""
     plain: dict[str, Any] = canonical_json.decode(payload)
     return Request(
@@ -493,7 +492,7 @@ def decoded(payload: bytes) -> Request:
     )
 
 
-def answered(response: Response) -> dict[str, Any]:
+def response_to_json(response: Response) -> dict[str, Any]:
     """Convert a response to JSON. Raises ValueError if invalid headers were added after it was constructed."""
     plain: dict[str, Any] = {"status": response.status}
     default = "" if not response.body else TEXT_MEDIA_TYPE if isinstance(response.body, str) else BYTES_MEDIA_TYPE

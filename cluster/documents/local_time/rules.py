@@ -117,7 +117,7 @@ class Timeline:
         self._horizon = _FOREVER // 2
         if rules.yearly is not None:
             year = (date(1970, 1, 1) + timedelta(seconds=starts[-1])).year
-            instants, following = _expanded(rules.yearly, range(year - 1, year + _CYCLE_YEARS + 8))
+            instants, following = _expand_transitions(rules.yearly, range(year - 1, year + _CYCLE_YEARS + 8))
             first = bisect_right(instants, starts[-1])
             starts += instants[first:]
             types += following[first:]
@@ -146,7 +146,7 @@ class Timeline:
 
 
 @lru_cache(maxsize=64)
-def _expanded(yearly: tuple[Yearly, Yearly], years: range) -> tuple[list[int], list[TimeType]]:
+def _expand_transitions(yearly: tuple[Yearly, Yearly], years: range) -> tuple[list[int], list[TimeType]]:
     """Return the transitions of these years in order, and the type after each. Many zones share them."""
     types = {each.instant(year): each.to for year in years for each in yearly}
     instants = sorted(types)

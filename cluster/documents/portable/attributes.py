@@ -127,7 +127,7 @@ _WITHDRAWN: Final = frozenset({"mro", "copy_with", "safe", "unknown", "unsafe"})
 """Attributes of Python 3.11 whose results differ between versions. They are available only before bundle format 4."""
 
 
-def _unlisted() -> dict[type, frozenset[str]]:
+def _find_unlisted() -> dict[type, frozenset[str]]:
     """Return, for each class, the public attributes that it defines on this interpreter but that are not allowed."""
     allowed: dict[type, set[str]] = {}
     for listed, names in _LISTED.items():
@@ -136,7 +136,7 @@ def _unlisted() -> dict[type, frozenset[str]]:
     return {kind: frozenset(name for name in vars(kind) if name[0] != "_") - names for kind, names in allowed.items()}
 
 
-_UNLISTED: Final = _unlisted()
+_UNLISTED: Final = _find_unlisted()
 UNLISTED_NAMES: Final = _WITHDRAWN.union(*_UNLISTED.values())
 
 _PARSERS: Final[dict[type, Callable[[str], Any]]] = {

@@ -34,11 +34,11 @@ def format_decimal(number: Decimal, spec: str) -> str:
     width = int(options["width"] or 0)
     if whole:
         rest = (fraction or ("." if options["point"] else "")) + rest
-        whole = _grouped(whole, options["separator"], width - len(sign + rest) if options["zeros"] else 0)
-    return _aligned(sign, whole + rest, width, options["fill"] or " ", options["align"] or ">")
+        whole = _group_digits(whole, options["separator"], width - len(sign + rest) if options["zeros"] else 0)
+    return _align(sign, whole + rest, width, options["fill"] or " ", options["align"] or ">")
 
 
-def _grouped(digits: str, separator: str | None, width: int) -> str:
+def _group_digits(digits: str, separator: str | None, width: int) -> str:
     """Group the digits in threes, padding with leading zeros to `width`."""
     if separator is None:
         return digits.zfill(width)
@@ -46,7 +46,7 @@ def _grouped(digits: str, separator: str | None, width: int) -> str:
     return separator.join(digits[max(end - 3, 0) : end] for end in range(len(digits) % 3 or 3, len(digits) + 1, 3))
 
 
-def _aligned(sign: str, body: str, width: int, fill: str, align: str) -> str:
+def _align(sign: str, body: str, width: int, fill: str, align: str) -> str:
     padding = fill * (width - len(sign + body))
     if align == "=":
         return sign + padding + body

@@ -68,11 +68,11 @@ def _store_annotations(node: ast.AST) -> bool:
             found |= isinstance(child, ast.AnnAssign) or _store_annotations(child)
     for name in ("body", "orelse", "finalbody"):
         if found and isinstance(block := getattr(node, name, None), list):
-            block[:] = [rewritten for statement in block for rewritten in _evaluated(statement)]
+            block[:] = [rewritten for statement in block for rewritten in _with_evaluation(statement)]
     return found
 
 
-def _evaluated(node: ast.stmt) -> list[ast.stmt]:
+def _with_evaluation(node: ast.stmt) -> list[ast.stmt]:
     """Return a statement, followed by the evaluation of its annotation if it has one.
 
     The statement is kept because diagnostics look up its line. It becomes `(name): None = value`, which stores no annotation.

@@ -35,7 +35,7 @@ class _Malformed(Exception):
 def date_from(text: str, /) -> date:
     """date.fromisoformat(text)."""
     try:
-        written = _encoded(_checked(text))
+        written = _encode(_require_str(text))
         if len(written) not in _DAY_LENGTHS:
             raise _Malformed
         return date(*_day(written))
@@ -46,7 +46,7 @@ def date_from(text: str, /) -> date:
 def time_from(text: str, /) -> time:
     """time.fromisoformat(text)."""
     try:
-        return time(*_time(_encoded(_checked(text)).removeprefix(b"T")))
+        return time(*_time(_encode(_require_str(text)).removeprefix(b"T")))
     except _Malformed:
         raise _invalid(text) from None
 
@@ -54,15 +54,15 @@ def time_from(text: str, /) -> time:
 def datetime_from(text: str, /) -> datetime:
     """datetime.fromisoformat(text). Any single character may separate the date from the time."""
     try:
-        end = _end_of_day(_checked(text))
-        day = _day(_encoded(text[:end]))
-        parts = (*day, *(_time(_encoded(text[end + 1 :])) if len(text) > end else _MIDNIGHT))
+        end = _end_of_day(_require_str(text))
+        day = _day(_encode(text[:end]))
+        parts = (*day, *(_time(_encode(text[end + 1 :])) if len(text) > end else _MIDNIGHT))
         return datetime(*parts)
     except _Malformed:
         raise _invalid(text) from None
 
 
-def _checked(text: object) -> str:
+def _require_str(text: object) -> str:
     if not isinstance(text, str):
         raise TypeError("fromisoformat: argument must be str")
     return text
@@ -72,7 +72,7 @@ def _invalid(text: str) -> ValueError:
     return ValueError(f"Invalid isoformat string: {text!r}")
 
 
-def _encoded(text: str) -> bytes:
+def _encode(text: str) -> bytes:
     try:
         return text.encode()
     except UnicodeEncodeError:

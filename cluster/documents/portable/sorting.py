@@ -33,15 +33,15 @@ def sort(items: list[Any], key: Callable[[Any], Any] | None = None, reverse: boo
     reverse = bool(reverse)  # Python 3.11 accepts only integers
     keys = items if key is None else [key(item) for item in items]
     if not is_totally_ordered(keys):
-        places, order = list(range(len(keys))), -1 if reverse else 1
+        indexes, order = list(range(len(keys))), -1 if reverse else 1
         # The interpreter's sort may call the author's `__lt__` less often.
-        places = with_allowance(_merge_sorted, places[::order], keys)[::order]
+        indexes = with_allowance(_merge_sorted, indexes[::order], keys)[::order]
     elif key is None:
         items.sort(reverse=reverse)
         return
     else:
-        places = sorted(range(len(keys)), key=keys.__getitem__, reverse=reverse)
-    items[:] = [items[place] for place in places]
+        indexes = sorted(range(len(keys)), key=keys.__getitem__, reverse=reverse)
+    items[:] = [items[index] for index in indexes]
 
 
 def is_totally_ordered(keys: Collection[Any]) -> bool:
@@ -60,16 +60,16 @@ def is_totally_ordered(keys: Collection[Any]) -> bool:
     return False
 
 
-def _merge_sorted(places: list[int], keys: list[Any]) -> list[int]:
+def _merge_sorted(indexes: list[int], keys: list[Any]) -> list[int]:
     """Merge-sort indexes by their keys. Sorted input takes one comparison per item."""
-    runs = [[place] for place in places]
+    runs = [[index] for index in indexes]
     while len(runs) > 1:
         pairs = zip(runs[::2], runs[1::2], strict=False)
-        runs = [_merged(left, right, keys) for left, right in pairs] + runs[len(runs) // 2 * 2 :]
+        runs = [_merge(left, right, keys) for left, right in pairs] + runs[len(runs) // 2 * 2 :]
     return runs[0] if runs else []
 
 
-def _merged(left: list[int], right: list[int], keys: list[Any]) -> list[int]:
+def _merge(left: list[int], right: list[int], keys: list[Any]) -> list[int]:
     if not keys[right[0]] < keys[left[-1]]:
         return left + right
     if len(left) == 1 == len(right):
@@ -77,12 +77,12 @@ def _merged(left: list[int], right: list[int], keys: list[Any]) -> list[int]:
 
     merged: list[int] = []
     taken = 0
-    for at, place in enumerate(right):
-        key = keys[place]
+    for at, index in enumerate(right):
+        key = keys[index]
         while not key < keys[left[taken]]:
             merged.append(left[taken])
             taken += 1
             if taken == len(left):
                 return merged + right[at:]
-        merged.append(place)
+        merged.append(index)
     return merged + left[taken:]

@@ -153,16 +153,16 @@ def keyed_method(value: Any, name: str) -> Any:
     return getattr(value, name)
 
 
-def _of_keyed(method: _Guard, name: str, place: int) -> _Guard:
+def _of_keyed(method: _Guard, name: str, index: int) -> _Guard:
     """Wrap a method of a Table, Dict or OrderedSet so that it charges for hashing each large key that it looks up.
 
     place: the position of the key among the arguments.
     """
 
     def hashing(*items: Any, **named: Any) -> Any:
-        if items and place == 0 and name not in _QUERIES:  # every bundle format charges for this key, however small
+        if items and index == 0 and name not in _QUERIES:  # every bundle format charges for this key, however small
             return method(charge_hash(items[0]), *items[1:], **named)
-        for key in named.values() if name in _QUERIES or len(items) <= place else (items[place],):
+        for key in named.values() if name in _QUERIES or len(items) <= index else (items[index],):
             if key.__class__ not in SCALAR_TYPES and not is_small(key):
                 with_allowance(charge_hash, key)
         return method(*items, **named)
@@ -437,12 +437,12 @@ def in_known_letters(text: str) -> tuple[str, Callable[[str], str]]:
     known = "".join(letter if _LETTERS.category(letter) != "Cn" else _UNKNOWN for letter in text)
     unknown = iter([letter for letter, sign in zip(text, known, strict=True) if sign == _UNKNOWN])
 
-    def restored(changed: str) -> str:
+    def restore_unknown(changed: str) -> str:
         if _UNKNOWN not in changed:
             return changed
         return "".join(next(unknown, letter) if letter == _UNKNOWN else letter for letter in changed)
 
-    return known, restored
+    return known, restore_unknown
 
 
 def _to_bytes(value: int, /, length: int = 1, byteorder: Any = "big", *, signed: bool = False) -> bytes:
@@ -553,9 +553,9 @@ def sort_in_place(items: list[Any], by: Any = None, reverse: bool = False) -> No
     if by is None:
         sort(items, None, reverse)
         return
-    places = list(range(count))
-    sort(places, keys.__getitem__, reverse)
-    items[:] = [items[place] for place in places]
+    indexes = list(range(count))
+    sort(indexes, keys.__getitem__, reverse)
+    items[:] = [items[index] for index in indexes]
 
 
 def _sort(value: list[Any], /, *, key: Any = None, reverse: bool = False) -> None:

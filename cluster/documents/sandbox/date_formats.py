@@ -22,14 +22,14 @@ _FORMAT_STEPS: Final = 4_000
 _TEXT_STEPS: Final = 32
 
 
-def _place_in(names: Sequence[str]) -> Callable[[str], int]:
-    places = {name.lower(): place for place, name in enumerate(names, 1)}
-    return lambda name: places[name.lower()]
+def _number_parser(names: Sequence[str]) -> Callable[[str], int]:
+    numbers = {name.lower(): number for number, name in enumerate(names, 1)}
+    return lambda name: numbers[name.lower()]
 
 
 def _zone(text: str) -> timezone:
     digits, _, fraction = text[1:].replace(":", "").partition(".")
-    hours, minutes, seconds = (int(digits[place : place + 2] or 0) for place in (0, 2, 4))
+    hours, minutes, seconds = (int(digits[start : start + 2] or 0) for start in (0, 2, 4))
     offset = timedelta(hours=hours, minutes=minutes, seconds=seconds, microseconds=int(fraction.ljust(6, "0")))
     return timezone(-offset if text[0] == "-" else offset)
 
@@ -40,8 +40,8 @@ _DIRECTIVES: Final[dict[str, tuple[str, str, Callable[[str], Any]]]] = {
     "a": ("day of the week", "|".join(_SHORT_DAYS), str),
     "A": ("day of the week", "|".join(DAYS), str),
     "d": ("day", "3[01]|[12][0-9]|0[1-9]|[1-9]| [1-9]", int),
-    "b": ("month", "|".join(_SHORT_MONTHS), _place_in(_SHORT_MONTHS)),
-    "B": ("month", "|".join(MONTHS), _place_in(MONTHS)),
+    "b": ("month", "|".join(_SHORT_MONTHS), _number_parser(_SHORT_MONTHS)),
+    "B": ("month", "|".join(MONTHS), _number_parser(MONTHS)),
     "m": ("month", "1[0-2]|0[1-9]|[1-9]", int),
     "y": ("year", "[0-9]{2}", lambda year: int(year) + (2000 if int(year) < 69 else 1900)),
     "Y": ("year", "[0-9]{4}", int),

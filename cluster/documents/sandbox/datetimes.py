@@ -88,18 +88,18 @@ def strftime(moment: date | time, /, format: str) -> str:
         moment = datetime.combine(date(1900, 1, 1), moment)
     elif not isinstance(moment, datetime):
         moment = datetime.combine(moment, time())
-    return _written(moment, format)
+    return _format_date(moment, format)
 
 
-def _written(moment: date, template: str) -> str:
-    def replaced(found: re.Match[str]) -> str:
+def _format_date(moment: date, template: str) -> str:
+    def expand_directive(found: re.Match[str]) -> str:
         flag, directive = found.groups()
         if directive in _TOGETHER:
-            return _written(moment, _TOGETHER[directive])
+            return _format_date(moment, _TOGETHER[directive])
         text = _DIRECTIVES[directive](moment)
         return text.lstrip("0") or "0" if flag else text
 
-    return re.sub("%(-?)(.?)", replaced, template)
+    return re.sub("%(-?)(.?)", expand_directive, template)
 
 
 def ctime(moment: date, /) -> str:
@@ -107,7 +107,7 @@ def ctime(moment: date, /) -> str:
     if not isinstance(moment, datetime):
         moment = datetime.combine(moment, time())
     charge_since(FULL_METERING, 16 * len(_TOGETHER["c"]) // ITEMS_PER_STEP)
-    return _written(moment, _TOGETHER["c"])
+    return _format_date(moment, _TOGETHER["c"])
 
 
 def timestamp(moment: datetime, /) -> float:

@@ -63,16 +63,16 @@ def named_as_in_format_1(name: str, function: Any) -> Any:
     """Return the version of `function` that bundle format 1 has under this name."""
     if name not in _PARAMETERS or isinstance(function, type):
         return function
-    by_place, _, by_name = _PARAMETERS[name].partition("|")
+    by_position, _, by_name = _PARAMETERS[name].partition("|")
     # tuples, because modules hold the function and must be immutable
-    places, others = tuple(by_place.split()), tuple(by_name.split())
+    positional, others = tuple(by_position.split()), tuple(by_name.split())
 
     def named_otherwise(*arguments: Any, **named: Any) -> Any:
-        if len(arguments) > len(places) and places[-1] != "*":
-            raise TypeError(f"{name} takes at most {len(places)} arguments")
+        if len(arguments) > len(positional) and positional[-1] != "*":
+            raise TypeError(f"{name} takes at most {len(positional)} arguments")
         if not named:
             return function(*arguments)
-        given = [named.pop(each) for each in takewhile(named.__contains__, places[len(arguments) :])]
+        given = [named.pop(each) for each in takewhile(named.__contains__, positional[len(arguments) :])]
         if unknown := [each for each in named if each not in others]:
             raise TypeError(f"{name} has no parameter {', '.join(unknown)}")
         return function(*arguments, *given, **named)

@@ -73,7 +73,7 @@ def text_of(value: object) -> str:
     if kind is int:
         charge(4)
         return str(value)
-    return _charged(str(value) if type(value) is Principal else _text_of(value))
+    return _charge_result(str(value) if type(value) is Principal else _text_of(value))
 
 
 def _text_in_error(value: object) -> str:
@@ -86,7 +86,7 @@ InvalidName._moot_text_of = _text_in_error
 
 def repr_of(value: object, /) -> str:
     """repr(value)."""
-    return _charged(_repr_of(value, NESTING_MAX))
+    return _charge_result(_repr_of(value, NESTING_MAX))
 
 
 def escape_html(s: str, quote: bool = True) -> str:
@@ -142,7 +142,7 @@ def format_value(value: object, conversion: str = "", spec: str = "") -> str:
         value = value.value if shown_by_value else text_of(value)
     if METER.semantics >= VALUE_FORMATTING:
         if isinstance(value, date | time):
-            return _charged(strftime(value, spec))
+            return _charge_result(strftime(value, spec))
         if isinstance(value, Tally):
             value = value.value
         elif isinstance(value, Principal | Text):
@@ -163,17 +163,17 @@ def format_percent(template: Any, arguments: Any) -> str:
     charge_items(len(template))
     values = list(arguments) if isinstance(arguments, tuple) else [arguments]
     done: list[str] = []
-    place = used = 0
+    offset = used = 0
     named = False
     syntax = _as_read(template)
 
-    while (start := template.find("%", place)) >= 0:
-        done.append(template[place:start])
+    while (start := template.find("%", offset)) >= 0:
+        done.append(template[offset:start])
         match = _PERCENT.match(syntax, start)
         if match is None:
             raise ValueError("the template has a % conversion that documents do not support")
         name, flags, width, precision, kind = match.groups()
-        place = match.end()
+        offset = match.end()
         if kind == "%":
             done.append("%")
             continue
@@ -193,9 +193,9 @@ def format_percent(template: Any, arguments: Any) -> str:
         elif kind in "diu" and isinstance(value, Decimal) and METER.semantics >= FULL_METERING:
             _check_digits(value)
         piece = f"%{flags}{width}{'.' + precision if precision else ''}{kind}" % (value,)
-        done.append(_charged(piece))
+        done.append(_charge_result(piece))
 
-    done.append(template[place:])
+    done.append(template[offset:])
     if not named and used < len(values) and not isinstance(arguments, dict):
         raise TypeError("not all arguments converted during string formatting")
     return "".join(done)
@@ -232,7 +232,7 @@ def _expand(template: str, arguments: tuple[object, ...], named: dict[str, objec
     return "".join(done)
 
 
-def _charged(result: str) -> str:
+def _charge_result(result: str) -> str:
     charge_items(len(result))
     return result
 
@@ -343,7 +343,7 @@ def _repr_of(value: object, levels: int) -> str:
     kind = value.__class__
     if kind is str or kind is bytes:
         charge_items(len(value))  # type: ignore[arg-type]
-        return _quoted(value) if kind is str else repr(value)  # type: ignore[arg-type]
+        return _quote(value) if kind is str else repr(value)  # type: ignore[arg-type]
     if kind is bool or kind is int or kind is float or value is None:
         return repr(value)
     if kind is list or kind is List:
@@ -370,7 +370,7 @@ def _repr_of(value: object, levels: int) -> str:
         name = "" if value.name is None else f".{value.name}"
         return f"<{type(value).__name__}{name}: {_repr_of(value.value, levels - 1)}>"
     if isinstance(value, (ENCODED_SCALARS, time)):
-        return f"{kind.__name__}({_quoted(str(value))})"
+        return f"{kind.__name__}({_quote(str(value))})"
     if isinstance(value, type):
         return f"<class {value.__name__!r}>"
     if isinstance(value, BaseException):
@@ -378,7 +378,7 @@ def _repr_of(value: object, levels: int) -> str:
     return _repr_of_fields(value, levels)
 
 
-def _quoted(text: str) -> str:
+def _quote(text: str) -> str:
     if METER.semantics < VALUE_FORMATTING or text.isascii():
         return repr(text)
     charge_since(LIBRARY_STEPS, len(text))

@@ -247,7 +247,7 @@ def _is_view(value: object) -> bool:
     return value.__class__ in DICT_VIEWS or (isinstance(value, KeysView | ItemsView) and METER.semantics >= SET_LIKE_VIEWS)
 
 
-def _combined(native: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
+def _apply_set_operator(native: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
     """Apply a set operator such as `-`. Where Python would delegate to a dict view, use insertion-ordered sets instead."""
     if left.__class__ in SCALAR_TYPES:
         return native(left, right)
@@ -268,7 +268,7 @@ def sub(left: Any, right: Any, /) -> Any:
         return bounded(left - right)
     if kind is Decimal:
         _charge_decimals(left, right)
-    return bounded(_combined(operator.sub, left, right))
+    return bounded(_apply_set_operator(operator.sub, left, right))
 
 
 def mul(left: Any, right: Any, /) -> Any:
@@ -365,7 +365,7 @@ def _set_operator(native: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any
             charge_items(len(left) + len(right))
         elif _is_uncharged_dict(left) and isinstance(right, dict):
             charge_visited(len(left) + len(right))
-        return _combined(native, left, right)
+        return _apply_set_operator(native, left, right)
 
     return operate
 

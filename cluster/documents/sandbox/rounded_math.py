@@ -82,8 +82,8 @@ def _whole_power(base: float, exponent: int) -> float:
     result, result_scale = 1, 0
     while left:
         if left & 1:
-            result, result_scale = _shortened(result * square, result_scale + scale)
-        square, scale = _shortened(square * square, 2 * scale)
+            result, result_scale = _truncate(result * square, result_scale + scale)
+        square, scale = _truncate(square * square, 2 * scale)
         left >>= 1
     if exponent < 0:
         result, result_scale = (1 << 2 * _POWER_BITS) // result, -result_scale - 2 * _POWER_BITS
@@ -91,7 +91,7 @@ def _whole_power(base: float, exponent: int) -> float:
     return -rounded if base < 0 and exponent % 2 else rounded
 
 
-def _shortened(number: int, scale: int) -> tuple[int, int]:
+def _truncate(number: int, scale: int) -> tuple[int, int]:
     """Truncate number * 2**scale to far more bits than a float has, so that only the final rounding matters."""
     cut = max(number.bit_length() - _POWER_BITS, 0)
     return number >> cut, scale + cut

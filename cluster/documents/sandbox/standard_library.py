@@ -344,9 +344,9 @@ def _on_state(function: Callable[..., Any], heap: List[Any], item: tuple[Any, ..
     found = clone(function(after, *item))
     if len(after) < len(before):
         heap.pop()
-    for place, (old, new) in enumerate(zip(before, after, strict=False)):
+    for index, (old, new) in enumerate(zip(before, after, strict=False)):
         if new is not old and (METER.semantics < SHARED_IMMUTABLES or not is_alike(new, old)):
-            heap[place] = new
+            heap[index] = new
     heap.extend(after[len(before) :])
     return found
 

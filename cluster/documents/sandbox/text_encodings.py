@@ -46,7 +46,7 @@ def encoding_of(name: str) -> str | None:
 
 def decode(value: bytes, encoding: str = "utf-8", errors: str = "strict") -> str:
     """value.decode(encoding, errors)."""
-    name = _known(encoding, errors)
+    name = _canonical_encoding(encoding, errors)
     charge_items(len(value))
     if name == "utf-16" and not value.startswith(_BYTE_ORDER_MARKS):
         encoding = "utf-16-le"  # Python would use the host's byte order
@@ -65,25 +65,25 @@ def decode(value: bytes, encoding: str = "utf-8", errors: str = "strict") -> str
 
 def encode(value: str, encoding: str = "utf-8", errors: str = "strict") -> bytes:
     """value.encode(encoding, errors)."""
-    name = _known(encoding, errors)
+    name = _canonical_encoding(encoding, errors)
     charge_items(len(value))
     try:
-        return _encoded(value, name, encoding, "strict")
+        return _encode_portably(value, name, encoding, "strict")
     except UnicodeError:
         if errors == "strict":
             raise
     charge(len(value) * (_SLOW_ERROR_STEPS if name.startswith("utf-16") else 1))
-    return _encoded(value, name, encoding, errors)
+    return _encode_portably(value, name, encoding, errors)
 
 
-def _encoded(value: str, name: str, encoding: str, errors: str) -> bytes:
+def _encode_portably(value: str, name: str, encoding: str, errors: str) -> bytes:
     found = value.encode(encoding, errors)
     if name == "utf-16" and not found.startswith(codecs.BOM_UTF16_LE):
         return codecs.BOM_UTF16_LE + value.encode("utf-16-le", errors)  # Python used the host's byte order
     return found
 
 
-def _known(encoding: str, errors: str) -> str:
+def _canonical_encoding(encoding: str, errors: str) -> str:
     """Return the encoding's canonical name. Like Python, raises LookupError for an unsupported encoding or error handler."""
     if METER.semantics >= PORTABILITY:
         if not isinstance(encoding, str) or not isinstance(errors, str):

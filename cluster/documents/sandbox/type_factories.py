@@ -70,7 +70,7 @@ def type_maker(function: Any) -> Any:
 
     def charging(*arguments: Any, **named: Any) -> Any:
         charge_since(FULL_METERING, TYPE_STEPS)
-        return function(*map(_paid, arguments), **{name: _paid(each) for name, each in named.items()})
+        return function(*map(_charge_argument, arguments), **{name: _charge_argument(each) for name, each in named.items()})
 
     return charging
 
@@ -87,7 +87,7 @@ def _member(cls: type[enum.Enum], value: object) -> enum.Enum:
     return enum.Enum.__new__(cls, value)
 
 
-def _paid(argument: Any) -> Any:
+def _charge_argument(argument: Any) -> Any:
     if isinstance(argument, Iterator):
         argument = with_allowance(list_of, argument)
     if isinstance(argument, Sized):

@@ -116,27 +116,27 @@ def hidden_store() -> dict[str, FieldSpec]:
 
 def sent_form(kind: StateType) -> Callable[[Any], Any]:
     """Return an encoder whose output `from_json` can read: the JSON form used in views, plus the contents of blobs."""
-    return (lambda value: _sent(kind, value)) if holds_blobs(kind) else kind.to_json
+    return (lambda value: _to_sent_form(kind, value)) if holds_blobs(kind) else kind.to_json
 
 
-def _sent(kind: StateType, value: Any) -> Any:
+def _to_sent_form(kind: StateType, value: Any) -> Any:
     if isinstance(kind, BlobType):
         return as_sent(value)
     if value is None:
         return None
     if isinstance(kind, OptionalType):
-        return _sent(kind.inner, value)
+        return _to_sent_form(kind.inner, value)
     if isinstance(kind, MembersType):
-        return {name: _sent(each, _member(kind, value, name)) for name, each in kind.fields.items()}
+        return {name: _to_sent_form(each, _member(kind, value, name)) for name, each in kind.fields.items()}
     if isinstance(kind, ListType | OrderedSetType):
-        return [_sent(kind.item, item) for item in value._items]
+        return [_to_sent_form(kind.item, item) for item in value._items]
     if isinstance(kind, TupleType):
-        return [_sent(kind.item, item) for item in value]
+        return [_to_sent_form(kind.item, item) for item in value]
     if isinstance(kind, FixedTupleType):
-        return [_sent(each, item) for each, item in zip(kind.items, value, strict=True)]
+        return [_to_sent_form(each, item) for each, item in zip(kind.items, value, strict=True)]
     if isinstance(kind, DictType):
         key = kind.key
-        return {key.wire_key(key.to_plain(name)): _sent(kind.value, item) for name, item in value._items.items()}
+        return {key.wire_key(key.to_plain(name)): _to_sent_form(kind.value, item) for name, item in value._items.items()}
     return kind.to_json(value)
 
 
@@ -246,7 +246,7 @@ class DocumentBlobs:
         steps.
         """
         journal, stored = self._journal, self._stored
-        for blob in self._brought(journal.log):
+        for blob in self._detach_blobs(journal.log):
             content = stored.get(blob.hash)
             if content is None:
                 content = stored[blob.hash] = content_of(blob)
@@ -263,7 +263,7 @@ class DocumentBlobs:
                 journal.undo.append((stored.__setitem__, hash, content))
                 journal.size -= stored_size((content,))
 
-    def _brought(self, log: list[Write]) -> list[Blob]:
+    def _detach_blobs(self, log: list[Write]) -> list[Blob]:
         """Detach and return the blobs in the writes, so that the ring buffer of changes does not retain their contents."""
         found: list[Blob] = []
         for _, path, kind, plain, _ in log:
@@ -274,7 +274,7 @@ class DocumentBlobs:
                         reference.blob = None
         return found
 
-    def shown(self, reference: Reference | None) -> bytes:
+    def encode_blob(self, reference: Reference | None) -> bytes:
         """Return the blob that was found in a view, as JSON {"hash", "size", "media_type", "data"}.
 
         `data` is absent for an external file. Raises UnknownBlob both if the blob is hidden and if it does not exist.

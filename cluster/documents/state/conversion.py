@@ -105,14 +105,14 @@ def alike(kind: StateType, fields: Mapping[str, StateType], others: Container[st
     )
 
 
-def renamed(names: Iterable[str]) -> str:
+def suggest_was_options(names: Iterable[str]) -> str:
     """Return the `was=` options to suggest for a new field with these candidate old names, or "" if there are none."""
     return " or ".join([f'was="{name}"' for name in names])
 
 
 def for_new_field(names: Iterable[str]) -> str:
     """Return the suggested fix for a new field that has no default, given its candidate old names."""
-    was = renamed(names)
+    was = suggest_was_options(names)
     return f"add {was} if it was renamed, or give it a default" if was else "give it a default"
 
 
@@ -173,10 +173,10 @@ class Conversions:
         count = len(old.items)
         moved = old.of is not tuple and new.of is not tuple and old.names != new.names[:count]
         if moved or not 0 <= len(new.items) - count <= len(new.defaults):
-            raise Unconvertible(f"the type changed from {shown(old)} to {shown(new)}")
+            raise Unconvertible(f"the type changed from {describe_type(old)} to {describe_type(new)}")
         parts = [self.find(one, other) for one, other in zip(old.items, new.items, strict=False)]
         return Conversion(
-            lambda held: new.filled([part(item) for part, item in zip(parts, held, strict=True)], count),
+            lambda held: new.build_with_defaults([part(item) for part, item in zip(parts, held, strict=True)], count),
             readable=True,
             parts=parts,
         )
@@ -248,11 +248,11 @@ class Conversions:
 def source_of(old: MembersType, new: MembersType, name: str) -> str:
     """Return the old name of a record's field."""
     was = new.options[name].was if isinstance(new, RecordType) else None
-    said = old.options[name].was if isinstance(old, RecordType) and name in old.fields else None
-    return name_before(name, was, old.fields, said, newer=METER.semantics >= RENAMES_TO_USED_NAMES)
+    earlier_was = old.options[name].was if isinstance(old, RecordType) and name in old.fields else None
+    return name_before(name, was, old.fields, earlier_was, newer=METER.semantics >= RENAMES_TO_USED_NAMES)
 
 
-def name_before(name: str, was: str | None, fields: Container[str], said: str | None, *, newer: bool) -> str:
+def name_before(name: str, was: str | None, fields: Container[str], earlier_was: str | None, *, newer: bool) -> str:
     """Return the name that a field had in the previous version.
 
     was: the field's current `was` option.
@@ -261,7 +261,7 @@ def name_before(name: str, was: str | None, fields: Container[str], said: str | 
     one refers to an earlier rename.
     newer: false for bundle format 1, in which an old field with the same name always takes precedence.
     """
-    if was is None or (name in fields and not (newer and was in fields and said != was)):
+    if was is None or (name in fields and not (newer and was in fields and earlier_was != was)):
         return name
     return was
 
@@ -287,7 +287,7 @@ def _plain(old: StateType, new: StateType) -> Conversion:
         gone = before.keys() - after.keys()
         if gone:
             raise Unconvertible(f"{old.name} no longer has {', '.join(sorted(repr(one[1]) for one in gone))}")
-        if why := renumbered(old, new):
+        if why := describe_renumbering(old, new):
             raise Unconvertible(why, "add new members at the end, or give each member an explicit value")
         return Conversion(lambda value: after[_key(old, value)], readable=True)
     if before is not None and isinstance(new, StrType | IntType):
@@ -306,7 +306,7 @@ def _plain(old: StateType, new: StateType) -> Conversion:
     raise Unconvertible(f"the type changed from {old.name} to {new.name}")
 
 
-def shown(kind: StateType) -> str:
+def describe_type(kind: StateType) -> str:
     """Return the name of a type for messages, including the field names of a NamedTuple."""
     named = isinstance(kind, FixedTupleType) and kind.of is not tuple
     return f"{kind.name}({', '.join(kind.names)})" if named else kind.name  # type: ignore[attr-defined]
@@ -319,7 +319,7 @@ def members(kind: StateType) -> dict[tuple[type, Any], Any] | None:
     return {(type(value), value): member for value, member in kind.members.items()} if isinstance(kind, EnumType) else None
 
 
-def renumbered(old: StateType, new: StateType, text: str = "{!r} changed from {} to {}") -> str:
+def describe_renumbering(old: StateType, new: StateType, text: str = "{!r} changed from {} to {}") -> str:
     """Describe a stored value that would denote a different Enum member after the upgrade, or return "" if there is none.
 
     A member whose old name no longer exists counts as renamed, and so as the same member. `text` is the message template.

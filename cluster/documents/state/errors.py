@@ -20,14 +20,14 @@ T = TypeVar("T")
 def known_as(name: str) -> Callable[[type[T]], type[T]]:
     """Rename a class and its methods to the name that authors know, because the interpreter's error messages show it."""
 
-    def renamed(cls: type[T]) -> type[T]:
+    def rename(cls: type[T]) -> type[T]:
         for each in vars(cls).values():
             if isinstance(each, FunctionType) and each.__qualname__.startswith(f"{cls.__name__}."):
                 each.__qualname__ = f"{name}.{each.__name__}"
         cls.__name__ = cls.__qualname__ = name
         return cls
 
-    return renamed
+    return rename
 
 
 # The first line of this docstring is the message of a bare `raise Refused`. Answers are replicated: do not change it.

@@ -45,9 +45,9 @@ def overhead(value: Any, samples: int = SAMPLES) -> int:
     if isinstance(value, _SHARED):
         return 0
     if kind is dict:
-        return getsizeof(value) + _sampled(value, samples) + _sampled(value.values(), samples)
+        return getsizeof(value) + _estimate_overhead(value, samples) + _estimate_overhead(value.values(), samples)
     if kind is list or kind is tuple or kind is deque:
-        return getsizeof(value) + _sampled(value, samples)
+        return getsizeof(value) + _estimate_overhead(value, samples)
     if isinstance(value, Record):  # the field names are shared
         parts, own = list(value.__dict__.values()), getsizeof(value.__dict__)
     elif isinstance(value, Node):
@@ -61,7 +61,7 @@ def overhead(value: Any, samples: int = SAMPLES) -> int:
     return getsizeof(value) + own + sum([overhead(part, samples) for part in parts])
 
 
-def _sampled(values: Collection[Any], samples: int) -> int:
+def _estimate_overhead(values: Collection[Any], samples: int) -> int:
     """Return the overhead of all values, extrapolated from evenly spaced ones."""
     if not values:
         return 0

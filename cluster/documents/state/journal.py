@@ -212,8 +212,8 @@ class Journal:
         log = self.log
         writes = _encode(list(map(_recorded, log))) if log else b""
         if self.unlogged:
-            for place, write in reversed(self.unlogged):
-                log.insert(place, write)
+            for index, write in reversed(self.unlogged):
+                log.insert(index, write)
         if self.trail is not None:
             self.trail.writes.extend(log)
 

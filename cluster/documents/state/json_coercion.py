@@ -27,11 +27,11 @@ from decimal import Decimal
 from typing import Any, Final
 
 from cluster.documents.canonical_json import encode
-from cluster.documents.state.types import MembersType, OptionalType, StateType, located
+from cluster.documents.state.types import MembersType, OptionalType, StateType, prefix_error
 from cluster.documents.state.values.blob import UPLOAD_MEMBERS, BlobType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.lists import ListType
-from cluster.documents.state.values.media_types import normalized
+from cluster.documents.state.values.media_types import normalize_media_type
 from cluster.documents.state.values.scalars import JSON_INT_MAX, SCALARS, DecimalType, EnumType, FloatType, IntType, ScalarType
 from cluster.documents.state.values.sets import OrderedSetType
 from cluster.documents.state.values.tally import TallyType
@@ -45,7 +45,7 @@ _ENUM_VALUE_SIZE_MAX: Final = 256
 
 
 def readable(kind: StateType | None, value: Any) -> Any:
-    """Return a client's JSON in a form that `from_json` accepts, unchanged if possible. Raises the errors of `respelled`."""
+    """Return a client's JSON in a form that `from_json` accepts, unchanged if possible. Raises the errors of `coerce_json`."""
     if kind is not None:
         try:
             kind.from_json(value)
@@ -53,7 +53,7 @@ def readable(kind: StateType | None, value: Any) -> Any:
             pass
         else:
             return value
-    return respelled(kind, value)
+    return coerce_json(kind, value)
 
 
 def read(kind: StateType, value: Any) -> Any:
@@ -61,10 +61,10 @@ def read(kind: StateType, value: Any) -> Any:
     try:
         return kind.from_json(value)
     except (TypeError, ValueError, InvalidName):
-        return kind.from_json(respelled(kind, value))
+        return kind.from_json(coerce_json(kind, value))
 
 
-def respelled(kind: StateType | None, value: Any) -> Any:
+def coerce_json(kind: StateType | None, value: Any) -> Any:
     """Convert decoded JSON to the canonical encoding of its type. A value that does not match its type is left unchanged.
 
     kind: the declared type, or None for an undeclared value.
@@ -74,7 +74,7 @@ def respelled(kind: StateType | None, value: Any) -> Any:
     if isinstance(kind, OptionalType):
         kind = None if value is None else kind.inner
     if isinstance(kind, EnumType) and kind.by_name and not (isinstance(value, str) and value in kind.members):
-        return _names_by_value(kind).get(encode(respelled(None, value))) or value
+        return _names_by_value(kind).get(encode(coerce_json(None, value))) or value
     if isinstance(kind, FloatType) and isinstance(value, int) and JSON_INT_MAX < abs(value) <= sys.float_info.max:
         return float(value)
 
@@ -88,22 +88,22 @@ def respelled(kind: StateType | None, value: Any) -> Any:
         return members
 
     if isinstance(value, list):
-        return [_inside(f"[{place}]", item_type(kind, place), each) for place, each in enumerate(value)]
+        return [_inside(f"[{index}]", item_type(kind, index), each) for index, each in enumerate(value)]
     if isinstance(value, str):
         return _string(kind, value)
     return _number(kind, value) if isinstance(value, float) else value
 
 
-def item_type(kind: StateType | None, place: int) -> StateType | None:
+def item_type(kind: StateType | None, index: int) -> StateType | None:
     """Return the type of an array element, or None if it is undeclared."""
     if isinstance(kind, FixedTupleType):
-        return kind.items[place] if place < len(kind.items) else None
+        return kind.items[index] if index < len(kind.items) else None
     return kind.item if isinstance(kind, ListType | TupleType | OrderedSetType) else None
 
 
 def _key(kind: StateType | None, name: str) -> Any:
     if isinstance(kind, EnumType) and kind.by_name and name not in kind.members:
-        return _names_by_value(kind).get(_string(kind, name).encode()) or respelled(kind, name)
+        return _names_by_value(kind).get(_string(kind, name).encode()) or coerce_json(kind, name)
     return _string(kind, name)
 
 
@@ -140,15 +140,15 @@ def _member(kind: StateType | None, name: str, value: Any) -> Any:
     if isinstance(kind, BlobType) and name == "data" and isinstance(value, str):
         return SCALARS[bytes].normalized(value)
     if isinstance(kind, BlobType) and name == "media_type" and isinstance(value, str):
-        return normalized(value)
+        return normalize_media_type(value)
     return _inside(f"[{name!r}]", kind.value if isinstance(kind, DictType) else None, value)
 
 
 def _inside(where: str, kind: StateType | None, value: Any) -> Any:
     try:
-        return respelled(kind, value)
+        return coerce_json(kind, value)
     except (TypeError, ValueError) as error:
-        raise located(error, where) from None
+        raise prefix_error(error, where) from None
 
 
 def _number(kind: StateType | None, value: float) -> int | float | str:

@@ -59,8 +59,8 @@ def note_marker(options: FieldOptions) -> None:
     frame = inspect.currentframe()
     while frame is not None and frame.f_code.co_flags & inspect.CO_OPTIMIZED:
         frame = frame.f_back
-    place = ("", "", 1) if frame is None else (frame.f_globals.get("__name__", ""), frame.f_code.co_filename, frame.f_lineno)
-    census.markers.append(Marker(options, *place))
+    location = ("", "", 1) if frame is None else (frame.f_globals.get("__name__", ""), frame.f_code.co_filename, frame.f_lineno)
+    census.markers.append(Marker(options, *location))
 
 
 def note_record(record: type) -> None:

@@ -51,7 +51,7 @@ def depth_of(node: Node) -> int:
     return depth
 
 
-def taken(kind: StateType, value: Any, parent: Node) -> Any:
+def admit_under(kind: StateType, value: Any, parent: Node) -> Any:
     """Validate a mutable value for storing under `parent`, and return the object to store. Raises TypeError or ValueError."""
     if METER.semantics < STORED_OBJECTS:
         return kind.admit(value, 0 if parent._moot_is_root else depth_of(parent) + 1)
@@ -133,25 +133,27 @@ def release(value: Any, parent: Node, slot: Any, journal: Journal | None) -> Non
         return
 
     home, before = value._parent, value._slot
-    places: list[tuple[Node | None, Any]] = []
+    locations: list[tuple[Node | None, Any]] = []
     if journal is not None and journal.shared and (others := journal.places(value)):
-        places = [(home, before), *others]
-        gone = next((number for number, place in enumerate(places) if place[0] is parent and place[1] == slot), None)
+        locations = [(home, before), *others]
+        gone = next(
+            (number for number, location in enumerate(locations) if location[0] is parent and location[1] == slot), None
+        )
         if gone is None:  # a list has shifted its elements since
-            gone = next((number for number, place in enumerate(places) if place[0] is parent), None)
+            gone = next((number for number, location in enumerate(locations) if location[0] is parent), None)
         if gone is not None:
-            del places[gone]
-            while places and _has_left(value, *places[0]):
-                del places[0]
-            journal.shared[id(value)].places = places[1:]  # type: ignore[assignment]  # only the first may be None
+            del locations[gone]
+            while locations and _has_left(value, *locations[0]):
+                del locations[0]
+            journal.shared[id(value)].places = locations[1:]  # type: ignore[assignment]  # only the first may be None
     elif home is not parent:
         return
 
     if journal is not None:
         journal.undo.append((partial(_return, value, home, before),))
         journal.removed.append(value)
-    if places:
-        _return(value, *places[0])
+    if locations:
+        _return(value, *locations[0])
     else:
         set_parent(value, None)
         if parent._moot_is_list:
@@ -166,7 +168,7 @@ def _has_left(value: Node, parent: Node | None, slot: Any) -> bool:
 def tables_of(row: Node, journal: Journal) -> Sequence[tuple[Node, Any]]:
     """Return the tables that hold a row, each with the row's name in that table."""
     if journal.shared:
-        return [place for place in _places(row, journal) if place[0]._moot_is_table]
+        return [location for location in _locations_of(row, journal) if location[0]._moot_is_table]
     table = row._parent
     return () if table is None or not table._moot_is_table else ((table, row._slot),)
 
@@ -249,7 +251,7 @@ def _paths(node: Node, journal: Journal) -> list[Path]:
         return [()] if node._moot_is_root else []
     found: list[Path] = []
     above: dict[int, list[Path]] = {}
-    for parent, slot in _places(node, journal):
+    for parent, slot in _locations_of(node, journal):
         if id(parent) not in above:
             above[id(parent)] = _paths(parent, journal)
         step = parent._locate(node, slot)
@@ -259,7 +261,7 @@ def _paths(node: Node, journal: Journal) -> list[Path]:
     return found
 
 
-def _places(node: Node, journal: Journal) -> list[tuple[Node, Any]]:
+def _locations_of(node: Node, journal: Journal) -> list[tuple[Node, Any]]:
     """Return the containers that hold a node, each with the node's slot."""
     found: list[tuple[Node, Any]] = []
     if node._parent is None:
@@ -286,18 +288,18 @@ def settle(journal: Journal) -> None:
     """Before a commit, check that each value has at most one location, and record it on the value. Raises StoredTwice."""
     for shared in journal.shared.values():
         value = shared.value
-        places = [(parent, slot) for parent, slot in _places(value, journal) if _paths(parent, journal)]
-        if len(places) > 1:
+        locations = [(parent, slot) for parent, slot in _locations_of(value, journal) if _paths(parent, journal)]
+        if len(locations) > 1:
             raise _stored_twice(shared, _paths(value, journal))
-        if places:
-            _return(value, *places[0])
+        if locations:
+            _return(value, *locations[0])
     journal.shared = {}
 
 
 def _stored_twice(shared: Shared, paths: list[Path]) -> StoredTwice:
-    name, places = type(shared.value).__name__, " and at ".join(".".join(map(str, path)) for path in paths[:2])
+    name, locations = type(shared.value).__name__, " and at ".join(".".join(map(str, path)) for path in paths[:2])
     error = StoredTwice(
-        f"the handler left the same {name} at {places}, but the state cannot hold one object in two places: "
+        f"the handler left the same {name} at {locations}, but the state cannot hold one object in two places: "
         f"store its key or position in one of them, or store a copy made with copy.deepcopy(...)"
     )
     return error.with_traceback(shared.traceback)

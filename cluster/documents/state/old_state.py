@@ -18,7 +18,7 @@ from dataclasses import replace
 from typing import Any
 
 from cluster.documents.edition_rules import MERGED_ENUM_KEYS
-from cluster.documents.state.conversion import PARTS, members, renumbered
+from cluster.documents.state.conversion import PARTS, describe_renumbering, members
 from cluster.documents.state.root import FieldSpec
 from cluster.documents.state.types import MembersType, OptionalType, StateType
 from cluster.documents.state.values.annotations import state_type
@@ -91,12 +91,12 @@ class OldStateTypes:
         return {name: self._field(spec) for name, spec in old.items()}
 
     def _field(self, spec: FieldSpec) -> FieldSpec:
-        kind = self._renewed(spec.type)
+        kind = self._renew_type(spec.type)
         if spec.default is None or spec.name.startswith("-"):
             return replace(spec, type=kind)
         return replace(spec, type=kind, default=None, has_default=False)  # the default has an old class; the dump has a value
 
-    def _renewed(self, kind: StateType) -> StateType:
+    def _renew_type(self, kind: StateType) -> StateType:
         if id(kind) not in self._made:
             new = self._new_type(kind)
             self._made[id(kind)] = new or copy.copy(kind)  # stored before its components: a record may contain itself
@@ -107,7 +107,7 @@ class OldStateTypes:
     def _new_type(self, old: StateType) -> StateType | None:
         """Return the type of the same-named new class if it is compatible, an adapter type, or None."""
         if isinstance(old, OrderedSetType):
-            return _RenewedSet(self._renewed(old.item))
+            return _RenewedSet(self._renew_type(old.item))
         cls = self._classes.get(old.name)
         if isinstance(old, EnumType) and cls is not None and issubclass(cls, enum.Enum):
             return _RenewedEnum(old, cls)
@@ -133,7 +133,7 @@ class OldStateTypes:
             return False
         before, after = members(old), members(new)
         if before is not None and after is not None:
-            return before.keys() <= after.keys() and not renumbered(old, new)
+            return before.keys() <= after.keys() and not describe_renumbering(old, new)
         if isinstance(old, MembersType) and isinstance(new, MembersType):
             added = new.fields.keys() - old.fields.keys()
             pairs = [(kind, new.fields.get(name)) for name, kind in old.fields.items()]
@@ -150,11 +150,11 @@ class OldStateTypes:
     def _renew_parts(self, kind: StateType, copied: Any) -> None:
         for part in PARTS:
             if isinstance(getattr(kind, part, None), StateType):
-                setattr(copied, part, self._renewed(getattr(kind, part)))
+                setattr(copied, part, self._renew_type(getattr(kind, part)))
         if isinstance(kind, FixedTupleType):
-            copied.items = tuple([self._renewed(item) for item in kind.items])
+            copied.items = tuple([self._renew_type(item) for item in kind.items])
         if isinstance(kind, MembersType):
-            copied.fields = {name: self._renewed(each) for name, each in kind.fields.items()}
+            copied.fields = {name: self._renew_type(each) for name, each in kind.fields.items()}
         if isinstance(kind, RecordType):
             copied.sort_fields()
         if isinstance(kind, TableType) and kind.key_field is not None:
@@ -168,7 +168,7 @@ class OldStateTypes:
 
     def _loses_keys(self, key: StateType) -> bool:
         """Return whether two old keys may collide as new keys. Before bundle format 3, only the last such entry is kept."""
-        new = self._renewed(key)
+        new = self._renew_type(key)
         if isinstance(new, _RenewedEnum):
             return self._semantics >= MERGED_ENUM_KEYS and len(set(new.members.values())) < len(new.members)
         if isinstance(key, FixedTupleType):

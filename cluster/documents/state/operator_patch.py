@@ -57,16 +57,16 @@ def check_operations(patch: object, *, puts: bool = False, most: int = OPERATION
     if len(patch) > most:
         raise ValueError(f"a patch can have at most {most} operations, got {len(patch)}")
 
-    for place, operation in enumerate(patch):
+    for index, operation in enumerate(patch):
         if not isinstance(operation, dict) or not isinstance(operation.get("op"), str):
-            raise ValueError(f"operation {place} must be an object with `op` and `path`")
+            raise ValueError(f"operation {index} must be an object with `op` and `path`")
         wanted = _MEMBERS.get("replace" if puts and operation["op"] == PUT else operation["op"])
         if wanted is None:
-            raise ValueError(f"operation {place}: unknown op {operation['op']!r}; expected one of {', '.join(_MEMBERS)}")
+            raise ValueError(f"operation {index}: unknown op {operation['op']!r}; expected one of {', '.join(_MEMBERS)}")
         if operation.keys() != wanted:
-            raise ValueError(f"operation {place}: {operation['op']} must have exactly the members {', '.join(sorted(wanted))}")
+            raise ValueError(f"operation {index}: {operation['op']} must have exactly the members {', '.join(sorted(wanted))}")
         if not isinstance(operation["path"], str) or not operation["path"].startswith("/"):
-            raise ValueError(f"operation {place}: the path must start with /")
+            raise ValueError(f"operation {index}: the path must start with /")
 
 
 def write_scalars(root: StateRoot, patch: Patch) -> bool:
@@ -84,18 +84,18 @@ def write_scalars(root: StateRoot, patch: Patch) -> bool:
             return False
         if len(operation) != 3 or "value" not in operation:
             return False
-        field = root.declared(path[1:]) if path[:1] == "/" else None
+        field = root.spec_of(path[1:]) if path[:1] == "/" else None
         if field is None or not field.type.leaf or field.name[0] == "-":
             return False
         fields.append(field)
 
-    place = 0
+    index = 0
     try:
         for field in fields:
-            root.set(field.name, field.type.from_json(patch[place]["value"]))
-            place += 1
+            root.set(field.name, field.type.from_json(patch[index]["value"]))
+            index += 1
     except (TypeError, ValueError, LookupError, ArithmeticError) as error:
-        raise _misfit(place, patch[place], error) from None
+        raise _misfit(index, patch[index], error) from None
     return True
 
 
@@ -104,16 +104,16 @@ def write_operations(root: StateRoot, patch: Patch) -> None:
 
     Raises a ValueError that identifies the failing operation. The caller must then roll back.
     """
-    for place, operation in enumerate(patch):
+    for index, operation in enumerate(patch):
         try:
             _write(root, steps_of(operation["path"]), operation)
         except (TypeError, ValueError, LookupError, ArithmeticError) as error:
-            raise _misfit(place, operation, error) from None
+            raise _misfit(index, operation, error) from None
 
 
-def _misfit(place: int, operation: dict[str, Any], error: Exception) -> ValueError:
+def _misfit(index: int, operation: dict[str, Any], error: Exception) -> ValueError:
     what = f"{error} does not exist" if isinstance(error, KeyError) else str(error)
-    return ValueError(f"operation {place} ({operation['op']} {operation['path']}): {what}")
+    return ValueError(f"operation {index} ({operation['op']} {operation['path']}): {what}")
 
 
 def _write(root: StateRoot, steps: list[str], operation: dict[str, Any]) -> None:

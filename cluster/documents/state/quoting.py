@@ -22,7 +22,7 @@ CHARACTERS_PER_PART: Final = 1024
 _ITERATED: Final[tuple[type[Iterable[object]], ...]] = (list, deque, type({}.keys()), type({}.values()), type({}.items()))
 
 
-def abridged(value: object) -> object:
+def abridge(value: object) -> object:
     """Return the value, or a placeholder if its repr would be too expensive."""
     return value if is_quotable(value) else f"<a large {type(value).__name__}>"
 

@@ -188,12 +188,12 @@ class _RecordRedactor:
     def redact(self, value: Any, allows: PolicyCheck) -> dict[str, Any]:
         values: dict[str, Any] = value.__dict__
         shown: dict[str, Any] = {}
-        said: dict[Policy, bool] = {}
+        verdicts: dict[Policy, bool] = {}
         for name, kind, policy, redactor in self.fields:
             if policy is not None:
-                if policy not in said:
-                    said[policy] = allows(policy, value)
-                if not said[policy]:
+                if policy not in verdicts:
+                    verdicts[policy] = allows(policy, value)
+                if not verdicts[policy]:
                     continue
             shown[name] = kind.to_json(values[name]) if redactor is None else redactor.redact(values[name], allows)
         return shown

@@ -15,9 +15,9 @@ import msgspec
 from cluster.documents.state.fields import ABSENT, FieldOptions, Window
 from cluster.documents.state.footprint import overhead
 from cluster.documents.state.journal import ADD, REPLACE, Journal
-from cluster.documents.state.locations import charge_written, claim, place, release, taken
+from cluster.documents.state.locations import admit_under, charge_written, claim, place, release
 from cluster.documents.state.node import Node, set_lifetime, snapshot
-from cluster.documents.state.types import StateType, located
+from cluster.documents.state.types import StateType, prefix_error
 from cluster.documents.state.values.annotations import TableType, state_type
 from cluster.documents.state.values.tally import TALLY
 
@@ -65,7 +65,7 @@ def field_spec(name: str, annotation: Any, value: Any = ABSENT, *, owner: type) 
         if options.add is not None and found is not TALLY:
             raise TypeError("only a Tally can have an `add` policy")
     except (TypeError, ValueError) as error:
-        raise located(error, name) from None
+        raise prefix_error(error, name) from None
     starts_empty = options.default is ABSENT and hasattr(found, "empty")
     return FieldSpec(
         name=name,
@@ -115,7 +115,7 @@ class StateRoot(Node):
         """Return the field names, in declaration order."""
         return iter(self._specs)
 
-    def declared(self, name: str) -> FieldSpec | None:
+    def spec_of(self, name: str) -> FieldSpec | None:
         """Return the declaration of a field, or None."""
         return self._specs.get(name)
 
@@ -157,9 +157,9 @@ class StateRoot(Node):
         if old is value and not leaf:
             return  # the second half of an augmented assignment
         try:
-            new = field_type.admit(value) if leaf else taken(field_type, value, self)
+            new = field_type.admit(value) if leaf else admit_under(field_type, value, self)
         except (TypeError, ValueError) as error:
-            raise located(error, name) from None
+            raise prefix_error(error, name) from None
         if field_type.exact and old is not ABSENT and old == new:
             return
         if not leaf:

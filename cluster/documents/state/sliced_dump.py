@@ -195,20 +195,20 @@ class _Container(_Encoding):
         self._runs: list[_Run] = []
 
     def _advance(self, items: Any, work: _Work) -> bool:
-        runs, place, start = self._runs, 0, 0
-        while place < len(runs) or start < len(items):
-            if place == len(runs):
+        runs, index, start = self._runs, 0, 0
+        while index < len(runs) or start < len(items):
+            if index == len(runs):
                 runs.append(self._next_run(items, len(items) - start, work))
-            if runs[place].parts is None and not (work.left > 0 and self._encode_run(items, place, start, work)):
+            if runs[index].parts is None and not (work.left > 0 and self._encode_run(items, index, start, work)):
                 return False
-            start += runs[place].count
-            place += 1
+            start += runs[index].count
+            index += 1
         assert start == len(items), "the runs cover each element once"
         return True
 
-    def _encode_run(self, items: Any, place: int, start: int, work: _Work) -> bool:
-        """Encode the run at `place`, after splitting it if it is too heavy. Return whether it is complete."""
-        run, weight = self._runs[place], 0
+    def _encode_run(self, items: Any, index: int, start: int, work: _Work) -> bool:
+        """Encode the run at `index`, after splitting it if it is too heavy. Return whether it is complete."""
+        run, weight = self._runs[index], 0
         values = self._values(items, run, start, min(run.count, work.run_weight))
         if values and run.inner is None:
             count, weight = _fitting(self._element, values, work.run_weight)
@@ -216,15 +216,15 @@ class _Container(_Encoding):
             if len(values) < run.count:
                 run.count -= len(values)
                 run = self._split_off(run, len(values))
-                self._runs.insert(place, run)
+                self._runs.insert(index, run)
             if not count:
                 run.inner = _encoding_if_heavy(self._element, values[0], work)
 
         if run.inner is None:
-            encoded = self._encoded(run, map(self._element.to_plain, values))
+            encoded = self._encode_items(run, map(self._element.to_plain, values))
             run.parts = [encoded]
         elif run.inner.advance(values[0], work):
-            encoded = self._encoded(run, [None])[:-1]  # the key, if there is one
+            encoded = self._encode_items(run, [None])[:-1]  # the key, if there is one
             run.parts = [encoded, *run.inner.parts(values[0])]
         else:
             return False
@@ -233,7 +233,7 @@ class _Container(_Encoding):
         work.encoded_bytes += max(weight, len(encoded))
         return True
 
-    def _encoded(self, run: _Run, plains: Iterable[Any]) -> bytes:
+    def _encode_items(self, run: _Run, plains: Iterable[Any]) -> bytes:
         return _encode(self._plain(run, plains))[len(_header(self._markers, run.count)) :]
 
     def parts(self, value: Any) -> list[bytes]:
@@ -269,16 +269,16 @@ class _Array(_Container):
         """The run of the last write and the position of its first element. The writes of a splice are adjacent."""
 
     def discard(self, operation: int, path: Path) -> None:
-        runs, at, (place, start) = self._runs, int(path[0]), self._cursor
+        runs, at, (index, start) = self._runs, int(path[0]), self._cursor
         while at < start:
-            place -= 1
-            start -= runs[place].count
-        while place < len(runs) and at >= start + runs[place].count:
-            start += runs[place].count
-            place += 1
-        self._cursor = (place, start)
-        if place < len(runs):
-            runs[place].discard(operation, path[1:])
+            index -= 1
+            start -= runs[index].count
+        while index < len(runs) and at >= start + runs[index].count:
+            start += runs[index].count
+            index += 1
+        self._cursor = (index, start)
+        if index < len(runs):
+            runs[index].discard(operation, path[1:])
 
     def advance(self, value: Any, work: _Work) -> bool:
         self._cursor = (0, 0)

@@ -57,7 +57,7 @@ def expected(what: str, value: object, instead: str = "") -> TypeError:
     return TypeError(f"expected {what}, got {given}{instead and f': {instead}'}")
 
 
-def located(error: Exception, where: str) -> TypeError | ValueError:
+def prefix_error(error: Exception, where: str) -> TypeError | ValueError:
     """Return the error with `where` prefixed to its message.
 
     The result is a plain TypeError or ValueError, because a subclass's constructor may need other arguments.

@@ -24,7 +24,7 @@ def build_command(project: Path) -> list[str]:
     if shutil.which("node") is None:
         raise InvalidBundle("TypeScript documents require Node.js 20, but `node` was not found")
     here = project.resolve()
-    script = next((place / SCRIPT for place in (here, *here.parents) if (place / SCRIPT).is_file()), None)
+    script = next((directory / SCRIPT for directory in (here, *here.parents) if (directory / SCRIPT).is_file()), None)
     if script is None:
         raise InvalidBundle(f"the packages of {project} are not installed: npm install")
     pin = pin_of_project(project)

@@ -36,10 +36,10 @@ class ViewSource:
     def make(self, evaluator: Evaluator, who: Principal, arguments: Arguments) -> ViewPart:
         """See Source."""
         if self.view.per_viewer:
-            return self._made(evaluator, who, arguments)
-        return evaluator.shared_view(self, arguments, lambda: self._made(evaluator, who, arguments))
+            return self._compute(evaluator, who, arguments)
+        return evaluator.shared_view(self, arguments, lambda: self._compute(evaluator, who, arguments))
 
-    def _made(self, evaluator: Evaluator, who: Principal, arguments: Arguments) -> ViewPart:
+    def _compute(self, evaluator: Evaluator, who: Principal, arguments: Arguments) -> ViewPart:
         view, redactor = self.view, self.redactor
         given = arguments.of(self.name)
         if any(one.required and one.name not in given for one in view.parameters):

@@ -110,8 +110,8 @@ class Outline(Struct, frozen=True, array_like=True):
         return all(older._values(name) <= self._values(name) for name in used)
 
     def _values(self, field: str) -> frozenset[str]:
-        place = self.shapes[0].members.get(field) if field else 0
-        return frozenset() if place is None else self.shapes[place].values
+        index = self.shapes[0].members.get(field) if field else 0
+        return frozenset() if index is None else self.shapes[index].values
 
 
 @lru_cache(maxsize=256)
@@ -137,7 +137,7 @@ def _members_of(kind: StateType) -> tuple[str, dict[str, StateType]]:
     if isinstance(kind, DictType | TableType):
         return "dict", {"": kind.value if isinstance(kind, DictType) else kind.row}
     if isinstance(kind, FixedTupleType):
-        return "tuple", {str(place): each for place, each in enumerate(kind.items)}
+        return "tuple", {str(index): each for index, each in enumerate(kind.items)}
     if isinstance(kind, ListType | TupleType | OrderedSetType):
         return "list", {"": kind.item}
     return "blob" if isinstance(kind, BlobType) else "", {}

@@ -390,7 +390,7 @@ class Evaluator:
 
     # Running document code
 
-    def resolved(self, policy: Policy) -> Policy:
+    def resolve(self, policy: Policy) -> Policy:
         """Resolve a policy that a handler names through a class, as in `to=Room.may_hear`, to the function to run."""
         cls = self._declaration.cls
         return resolve_policy(cls, policy, self._declaration.semantics, None if policy is anyone else cls).policy
@@ -403,10 +403,12 @@ class Evaluator:
         result = self._policy_results.get(key)
         if result is None:
             document, aborts = self.document, self.aborts
-            said, reads, _ = self.evaluate(_named("policy", policy), lambda: verdict_of(policy(document, who)), False)
+            is_allowed, reads, _ = self.evaluate(
+                _describe_policy("policy", policy), lambda: verdict_of(policy(document, who)), False
+            )
             if len(self._policy_results) >= POLICY_RESULTS_MAX:
                 self._policy_results.clear()
-            result = (said, reads)
+            result = (is_allowed, reads)
             if self.aborts == aborts:
                 self._policy_results[key] = result
             self._policy_reads[policy] = self._policy_reads.get(policy, frozenset()) | reads
@@ -438,25 +440,25 @@ class Evaluator:
                 self._member, self._budget = member, self.budget("events", who)
             admitted, reads = self.evaluate_row_policy(policy, event, who, self._budget)
         except ReadAborted as aborted:
-            self.record_failure(_named("policy", policy), aborted)
+            self.record_failure(_describe_policy("policy", policy), aborted)
             return False
         self._policy_reads[policy] = self._policy_reads.get(policy, frozenset()) | reads
         return admitted
 
     def _verdict(self, policy: Policy, action: Callable[[], bool], budget: FieldBudget | RowPass) -> tuple[bool, Reads]:
         """Run a policy for one row or record. Raises ReadAborted."""
-        what, steps = _named("policy", policy), self.steps
+        what, steps = _describe_policy("policy", policy), self.steps
         self._journal.end_handles()
         METER.series = budget
         try:
-            said, reads, error = self._run_guarded(what, action, ROW_STEPS_MAX)
+            is_allowed, reads, error = self._run_guarded(what, action, ROW_STEPS_MAX)
             if error is not None:
-                said = False
+                is_allowed = False
                 self.record_failure(what, error, ROW_STEPS_MAX)
         finally:
             METER.series = None
         budget.spend(self.steps - steps, what)
-        return said, reads
+        return is_allowed, reads
 
     def seen_rows(self, source: TableSource, who: Principal) -> VisibleRows:
         """Return the rows of a table that a viewer may currently see. Raises ReadAborted."""
@@ -489,7 +491,7 @@ class Evaluator:
         text = (
             "the row policy is too expensive for this many rows, so viewers wait: look up the viewer by key instead of scanning"
         )
-        self._report(f"field {source.name}", f"  in {_named('policy', source.policy)}\nSlowPolicy: {text}")
+        self._report(f"field {source.name}", f"  in {_describe_policy('policy', source.policy)}\nSlowPolicy: {text}")
 
     def redact_value(self, redactor: Redactor, value: Any, who: Principal) -> Any:
         """Redact a value in the member that is being computed, for `who`. Raises ReadAborted."""
@@ -644,7 +646,7 @@ class Evaluator:
         if self._unformatted:
             unformatted, self._unformatted = self._unformatted, NO_ENTRIES
             for policy, error in unformatted.items():
-                self.record_failure(_named("policy", policy), error, function=policy)
+                self.record_failure(_describe_policy("policy", policy), error, function=policy)
         failures, self._failures = self._failures, []
         return failures
 
@@ -664,7 +666,7 @@ class Evaluator:
         return shortened(text or type(error).__name__)
 
 
-def _named(kind: str, policy: Policy | None) -> str:
+def _describe_policy(kind: str, policy: Policy | None) -> str:
     return f"{kind} {getattr(policy, '__name__', '')}"
 
 

@@ -28,14 +28,14 @@ COUNTED_BYTES_MAX: Final = 4096
 """The maximum size of an exported value that aggregates use, unless `Declaration.indexed` has another."""
 
 
-def exported(evaluator: Evaluator, export: Export, who: Principal, *, related: bool) -> bytes | None:
+def read_export(evaluator: Evaluator, export: Export, who: Principal, *, related: bool) -> bytes | None:
     """Return an export as canonical JSON, or None if `who` may not read it or the export function fails."""
     if not (related if export.to is None else evaluator.allows(export.to, who)):
         return None
     return _value_of(evaluator, export)
 
 
-def shown(evaluator: Evaluator, exports: tuple[Export, ...], indexed: Mapping[Export, int]) -> bytes:
+def aggregate_inputs(evaluator: Evaluator, exports: tuple[Export, ...], indexed: Mapping[Export, int]) -> bytes:
     """Return a document's input to aggregates: its exported values by name, as JSON.
 
     An export that fails or is too large is omitted and reported to operators.
@@ -57,14 +57,14 @@ def shown(evaluator: Evaluator, exports: tuple[Export, ...], indexed: Mapping[Ex
 def outgrows_index(evaluator: Evaluator, indexed: Mapping[Export, int], written: frozenset[str]) -> bool:
     """Return whether uncommitted writes to these fields leave an indexed export above its size limit or step budget."""
     for export, limit in indexed.items():
-        encode = partial(_encoded, evaluator, export)
+        encode = partial(_encode_export, evaluator, export)
         value, error = evaluator.preview(f"size of export {export.name}", encode, EXPORT_STEPS_MAX, written)
         if isinstance(error, Exhausted) or len(value or b"") > limit:
             return True
     return False
 
 
-def _encoded(evaluator: Evaluator, export: Export) -> bytes:
+def _encode_export(evaluator: Evaluator, export: Export) -> bytes:
     result: Any = export.function(evaluator.document)
     charge_traversal(result)
     return canonical_json.encode(export.type.to_json(export.type.admit(result)))
@@ -72,7 +72,7 @@ def _encoded(evaluator: Evaluator, export: Export) -> bytes:
 
 def _value_of(evaluator: Evaluator, export: Export) -> bytes | None:
     def make() -> bytes:
-        value = _encoded(evaluator, export)
+        value = _encode_export(evaluator, export)
         if len(value) > EXPORT_BYTES_MAX:
             raise ValueError(f"an export must be at most {EXPORT_BYTES_MAX} bytes, not {len(value)}")
         return value

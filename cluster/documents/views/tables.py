@@ -102,10 +102,10 @@ class TableSource:
             return []  # row ids are not decimal numbers
         wires, last, disordered = [self.wire(name) for name in names], -1.0, False
         for wire in wires:
-            place = int(wire) if _INDEX.match(wire) else math.inf
-            place = place if place <= _INDEX_MAX else math.inf
-            disordered = disordered or place < last
-            last = place
+            index = int(wire) if _INDEX.match(wire) else math.inf
+            index = index if index <= _INDEX_MAX else math.inf
+            disordered = disordered or index < last
+            last = index
         return wires if disordered else []
 
     def json(self, evaluator: Evaluator, row: Any, who: Principal) -> Any:
@@ -315,8 +315,8 @@ class TablePart:
             yield {"op": "add", "path": pointer(path), "value": now}
             return
 
-        for place in reversed([place for place, name in enumerate(before) if name not in left]):
-            yield {"op": "remove", "path": pointer((*path, place))}
+        for index in reversed([index for index, name in enumerate(before) if name not in left]):
+            yield {"op": "remove", "path": pointer((*path, index))}
         for name in now[len(kept) :]:
             yield {"op": "add", "path": pointer((*path, "-")), "value": name}
 

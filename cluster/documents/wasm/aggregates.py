@@ -8,7 +8,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import asdict
 
-from cluster.documents.declaration.aggregates import Aggregate, measure, scoped
+from cluster.documents.declaration.aggregates import Aggregate, add_scope, measure
 from cluster.documents.wasm import manifest as declared
 
 
@@ -32,7 +32,7 @@ def aggregate_class(
     for measured, one in given.measures.items():
         if isinstance(one, declared.Index) and (one.scope, one.allow) != (UNSET, UNSET):
             allow = UNSET if one.allow is UNSET else policy_of(one.allow)
-            measures[measured] = scoped(measures[measured], one.scope, allow, semantics)
+            measures[measured] = add_scope(measures[measured], one.scope, allow, semantics)
     return type(name, (Aggregate,), {"__module__": module, "-gate": gate, **measures}, source=source)
 
 

@@ -48,7 +48,7 @@ def parse_condition(
     if len(text) > CONDITION_CHARACTERS_MAX:
         raise ValueError(f"a condition must be at most {CONDITION_CHARACTERS_MAX} characters")
     try:
-        tree = _parsed(text.strip())
+        tree = _parse_expression(text.strip())
     except (SyntaxError, ValueError):
         raise ValueError(f"{text!r} is not a valid condition") from None
     known = {"self": fields, "row": row_fields}
@@ -84,7 +84,7 @@ def parse_condition(
     return tree
 
 
-def _parsed(text: str) -> ast.expr:
+def _parse_expression(text: str) -> ast.expr:
     """Parse an expression, temporarily renaming keyword fields such as `row.from`. Raises SyntaxError or ValueError."""
     with suppress(SyntaxError):
         return ast.parse(text, mode="eval").body

@@ -145,14 +145,14 @@ class DocumentClasses:
     # Checks
 
     @contextmanager
-    def _at(self, *place: str) -> Iterator[None]:
+    def _at(self, *path: str) -> Iterator[None]:
         """Record an error in the block as a finding at this location, and continue with the rest of the manifest."""
         try:
             yield
         except _Follows:
             pass
         except (TypeError, ValueError, RecursionError, InvalidName) as error:
-            self.findings.append((place, str(error)))
+            self.findings.append((path, str(error)))
 
     def _refuse_newer(self) -> None:
         """Reject members that are newer than the bundle's format, because older nodes accept that format and would fail on
@@ -170,13 +170,13 @@ class DocumentClasses:
             newer.append("delete_after")
         self.findings += [((member,), "this member requires a newer bundle format") for member in newer]
 
-    def _take_name(self, name: str, *place: str) -> None:
+    def _take_name(self, name: str, *path: str) -> None:
         """Reserve the name of a class attribute. Raises ValueError if it is invalid or taken."""
         check_member(name, self._semantics)
-        if name in self.places or (name in (*RESERVED, GATE, anyone.__name__) and place != (GATE,)):
+        if name in self.places or (name in (*RESERVED, GATE, anyone.__name__) and path != (GATE,)):
             taken = " in ".join(("taken", *self.places.get(name, ())[:1]))
             raise ValueError(f"the name {name} is {taken}: choose another one")
-        self.places[name] = place
+        self.places[name] = path
 
     def _type(self, text: str) -> Any:
         """The type of a field, argument or result. Raises ValueError."""
@@ -249,13 +249,13 @@ class DocumentClasses:
         if manifest.listing is not None:
             texts.append((LISTING, "True" if manifest.listing == anyone.__name__ else manifest.listing, (LISTING,)))
 
-        for name, text, place in texts:
-            with self._at(*place):
+        for name, text, path in texts:
+            with self._at(*path):
                 check_name(name)
-                self._take_name(name, *place)
-                fields = () if place == (LISTING,) else manifest.fields  # the listing policy is evaluated without a document
+                self._take_name(name, *path)
+                fields = () if path == (LISTING,) else manifest.fields  # the listing policy is evaluated without a document
                 conditions[name] = parse_condition(text, fields, self._row_fields(name), self._entries())
-                lines[name] = line_of(place)
+                lines[name] = line_of(path)
                 if name == GATE and asks_for_rows(conditions[name]):
                     raise ValueError("a gate applies to the whole document, so it cannot use `row`")
 
@@ -490,8 +490,8 @@ class DocumentClasses:
         result: str = "None",
     ) -> None:
         """Add a write handler with the signature `(self, ctx, ...)`."""
-        place = _place_of(do, name)
-        with self._at(*place):
+        path = _manifest_path_of(do, name)
+        with self._at(*path):
             if not 0 <= handler.ids <= declared.IDS_MAX:
                 raise ValueError(f"at most {declared.IDS_MAX} ids are allowed per handler")
             old = handler.before if isinstance(handler, declared.Upgrade) else None
@@ -514,7 +514,7 @@ class DocumentClasses:
                 self.declared.messages[name] = write, function.parameters
             if do != "route":  # a route reports them itself, as a BadRequest
                 write._moot_safe_integers = handler.safe_integers  # type: ignore[attr-defined]
-            self._add(place, name, mark, write, taken, answers)
+            self._add(path, name, mark, write, taken, answers)
 
     def _on_identify(self, write: Callable[..., None]) -> Callable[..., None]:
         """Like `on.identify`, for a handler that takes each claim as an argument."""
@@ -538,8 +538,8 @@ class DocumentClasses:
         who: bool = False,
     ) -> None:
         """Add a read-only function with the signature `(self, ...)` or `(self, who, ...)`."""
-        place = _place_of(do, name)
-        with self._at(*place):
+        path = _manifest_path_of(do, name)
+        with self._at(*path):
             function, taken, answers = self._function(do, name, entry, args, result)
             if any(one.row == "who" for one in function.reads) and not who:
                 raise ValueError('a function whose result is shared by all viewers cannot read `who`: write "who": true')
@@ -556,7 +556,7 @@ class DocumentClasses:
             reader: Any = read_for if who else read_for_all
             if do == "view":
                 reader._moot_safe_integers = entry.safe_integers
-            self._add(place, name, mark, reader, [_SELF, *viewer, *taken], answers)
+            self._add(path, name, mark, reader, [_SELF, *viewer, *taken], answers)
 
     def _function(
         self, do: Any, name: str, entry: declared.Function, args: Mapping[str, str | declared.Argument], result: str
@@ -592,7 +592,7 @@ class DocumentClasses:
             made.safe_integers = entry.safe_integers
             made.body_of = body_reader(entry.body, typed, kind)
             if kind is not None and (why := table_warning(kind)):
-                self.warnings.append(("-".join(_place_of(do, name)), f"body: {why}"))
+                self.warnings.append(("-".join(_manifest_path_of(do, name)), f"body: {why}"))
             taken.append(Taken("request", Taken.KEYWORD_ONLY, annotation=Request))
         return made, taken, answers
 
@@ -625,14 +625,14 @@ class DocumentClasses:
         return tuple(parameters), taken
 
     def _add(
-        self, place: ManifestPath, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any
+        self, path: ManifestPath, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any
     ) -> None:
         """Add a function to the class under a unique name."""
-        if place[0] in _UNNAMED:
-            name = "-".join(place)  # never called by name, so use one that cannot collide with an author's
-            self.places[name] = place
+        if path[0] in _UNNAMED:
+            name = "-".join(path)  # never called by name, so use one that cannot collide with an author's
+            self.places[name] = path
         else:
-            self._take_name(name or GATE, *place)
+            self._take_name(name or GATE, *path)
         self._declare(function, f"{self._manifest.document}.{name or GATE}", taken, answers)
         self._body[name or GATE] = mark(function)
 
@@ -674,5 +674,5 @@ def _default(given: declared.Argument, kind: StateType) -> Any:
     return ABSENT if given.default is UNSET else kind.from_json(given.default)
 
 
-def _place_of(do: str, name: str) -> ManifestPath:
+def _manifest_path_of(do: str, name: str) -> ManifestPath:
     return (f"{do}s", name) if name else (do,)

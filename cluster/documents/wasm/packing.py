@@ -17,12 +17,12 @@ LEVEL: Final = 6
 """The zstandard level. Python's 18 MB shrink to 5.4 MB in 0.3 s; the highest levels save another 10% but take many seconds."""
 
 
-def packed(module: bytes) -> bytes:
+def pack_module(module: bytes) -> bytes:
     """Compress a module for storage in a bundle, if it is large."""
     return zstd.compressor(LEVEL)(module) if len(module) >= PACKED_BYTES_MIN else module
 
 
-def unpacked(module: bytes) -> bytes:
+def unpack_module(module: bytes) -> bytes:
     """Decompress a module, if it is compressed. Raises UnfitModule."""
     if not module.startswith(zstd.MAGIC):
         return module

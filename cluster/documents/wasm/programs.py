@@ -77,7 +77,7 @@ class ProgramFunction(GuestFunction):
         kind = self.declared.fields.get(name)
         if kind is None:
             zones = self.declared.zones
-            return _offsets(zones, key) if name == ZONE and zones.rules else self._arrived(document, name, key)
+            return _offsets(zones, key) if name == ZONE and zones.rules else self._read_link(document, name, key)
         try:
             value = document._moot_root.get(name)
         except AttributeError:  # unset during creation or an upgrade
@@ -97,7 +97,7 @@ class ProgramFunction(GuestFunction):
             METER.exhaust("steps")
         return canonical_json.encode(kind.to_json(value))
 
-    def _arrived(self, document: Document, name: str, key: str) -> bytes:
+    def _read_link(self, document: Document, name: str, key: str) -> bytes:
         """Return a link's value for one key. The program computes the key, because only it knows its pending writes."""
         link = vars(type(document)).get(name)
         if not isinstance(link, Linked):

@@ -76,16 +76,16 @@ class SourceMap:
         except (ValueError, LookupError):
             return None
 
-    def place(self, line: int, column: int = 1) -> SourceLocation | None:
+    def locate(self, line: int, column: int = 1) -> SourceLocation | None:
         """Return the original location of a position, or None for generated or library code."""
         marks = self._lines[line - 1] if 0 < line <= len(self._lines) else []
         at = bisect_right(marks, column - 1, key=lambda mark: mark[0]) - 1
         if at < 0 or marks[at][1] in self._ignored or not 0 <= marks[at][1] < len(self._sources):
             return None
-        _, source, found, place = marks[at]
-        return SourceLocation(self._sources[source], found + 1, place + 1)
+        _, source, found, source_column = marks[at]
+        return SourceLocation(self._sources[source], found + 1, source_column + 1)
 
-    def traced(self, text: str) -> str:
+    def translate_trace(self, text: str) -> str:
         """Translate an interpreter stack trace, keeping only the frames in the author's code."""
         return "\n".join(self._trace(text))
 
@@ -93,9 +93,9 @@ class SourceMap:
         for line in text.splitlines():
             frame = _FRAME.match(line)
             if frame is not None:
-                place = self.place(int(frame["line"]), int(frame["column"]))
-                if place is not None:
-                    yield f"{frame['function']}({place.source}:{place.line}:{place.column})"
+                location = self.locate(int(frame["line"]), int(frame["column"]))
+                if location is not None:
+                    yield f"{frame['function']}({location.source}:{location.line}:{location.column})"
             elif not line.lstrip().startswith("at "):
                 yield line
 

@@ -25,7 +25,7 @@ from cluster.documents.runtime import (
     RESTORE_CHANNEL,
     THAW_CHANNEL,
 )
-from cluster.documents.state.json_coercion import readable, respelled
+from cluster.documents.state.json_coercion import coerce_json, readable
 from cluster.errors import InvalidPayload, UnknownDocument
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Operation
@@ -127,10 +127,10 @@ def answer(leader: Leader, operation: Operation) -> Draft:
     if refuses:
         if pending is not None and not pending.takes_refusals:
             raise InvalidPayload("cannot refuse the ask: the document's code predates release 0.3; deploy it again")
-        return Draft(ANSWER_CHANNEL, encode({"ask": respelled(None, ask), "refused": given["refused"]}), code_hash)
+        return Draft(ANSWER_CHANNEL, encode({"ask": coerce_json(None, ask), "refused": given["refused"]}), code_hash)
     kind = None if pending is None else pending.answer_type(ask)
     try:
-        canonical = encode({"ask": respelled(None, ask), "value": readable(kind, given["value"])})
+        canonical = encode({"ask": coerce_json(None, ask), "value": readable(kind, given["value"])})
     except (TypeError, ValueError) as error:
         raise InvalidPayload(f"invalid answer: {error}", field="value") from None
     return Draft(ANSWER_CHANNEL, canonical, code_hash)

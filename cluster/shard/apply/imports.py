@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.documents.canonical_json import INTEGER_MAX
-from cluster.documents.execution.foreign_state import adopted
+from cluster.documents.execution.foreign_state import adopt_state
 from cluster.documents.runtime import Code, Outcome, Settings
 from cluster.documents.state.blob_store import files_of
 from cluster.errors import CodeMissing, DocumentExists, InvalidRequest, TooLarge, UploadLost
@@ -85,7 +85,7 @@ def check_order(
     code_hash = next((each.code_hash for each in (space.walked if space else ()) if each.code_hash.hex() == order.code), None)
     if code_hash is None or not RULES[metadata.semantics].imports:  # the requesting node verified both, so this one is lagging
         raise CodeMissing(f"this node does not know yet that the code of {document} is deployed")
-    order = msgspec.structs.replace(order, state=adopted(programs.get(code_hash), document, order.state))
+    order = msgspec.structs.replace(order, state=adopt_state(programs.get(code_hash), document, order.state))
     _check_absent(live, order)
     return code_hash, msgspec.json.encode(order)
 

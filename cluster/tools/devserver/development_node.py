@@ -169,7 +169,7 @@ class DevelopmentNode:
     def _tell_dropped(self, space: str, before: SavedProgram, after: SavedProgram) -> None:
         """Report the values that the upgrade drops. No confirmation is required, because the documents are disposable."""
         if ending := fields_dropped(before, after):
-            refusal = values_lost([before], after, self._node.held(space, ending))
+            refusal = values_lost([before], after, self._node.filled_fields(space, ending))
             if refusal is not None:
                 self._on_print(f"{refusal.message.replace(OR_DROP, '')}\n")
 

@@ -29,11 +29,11 @@ from cluster.documents.wasm.engine.binary import (
     MODULE_IN_COMPONENT,
     TYPES,
     core_module,
+    encode_leb128,
     number,
+    prefix_length,
     sections,
-    sized,
     text,
-    written,
 )
 from cluster.documents.wasm.engine.settings import wasmtime
 
@@ -139,9 +139,9 @@ def _link_imports(role: str, parts: dict[str, bytes], stubs: dict[str, str]) -> 
             given = "".join(f"(param {each})" for each in types[module, name].params)
             result = "".join(f"(result {each})" for each in types[module, name].results)
             stubs[found[1]] = f'(func (export "{found[1]}") {given} {result} unreachable)'
-        linked.append(sized(found[0].encode()) + sized(found[1].encode()) + rest)
+        linked.append(prefix_length(found[0].encode()) + prefix_length(found[1].encode()) + rest)
 
-    imports = written(len(linked)) + b"".join(linked)
+    imports = encode_leb128(len(linked)) + b"".join(linked)
     changed = ((kind, imports if kind == IMPORTS else content) for kind, content in sections(parts[role]))
     return _without_customs(core_module(changed))
 
@@ -180,7 +180,7 @@ def _exports(module: bytes) -> dict[str, bytes]:
 
 def _restrict_exports(module: bytes, exported: tuple[str, ...]) -> bytes:
     exports = _exports(module)
-    kept = written(len(exported)) + b"".join(sized(name.encode()) + exports[name] for name in exported)
+    kept = encode_leb128(len(exported)) + b"".join(prefix_length(name.encode()) + exports[name] for name in exported)
     return core_module((kind, kept if kind == EXPORTS else content) for kind, content in sections(module))
 
 

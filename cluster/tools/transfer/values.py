@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from cluster.documents.declaration.channels import Parameter
 from cluster.documents.state.json_coercion import item_type, read
-from cluster.documents.state.types import MembersType, StateType, located
+from cluster.documents.state.types import MembersType, StateType, prefix_error
 from cluster.documents.state.values.blob import BlobType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.scalars import (
@@ -188,7 +188,7 @@ class ValueConverter:
         try:
             return self._json(kind, value)
         except (TypeError, ValueError) as error:
-            raise located(error, where) from None
+            raise prefix_error(error, where) from None
 
 
 def accepts(kind: StateType, value: Any) -> bool:

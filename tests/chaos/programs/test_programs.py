@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 
 PLANTED = {
     "a rollback reorders keys": ("idioms", "rollback", Keyed, "_restore_order", lambda self: None),
-    "an await copies state objects": ("idioms", "cpython", values.VariableEncoder, "_place_of", lambda self, value: None),
+    "an await copies state objects": ("idioms", "cpython", values.VariableEncoder, "_path_of", lambda self, value: None),
     "a write leaves views cached": ("mistakes", "views", Evaluator, "invalidate", lambda self, changes: None),
     "a record's size ignores its fields": ("mistakes", "reload", RecordType, "size", lambda self, value: 5),
     "a private field is public": ("mistakes", "output", RecordType, "visibility_of", lambda self, name, viewing: "public"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from cluster.documents.deploy.bundle import FORMAT
-from cluster.documents.http.requests import Request, encoded
+from cluster.documents.http.requests import Request, encode_request
 from cluster.documents.runtime import HTTP_CHANNEL, Code, Invocation, Outcome
 from cluster.errors import PermissionDenied
 from cluster.ids import DocumentId, Principal
@@ -55,11 +55,11 @@ class Subject:
                 return event.admits is None or event.admits(who)
             case "get":
                 try:
-                    return bool(self.instance.respond(who, encoded(Request("GET", "/read"))))
+                    return bool(self.instance.respond(who, encode_request(Request("GET", "/read"))))
                 except PermissionDenied:
                     return False
             case "post":
-                return self.run(HTTP_CHANNEL, name, encoded(Request("POST", "/write"))).code is Code.OK
+                return self.run(HTTP_CHANNEL, name, encode_request(Request("POST", "/write"))).code is Code.OK
         return self.run({"allow": "quote", "add": "likes"}[place], name).code is Code.OK
 
     def admitted(self, *places: str) -> dict[str, str]:

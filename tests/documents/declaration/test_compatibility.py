@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.documents.declaration.compatibility import carried, unreadable
+from cluster.documents.declaration.compatibility import plan_migration, unreadable
 from cluster.documents.deploy.version_check import check_successor
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.state import OrderedSet, Record, StateType, state_type
@@ -216,7 +216,7 @@ def _notes(fields: str, version: int) -> DocumentProgram:
     ],
 )
 def test_a_renamed_field_takes_the_old_value_unless_already_renamed(old: str, new: str, sources: dict[str, str]) -> None:
-    found = carried(_notes(old, 1).declaration, _notes(new, 2).declaration)
+    found = plan_migration(_notes(old, 1).declaration, _notes(new, 2).declaration)
     assert {name: source for name, source in found.sources.items() if name.isidentifier()} == sources
     assert found.changes == ()
 

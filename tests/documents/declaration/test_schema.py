@@ -5,7 +5,7 @@ import json
 import pytest
 
 from chaos.programs.run import run_idioms, run_mistakes
-from cluster.client.conversion import converted
+from cluster.client.conversion import convert_json
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation
@@ -63,7 +63,7 @@ def test_the_schema_declares_the_optional_members(program, views):
 def test_a_python_stub_neither_drops_nor_requires_them(program, views, tmp_path):
     path = tmp_path / "log_client.py"
     path.write_text(python_stub(program.schema(), "log"))
-    assert converted(views, list[loaded(path).LogView]) == views
+    assert convert_json(views, list[loaded(path).LogView]) == views
 
 
 def test_a_typescript_stub_declares_them_as_optional(program):

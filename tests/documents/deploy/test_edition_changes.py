@@ -70,9 +70,9 @@ IN_PYTHON = [change for change in CHANGES if "TypeScript" not in change.what and
 def test_a_change_is_found_only_in_code_that_it_affects(change):
     (sample,) = [source for words, source in SAMPLES.items() if words in change.what]
     head = HEAD.replace("(Document)", "(Document, guests=True)") if "adoption" in change.what else HEAD
-    ((file, line),) = change.places(loaded(head + sample, format=max(3, change.since - 1)))
+    ((file, line),) = change.affected_lines(loaded(head + sample, format=max(3, change.since - 1)))
     assert (file, line >= BODY_LINE) == ("document.py", True)
-    assert change.places(loaded(HEAD + PASS, format=3)) == []
+    assert change.affected_lines(loaded(HEAD + PASS, format=3)) == []
 
 
 CALLS = {"key": "", "refused": "", "due": "('x')", "send": "(None, 'x')", "delete": "()", "cron": "('* * * * *', None)"}
@@ -107,4 +107,4 @@ def test_a_feature_is_missing_exactly_before_its_edition(name, since):
     ],
 )
 def test_a_record_with_hidden_fields_is_followed_to_its_string(statement, is_found):
-    assert RECORD_STRINGS.places(loaded(f"{HEAD}        {statement}\n")) == [("document.py", BODY_LINE)] * is_found
+    assert RECORD_STRINGS.affected_lines(loaded(f"{HEAD}        {statement}\n")) == [("document.py", BODY_LINE)] * is_found

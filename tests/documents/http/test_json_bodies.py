@@ -6,7 +6,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from cluster.documents.http.requests import FORM_MEDIA_TYPE, REQUEST_BODY_BYTES_MAX, Request, encoded
+from cluster.documents.http.requests import FORM_MEDIA_TYPE, REQUEST_BODY_BYTES_MAX, Request, encode_request
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.errors import TooLarge
 from tests.documents.conftest import Stage
@@ -77,7 +77,8 @@ def test_each_format_parses_json_bodies_by_its_own_rules(path, body, before, now
 
 def test_only_webhooks_of_format_5_take_large_bodies():
     ordinary, delivery = (
-        encoded(Request("POST", path, body=b"x" * (REQUEST_BODY_BYTES_MAX + 1))) for path in ("/plain", "/-webhook/orders")
+        encode_request(Request("POST", path, body=b"x" * (REQUEST_BODY_BYTES_MAX + 1)))
+        for path in ("/plain", "/-webhook/orders")
     )
     assert shop(5).program.check(HTTP_CHANNEL, delivery) == delivery
     for format, payload in ((4, delivery), (5, ordinary)):

@@ -23,9 +23,9 @@ from cluster.documents.http.requests import (
     Response,
     body_of,
     canonical,
-    checked,
-    decoded,
-    encoded,
+    check_request,
+    decode_request,
+    encode_request,
     fields_of,
 )
 from cluster.documents.http.static_files import static_files
@@ -91,10 +91,10 @@ class Site:
         return self.instance.run(Invocation(channel, payload, who, 1_700_000_000_000, bytes(32), self.index))
 
     def write(self, request: Request, who: Principal = ANN) -> Outcome:
-        return self._run(HTTP_CHANNEL, self.program.check(HTTP_CHANNEL, encoded(request)), who)
+        return self._run(HTTP_CHANNEL, self.program.check(HTTP_CHANNEL, encode_request(request)), who)
 
     def read(self, path: str, who: Principal = ANN, **more: Any) -> dict[str, Any]:
-        answer: dict[str, Any] = json.loads(self.instance.respond(who, encoded(Request("GET", path, **more))))
+        answer: dict[str, Any] = json.loads(self.instance.respond(who, encode_request(Request("GET", path, **more))))
         return answer
 
 
@@ -217,7 +217,7 @@ class Site(Document):
     def edit(self, number: int) -> str: return "edit"
 """
     instance = loaded(source, format=format).new(DocumentId("site", "one"))
-    assert json.loads(instance.respond(ANN, encoded(Request("GET", "/1/edit"))))["text"] == text
+    assert json.loads(instance.respond(ANN, encode_request(Request("GET", "/1/edit"))))["text"] == text
 
 
 @pytest.mark.parametrize("path", ["/a", "/a/", "/a//b", "/a/b/", "/n/1.0", "/n/+1", "/n/1_0", "/n/" + "9" * 19, "/n/٣"])
@@ -443,10 +443,10 @@ def test_a_request_has_one_encoding_and_round_trips(
     method: str, path: str, query: dict[str, str], headers: dict[str, str], body: bytes, media_type: str
 ) -> None:
     request = Request(method, "/" + path, query, headers, body, media_type)
-    payload = encoded(request)
+    payload = encode_request(request)
     given_ = parse(payload, bytes_max=100_000, depth_max=4)
     assert canonical(given_) == payload
-    assert checked(given_) == decoded(payload) == request
+    assert check_request(given_) == decode_request(payload) == request
     shuffled = dict(reversed(given_.items()))
     assert canonical(shuffled) == payload
 
@@ -473,7 +473,7 @@ def test_a_request_has_one_encoding_and_round_trips(
 )
 def test_an_invalid_request_payload_is_rejected_before_it_is_logged(change: dict[str, Any]) -> None:
     with pytest.raises(InvalidPayload):
-        checked({"method": "POST", "path": "/"} | change)
+        check_request({"method": "POST", "path": "/"} | change)
 
 
 @pytest.mark.parametrize(
@@ -487,7 +487,7 @@ def test_an_invalid_request_payload_is_rejected_before_it_is_logged(change: dict
 )
 def test_every_part_of_a_request_has_its_limit(change: dict[str, Any], limit: str) -> None:
     with pytest.raises(TooLarge) as refused:
-        checked({"method": "POST", "path": "/"} | change)
+        check_request({"method": "POST", "path": "/"} | change)
     assert refused.value.details["limit"] == limit
 
 

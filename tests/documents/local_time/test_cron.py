@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from cluster.documents.deploy import bundle
-from cluster.documents.execution.foreign_state import adopted
+from cluster.documents.execution.foreign_state import adopt_state
 from cluster.documents.handlers.alarms import PendingHandlers, waits_of
 from cluster.documents.local_time.cron import Cron
 from cluster.documents.local_time.rules import Database
@@ -200,10 +200,12 @@ def test_an_import_validates_schedules(stage):
     shop = stage(SOURCE)
     shop.answer("plan", expression="0 9 * * *", zone="Asia/Tokyo")
     state, document = shop.instance.dump(), DocumentId("stage", "two")
-    assert b'{"expression":"0 9 * * *","zone":"Asia/Tokyo","arguments":{"note":"at"}}' in adopted(shop.program, document, state)
+    assert b'{"expression":"0 9 * * *","zone":"Asia/Tokyo","arguments":{"note":"at"}}' in adopt_state(
+        shop.program, document, state
+    )
     for old, new in [(b"Tokyo", b"Kyoto"), (b"0 9 *", b"0 9 0"), (b'"zone"', b'"zony"')]:
         with pytest.raises(InvalidRequest):
-            adopted(shop.program, document, state.replace(old, new))
+            adopt_state(shop.program, document, state.replace(old, new))
 
 
 def in_format_4(source):

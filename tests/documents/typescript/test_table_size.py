@@ -79,7 +79,7 @@ def test_the_library_builds_for_the_first_edition_only_if_that_is_pinned(tmp_pat
     ann = shelf.visitor("ann@acme")
     assert ann.apply(steps=[["put", "a"], ["size"]], text="", number=1) == [1]
     assert (ann.view()["count"], shelf._program.semantics) == (1, 3)
-    assert ["2^53" in change.what for change in CHANGES if change.places(shelf._program)] == [True]
+    assert ["2^53" in change.what for change in CHANGES if change.affected_lines(shelf._program)] == [True]
 
     (tmp_path / "package.json").unlink()
     (folder / "shelf.ts").write_text(numbered.replace("number: int, ", ""))

@@ -134,7 +134,7 @@ def test_a_fault_of_the_node_in_an_export_does_not_become_an_outcome(monkeypatch
 
     note = created(NOTE)
     before = note.instance.dump()
-    monkeypatch.setattr(exports, "_encoded", out_of_memory)
+    monkeypatch.setattr(exports, "_encode_export", out_of_memory)
     with pytest.raises(ApplyHalted):
         last_outcome(note, [share(1)])
     assert note.instance.dump() == before

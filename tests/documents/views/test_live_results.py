@@ -8,7 +8,7 @@ from typing import Any
 
 from cluster.documents import canonical_json
 from cluster.documents.state import apply_patch
-from cluster.documents.views.indexes import MergedPage, Order, spelled
+from cluster.documents.views.indexes import MergedPage, Order, normalize_query
 from cluster.documents.views.terms import NO_SEARCH
 from tests.shard.indexes.stored import StoredIndex, declare, merge_totals
 
@@ -44,5 +44,5 @@ def test_patches_of_measures() -> None:
 
 
 def test_equal_queries_have_equal_bytes() -> None:
-    assert spelled(b'{"limit": 100, "where": {"b": 1, "a": 2}}') == b'{"where":{"a":2,"b":1}}'
-    assert spelled(b"invalid") == b"invalid"
+    assert normalize_query(b'{"limit": 100, "where": {"b": 1, "a": 2}}') == b'{"where":{"a":2,"b":1}}'
+    assert normalize_query(b"invalid") == b"invalid"

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from cluster.documents.views.exports import exported
+from cluster.documents.views.exports import read_export
 from cluster.ids import Principal
 from tests.documents.conftest import loaded
 
@@ -45,7 +45,7 @@ def test_a_table_is_shown_as_its_field_is(stage: Callable[..., Any], key: str) -
     assert list(view["jobs"].values()) == [{"number": 7}]
     assert answer == view["again"] == view["jobs"]
     (export,) = jobs.program.declaration.exports
-    offered = json.loads(exported(jobs.instance._evaluator, export, Principal("ann", "acme"), related=True) or b"")
+    offered = json.loads(read_export(jobs.instance._evaluator, export, Principal("ann", "acme"), related=True) or b"")
     assert {name: job.number for name, job in export.type.from_json(offered).items()} == dict.fromkeys(view["jobs"], 7)
 
 

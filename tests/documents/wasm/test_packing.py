@@ -11,7 +11,7 @@ import zstandard
 from cluster.documents.deploy.bundle import Bundle, decode, from_path
 from cluster.documents.deploy.same_code import as_deployed
 from cluster.documents.wasm.guest import UnfitModule
-from cluster.documents.wasm.packing import MODULE_BYTES_MAX, PACKED_BYTES_MIN, unpacked
+from cluster.documents.wasm.packing import MODULE_BYTES_MAX, PACKED_BYTES_MIN, unpack_module
 from cluster.errors import TooLarge
 
 
@@ -22,7 +22,7 @@ def test_a_large_module_is_deployed_compressed(tmp_path: Path) -> None:
         bundle = from_path(tmp_path)
         kept = dict(decode(bundle.encode()).files)["a.wasm"]
         assert (len(kept) < size) is (size >= PACKED_BYTES_MIN)
-        assert unpacked(kept) == bytes(size)
+        assert unpack_module(kept) == bytes(size)
     other = Bundle("document", (("a.wasm", zstandard.compress(bytes(size), 19)), bundle.files[1])).encode()
     assert as_deployed(bundle.encode(), other) == other, "an older release may have compressed it otherwise"
     with (tmp_path / "a.wasm").open("wb") as file:
@@ -36,4 +36,4 @@ def test_a_module_that_cannot_be_decompressed_is_rejected() -> None:
     without_size = zstandard.ZstdCompressor(write_content_size=False).compress(b"module")
     for wrong in (zstandard.compress(bytes(MODULE_BYTES_MAX + 1)), whole[:-5], whole + whole, whole[:4], without_size):
         with pytest.raises(UnfitModule):
-            unpacked(wrong)
+            unpack_module(wrong)

@@ -31,14 +31,14 @@ def written(**more: object) -> bytes:
     ],
 )
 def test_a_location_maps_to_the_last_mapping_before_it(line: int, column: int, place: tuple[str, int, int] | None) -> None:
-    assert SourceMap(written()).place(line, column) == place
+    assert SourceMap(written()).locate(line, column) == place
 
 
 def test_a_trace_has_the_frames_of_the_author_alone() -> None:
     trace = (
         "TypeError: no\n    at write (<input>:2:2)\n    at run (<input>:1:7)\n    at <eval> (<input>:3:1)\n    at map (native)"
     )
-    assert SourceMap(written(ignoreList=[1])).traced(trace) == "TypeError: no\n    at run (tally.ts:1:1)"
+    assert SourceMap(written(ignoreList=[1])).translate_trace(trace) == "TypeError: no\n    at run (tally.ts:1:1)"
 
 
 @pytest.mark.parametrize("broken", [b"", b"[]", b"{}", written(mappings="?"), written(mappings="A\u00e9"), written(sources=5)])

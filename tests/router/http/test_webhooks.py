@@ -11,7 +11,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from chaos.documents import payee
-from cluster.documents.http.requests import REQUEST_BODY_BYTES_MAX, decoded
+from cluster.documents.http.requests import REQUEST_BODY_BYTES_MAX, decode_request
 from cluster.errors import ConfigurationInvalid, InvalidPayload, Unauthenticated, Unavailable
 from cluster.ids import DocumentId
 from cluster.router.auth.webhook_secrets import WebhookSecrets
@@ -26,7 +26,7 @@ MAIN = DocumentId("payee", "main")
 def verdict(secrets: WebhookSecrets, headers: dict[str, str], body: bytes = BODY, to: DocumentId = MAIN) -> str:
     """The delivery's ID, or the cause of its rejection."""
     try:
-        return decoded(verified_operation(secrets, to, "payments", headers, body, NOW).payload).headers["ce-id"]
+        return decode_request(verified_operation(secrets, to, "payments", headers, body, NOW).payload).headers["ce-id"]
     except Unauthenticated as error:
         return error.details["webhook"]
 
@@ -50,7 +50,7 @@ def test_only_authentic_deliveries_pass(tmp_path: Path, scheme: str) -> None:
 def test_only_the_id_and_the_event_type_are_forwarded(tmp_path: Path) -> None:
     headers = signed("github", OLD) | {"x-github-event": "push", "ce-id": "other", "prefer": "unsigned"}
     operation = verified_operation(WebhookSecrets(write_secrets(tmp_path, "github", OLD)), MAIN, "payments", headers, BODY, NOW)
-    assert decoded(operation.payload).headers == {"ce-id": "evt_1", "ce-type": "push"}
+    assert decode_request(operation.payload).headers == {"ce-id": "evt_1", "ce-type": "push"}
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"{}", b'{"id": 1}', b'{"id": ""}', b"\xff"])

@@ -65,7 +65,7 @@ def stored_again(handler: ast.FunctionDef, methods: Mapping[str, ast.FunctionDef
 
 def _stored_from(nodes: list[ast.AST]) -> Iterator[AliasingStore]:
     """Yield the lines that store one field's value in another, regardless of other changes to either field."""
-    held = _held(nodes)
+    held = _state_aliases(nodes)
     for node in nodes:
         for target, value in stores(node):
             made = value.func.id if isinstance(value, ast.Call) and isinstance(value.func, ast.Name) else ""
@@ -140,12 +140,12 @@ def stores(node: ast.AST) -> Iterator[tuple[str, ast.expr]]:
             yield owner.attr, node.value
     elif isinstance(node, ast.Expr) and isinstance(node.value, ast.Call) and isinstance(node.value.func, ast.Attribute):
         called, given = node.value.func, node.value.args
-        place = _STORING.get(called.attr, len(given))
-        if place < len(given) and is_of_self(called.value):
-            yield called.value.attr, given[place]
+        index = _STORING.get(called.attr, len(given))
+        if index < len(given) and is_of_self(called.value):
+            yield called.value.attr, given[index]
 
 
-def _held(nodes: list[ast.AST]) -> dict[str, tuple[str, _Part]]:
+def _state_aliases(nodes: list[ast.AST]) -> dict[str, tuple[str, _Part]]:
     """Return the variables that refer to exactly one object in the state, each with its field."""
     bound = Counter(node.id for node in nodes if isinstance(node, ast.Name) and not isinstance(node.ctx, ast.Load))
     found: dict[str, tuple[str, _Part]] = {}

@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from cluster.documents.deploy.checks.lint_rules import CHANGING
-from cluster.documents.deploy.checks.used_names import reached
+from cluster.documents.deploy.checks.used_names import reachable_names
 from cluster.documents.source import children, class_name, walk
 
 _Path = tuple[str, ...]
@@ -78,7 +78,7 @@ def known_of(nodes: Iterable[ast.AST]) -> BundleFacts:
     telling, makers, enums = set(), set(_COPYING), set()
     bases = {name: set(map(class_name, node.bases)) for name, node in classes.items()}
     for name in classes:
-        lineage = reached(bases, [name])
+        lineage = reachable_names(bases, [name])
         methods = [
             part for base in lineage if base in classes for part in classes[base].body if isinstance(part, ast.FunctionDef)
         ]
@@ -118,27 +118,27 @@ class _Part(NamedTuple):
 def changes_before_storing(function: ast.FunctionDef, known: BundleFacts) -> set[int]:
     """Return the IDs of the attribute nodes that a function assigns or mutates while their record is still new."""
     nodes = walk(function)
-    new = [*_read_from_message(function, known), *_made(nodes, known)]
+    new = [*_read_from_message(function, known), *_find_constructions(nodes, known)]
     if not new:
         return set()
-    bound = Counter(name for node in nodes for name in _bound(node))
+    bound = Counter(name for node in nodes for name in _bound_names(node))
     return _EscapeAnalysis(nodes, {part.record: part for part in new if bound[part.record] == 1}, bound, known).before_storing()
 
 
 def _read_from_message(function: ast.FunctionDef, known: BundleFacts) -> Iterator[_Part]:
-    decorators = {_named(each.func if isinstance(each, ast.Call) else each) for each in function.decorator_list}
+    decorators = {_dotted_name(each.func if isinstance(each, ast.Call) else each) for each in function.decorator_list}
     if decorators and decorators <= _HANDLERS and function.name not in known.mentioned:
         begin, arguments = _begin(function), function.args
         for one in arguments.args[2 : len(arguments.args) - len(arguments.defaults)]:
             yield _Part(one.arg, (), begin, begin, _end(function), read=True)
 
 
-def _made(nodes: list[ast.AST], known: BundleFacts) -> Iterator[_Part]:
+def _find_constructions(nodes: list[ast.AST], known: BundleFacts) -> Iterator[_Part]:
     found = {
         id(node): node.targets[0].id
         for node in nodes
         if isinstance(node, ast.Assign) and isinstance(node.value, ast.Call) and isinstance(node.targets[0], ast.Name)
-        if len(node.targets) == 1 and _named(node.value.func) in known.makers
+        if len(node.targets) == 1 and _dotted_name(node.value.func) in known.makers
     }
 
     for node in nodes if found else ():
@@ -149,7 +149,7 @@ def _made(nodes: list[ast.AST], known: BundleFacts) -> Iterator[_Part]:
                     yield _Part(found[id(statement)], (), _end(statement), _end(statement), _end(block[-1]), read=False)
 
 
-def _named(node: ast.expr) -> str:
+def _dotted_name(node: ast.expr) -> str:
     """Return the text of a name with at most one dot, or an empty string."""
     if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
         return f"{node.value.id}.{node.attr}"
@@ -237,8 +237,8 @@ class _EscapeAnalysis:
             self._changes.append((target, part, changed))
 
     def _hold(self, name: ast.Name, part: _Part, path: _Path) -> None:
-        place = _begin(name)
-        self._held[part.record, path] = min(place, self._held.get((part.record, path), place))
+        position = _begin(name)
+        self._held[part.record, path] = min(position, self._held.get((part.record, path), position))
 
     def before_storing(self) -> set[int]:
         """See `changes_before_storing`."""
@@ -262,12 +262,11 @@ class _EscapeAnalysis:
             above = further
         assert until is not None, "every expression is inside a statement"
 
-        places = [self._held.get((part.record, path[:length])) for length in range(len(path) + 1)]
-        return not any(place is not None and place < until for place in places)
+        positions = [self._held.get((part.record, path[:length])) for length in range(len(path) + 1)]
+        return not any(position is not None and position < until for position in positions)
 
 
-def _bound(node: ast.AST) -> Iterator[str]:
-    """Yield the names that a node binds."""
+def _bound_names(node: ast.AST) -> Iterator[str]:
     if isinstance(node, ast.Name):
         if not isinstance(node.ctx, ast.Load):
             yield node.id

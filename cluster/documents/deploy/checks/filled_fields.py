@@ -28,7 +28,7 @@ _CONSTANTS: Final = (int, float, str, bytes, Decimal, date, timedelta, type(None
 
 
 def fields_filled(before: Program, after: Program) -> set[str]:
-    """Return the fields that an upgrade may fill, in the form of `unqualified`."""
+    """Return the fields that an upgrade may fill, in the form of `strip_class_name`."""
     if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
         return set()
     old, new = before.declaration, after.declaration
@@ -40,10 +40,10 @@ def fields_filled(before: Program, after: Program) -> set[str]:
     for hook in hooks:
         named = _named_by(hook, after)
         filled |= {name for name, _ in fields if named is None or not named.isdisjoint(name.split("."))}
-    return {unqualified(name) for name in filled}
+    return {strip_class_name(name) for name in filled}
 
 
-def unqualified(name: str) -> str:
+def strip_class_name(name: str) -> str:
     """Return `.cents` for `Bid.cents`, because a later version may rename the class. A document's field is unchanged."""
     return "".join(name.rpartition(".")[1:])
 

@@ -125,8 +125,8 @@ class AttributeUses(Visitor):
 
     def visit_Compare(self, node: ast.Compare) -> None:
         operands = [node.left, *node.comparators]
-        for place, operator in enumerate(node.ops):
-            values = operands[place : place + 2]
+        for index, operator in enumerate(node.ops):
+            values = operands[index : index + 2]
             if isinstance(operator, ast.Is | ast.IsNot) and not any(map(self._is_constant, values)):
                 self.compared.append({(self._class, value.attr) for value in values if is_of_self(value)})
         self.generic_visit(node)
@@ -165,8 +165,8 @@ def mark_unchanging(uses: AttributeUses, records: Iterable[type[Record]], cls: t
     kinds = [(record, record_type_of(record)) for record in records]
     declared = [(record, name, each) for record, kind in kinds for name, each in kind.fields.items()]
     declared += [(cls, name, spec.type) for name, spec in fields.items()]
-    places = [((base.__name__, name), kind.leaf) for owner, name, kind in declared for base in owner.__mro__]
-    values = {place for place, leaf in places if leaf} - {place for place, leaf in places if not leaf}
+    members = [((base.__name__, name), kind.leaf) for owner, name, kind in declared for base in owner.__mro__]
+    values = {member for member, leaf in members if leaf} - {member for member, leaf in members if not leaf}
     if any(compared.isdisjoint(values) for compared in uses.compared):
         return
     for record, kind in kinds:

@@ -134,7 +134,7 @@ class Linter(Visitor):
 
     def _refuse_member(self, node: ast.AST, module: str, name: str) -> None:
         known = allowed_modules.names(module, self._semantics) or frozenset()
-        replacement = lint_rules.MEMBERS.get(name) or self._import_of(name) or f"available names: {_listed(known)}"
+        replacement = lint_rules.MEMBERS.get(name) or self._import_of(name) or f"available names: {_join_names(known)}"
         self.refuse(node, "import", f"{module}.{name} is not available to documents", replacement)
 
     def _import_of(self, name: str) -> str:
@@ -274,11 +274,11 @@ class Linter(Visitor):
 
     def _check_constants(self, node: ast.FunctionDef) -> None:
         """Reject functions that mutate module-level objects."""
-        local = frozenset(_bound(node)) - {node.name}
+        local = frozenset(_bound_names(node)) - {node.name}
         levels = self._decorators.get(node.name, 0) if self._new and not self._scopes else 0
         filling = frozenset(run_when_loading(node, levels))
         for inner in walk(node):
-            name = _changed(inner)
+            name = _mutated_name(inner)
             if name in self._constants and name not in local and inner not in filling:
                 reason = f"{name} is a constant that all documents share"
                 self.refuse(inner, "module-mutable", reason, "change a copy of it, or declare a field")
@@ -403,12 +403,14 @@ class Linter(Visitor):
     # Statements and expressions
 
     def visit_Module(self, node: ast.Module) -> None:
-        self._bound = frozenset(_bound(node))
+        self._bound = frozenset(_bound_names(node))
         if self._new:
             imported = imported_modules(node).items()
             self._imported = {name: module for name, module in imported if module.partition(".")[0] not in self._modules}
             self._refuse_unbound(node)
-            self._constants = frozenset(assigned(statement) for statement in node.body if self._is_mutable(_value(statement)))
+            self._constants = frozenset(
+                assigned_name(statement) for statement in node.body if self._is_mutable(_value(statement))
+            )
             self._definitions = frozenset(part.name for part in node.body if isinstance(part, ast.ClassDef | ast.FunctionDef))
         for statement in node.body:
             self._check_level(statement)
@@ -590,7 +592,7 @@ def private_names(trees: Iterable[ast.Module], semantics: int = SEMANTICS) -> fr
         for node in walk(tree):
             if isinstance(node, ast.ClassDef):
                 found.update(*map(declared_by, node.body))
-                fields.update(name for part in node.body if (name := assigned(part)))
+                fields.update(name for part in node.body if (name := assigned_name(part)))
         if semantics >= EXTENDED_SYNTAX:
             found |= set_on_self(tree)
     names = frozenset(name for name in found if name.startswith("_") and not name.startswith("_moot") and not is_special(name))
@@ -666,13 +668,13 @@ def _value(node: ast.stmt) -> ast.expr:
     return found or ast.Constant(None)
 
 
-def assigned(node: ast.stmt) -> str:
+def assigned_name(node: ast.stmt) -> str:
     """Return the name that a statement assigns, or an empty string."""
     target = node.targets[0] if isinstance(node, ast.Assign) else node.target if isinstance(node, ast.AnnAssign) else None
     return target.id if isinstance(target, ast.Name) else ""
 
 
-def _changed(node: ast.AST) -> str:
+def _mutated_name(node: ast.AST) -> str:
     """Return the name of the container that a node mutates in place, or an empty string."""
     owner: ast.expr | None = None
     if isinstance(node, ast.Subscript) and not isinstance(node.ctx, ast.Load):
@@ -704,7 +706,7 @@ def _extent_by(below: Callable[[ast.AST], Iterable[ast.AST]], tree: ast.AST) -> 
     return depth, count
 
 
-def _bound(tree: ast.AST) -> Iterator[str]:
+def _bound_names(tree: ast.AST) -> Iterator[str]:
     """Yield every name that is bound anywhere in the tree."""
     for node in walk(tree):
         if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
@@ -741,5 +743,5 @@ def _fields_of(node: ast.ClassDef, kind: str) -> frozenset[str]:
     return frozenset(name for name, annotation in named.items() if annotation.startswith(f"{kind}["))
 
 
-def _listed(names: Iterable[str]) -> str:
+def _join_names(names: Iterable[str]) -> str:
     return ", ".join(sorted(names)) or "nothing"

@@ -162,7 +162,7 @@ def is_constant(value: Any, levels: int = LEVELS_MAX) -> bool:
         return all(is_constant(item, levels - 1) for pair in value.items() for item in pair)
     if isinstance(value, types.FunctionType) and _rebinds(value.__code__, frozenset(value.__code__.co_freevars)):
         return False
-    held = _held(value)
+    held = _captured_values(value)
     if held is not None:
         return all(is_constant(item, levels - 1) for item in held)
     if isinstance(value, CopiedVariable):
@@ -222,7 +222,7 @@ def _is_bare(value: Any) -> bool:
     return all(kind.__module__.startswith(PREFIX) for kind in kinds) and not slots and not getattr(value, "__dict__", None)
 
 
-def _held(value: Any) -> list[Any] | None:
+def _captured_values(value: Any) -> list[Any] | None:
     """Return the values that a function, method or function wrapper holds, or None if `value` is none of these."""
     if isinstance(value, types.FunctionType):
         cells = [content_of(cell) for cell in value.__closure__ or ()]

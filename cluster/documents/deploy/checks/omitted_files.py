@@ -42,7 +42,7 @@ def omission_warnings(path: Path, bundle: Bundle, *, edition_only: bool = False)
     advice = f". To deploy it, {how_to_pin(ALL_SERVABLE_FILES, is_typescript=is_built)}"
     return [
         f'{omitted} is not deployed (see "Static files" in docs/authoring/web.md)' + advice * (may_add and _needs_pin(omitted))
-        for omitted in _omitted(folder, files, folders, is_built=is_built)
+        for omitted in _find_omitted(folder, files, folders, is_built=is_built)
         if omitted.name != VITE_MANIFEST.parent.name  # it is an input of the deployment
         if not edition_only or (may_add and _needs_pin(omitted))
     ]
@@ -60,7 +60,7 @@ def _needs_pin(entry: Path) -> bool:
     return is_servable(entry.name) and not is_authors(entry.name) and not entry.is_symlink()
 
 
-def _omitted(entry: Path, files: Set[Path], folders: Set[Path], *, is_built: bool) -> Iterator[Path]:
+def _find_omitted(entry: Path, files: Set[Path], folders: Set[Path], *, is_built: bool) -> Iterator[Path]:
     """Yield what the bundle lacks at or below an entry.
 
     A directory of which it has nothing stands for its contents, unless that would hide an entry that needs a pin.
@@ -68,7 +68,7 @@ def _omitted(entry: Path, files: Set[Path], folders: Set[Path], *, is_built: boo
     if entry.is_symlink() and entry not in files and entry not in folders:
         yield entry
     elif entry.is_dir():
-        below = (each for child in sorted(entry.glob("*")) for each in _omitted(child, files, folders, is_built=is_built))
+        below = (each for child in sorted(entry.glob("*")) for each in _find_omitted(child, files, folders, is_built=is_built))
         if entry in folders or is_authors(entry.name):
             omitted = list(below)
             yield from omitted if entry in folders or not omitted or any(map(_needs_pin, omitted)) else [entry]

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
 from cluster.documents.deploy.checks.findings import Finding
-from cluster.documents.deploy.checks.used_names import reached
+from cluster.documents.deploy.checks.used_names import reachable_names
 from cluster.documents.sandbox.rewrite.instrument import LOOKED_UP_METHODS
 from cluster.documents.source import class_name, classes_in, set_on_self, walk
 
@@ -42,8 +42,8 @@ def _members(classes: list[ast.ClassDef]) -> dict[str, set[str]]:
     members: defaultdict[str, set[str]] = defaultdict(set)
     for node in classes:
         bases[node.name].update(map(class_name, node.bases))
-        members[node.name].update(_declared(node), set_on_self(node))
-    lineages = {name: reached(bases, [name]) for name in bases}
+        members[node.name].update(_declared_names(node), set_on_self(node))
+    lineages = {name: reachable_names(bases, [name]) for name in bases}
     return {
         name: set[str]().union(*(members[each] for each in lineage))
         for name, lineage in lineages.items()
@@ -51,7 +51,7 @@ def _members(classes: list[ast.ClassDef]) -> dict[str, set[str]]:
     }
 
 
-def _declared(node: ast.ClassDef) -> Iterator[str]:
+def _declared_names(node: ast.ClassDef) -> Iterator[str]:
     for inner in walk(node):
         if isinstance(inner, ast.AnnAssign) and isinstance(inner.target, ast.Name):
             yield inner.target.id

@@ -32,10 +32,10 @@ def record_strings(tree: ast.Module, trees: Iterable[ast.Module], records: Itera
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
             nodes = walk(function)
             names = carriers.variables(function, nodes)
-            yield from (each.lineno for node in nodes for each in _converted(node) if carriers.holds(each, names))
+            yield from (each.lineno for node in nodes for each in _stringified_expressions(node) if carriers.holds(each, names))
 
 
-def _converted(node: ast.AST) -> list[ast.expr]:
+def _stringified_expressions(node: ast.AST) -> list[ast.expr]:
     """Return the expressions that a node converts to strings."""
     match node:
         case ast.FormattedValue(value) | ast.BinOp(ast.Constant(str()), ast.Mod(), value):

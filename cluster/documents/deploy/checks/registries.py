@@ -25,12 +25,12 @@ def decorators_in(trees: Iterable[ast.Module]) -> Mapping[str, int]:
     """
     uses, decorating, levels = Counter[str](), Counter[str](), dict[str, int]()
     for tree in trees:
-        uses.update(_named(node) for node in walk(tree))
+        uses.update(_base_name(node) for node in walk(tree))
         for statement in tree.body:
             for part in (statement, *(statement.body if isinstance(statement, ast.ClassDef) else ())):
                 for decorator in getattr(part, "decorator_list", ()):
                     made = isinstance(decorator, ast.Call)
-                    name = _named(decorator.func if made else decorator)
+                    name = _base_name(decorator.func if made else decorator)
                     decorating[name] += 1
                     levels[name] = min(levels.get(name, 2), 2 if made else 1)
     return {name: levels[name] for name, count in decorating.items() if uses[name] == count}
@@ -47,7 +47,7 @@ def run_when_loading(function: ast.FunctionDef, levels: int) -> Iterator[ast.AST
             pending += [(child, left) for child in children(node)]
 
 
-def _named(node: ast.AST) -> str:
+def _base_name(node: ast.AST) -> str:
     """Return the last component of `award` or `awards.award`, or the original name of an aliased import."""
     match node:
         case ast.Name(id=name) | ast.Attribute(attr=name) | ast.alias(name=name, asname=str()):

@@ -18,7 +18,7 @@ from typing import Any
 
 from cluster.documents.api.document import Document
 from cluster.documents.declaration.compatibility import texts_of_message, unreadable
-from cluster.documents.deploy.checks.used_names import names_used, reached
+from cluster.documents.deploy.checks.used_names import names_used, reachable_names
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.messages import Message, message_of
 from cluster.documents.runtime import Program
@@ -46,14 +46,14 @@ def may_send(bundle: bytes) -> bool:
 
 def targets_of(space: str, program: Program) -> set[str]:
     """Return the spaces that this program's documents send messages to."""
-    return {target for target, _, _ in _sent(space, program)}
+    return {target for target, _, _ in _find_sends(space, program)}
 
 
 def broken_messages(space: str, programs: Mapping[str, Program]) -> list[BrokenMessage]:
     """Return the messages from and to a space that would be rejected. `programs` has the code of each space."""
     found: dict[BrokenMessage, None] = {}
     for name, program in programs.items():
-        for target, message, count in _sent(name, program):
+        for target, message, count in _find_sends(name, program):
             if space in (name, target) and (why := _misfit(name, target, message, count, programs.get(target))):
                 found[BrokenMessage(name, f"{target}.{message.name}", why)] = None
     return list(found)
@@ -75,18 +75,18 @@ def _misfit(space: str, target: str, message: Message, count: int, program: Prog
     return next((f"{target} requires {name}" for name, parameter in taken.items() if parameter.required), "")
 
 
-def _sent(space: str, program: Program) -> Iterator[tuple[str, Message, int]]:
+def _find_sends(space: str, program: Program) -> Iterator[tuple[str, Message, int]]:
     """Yield (target space, message, argument count) for each `ctx.send` that names its handler directly."""
     if not isinstance(program, DocumentProgram):
         return
     cls, sources = program.declaration.cls, program.sources
     own = {base.__name__ for base in cls.__mro__}
     others = {name for name, each in program.classes.items() if issubclass(each, Document)} - own
-    used = reached(names_used(tree for _, tree in sources), own, others)
+    used = reachable_names(names_used(tree for _, tree in sources), own, others)
     for module, tree in sources:
         for call in _calls(part for part in tree.body if getattr(part, "name", "") in used):
             with suppress(TypeError, ValueError, InvalidName):  # not a message, or one that fails at the sender
-                message = message_of(_named(call.args[0], module))
+                message = message_of(_resolve_name(call.args[0], module))
                 yield message.space_for(cls) or space, message, len(call.args) - 2
 
 
@@ -99,8 +99,8 @@ def _calls(parts: Iterable[ast.stmt]) -> Iterator[ast.Call]:
                     yield node
 
 
-def _named(node: ast.expr, module: ModuleType) -> Any:
+def _resolve_name(node: ast.expr, module: ModuleType) -> Any:
     """Resolve a name such as `Journal.note` in a module. Returns None if it is known only at run time."""
     if isinstance(node, ast.Attribute):
-        return getattr(_named(node.value, module), node.attr, None)
+        return getattr(_resolve_name(node.value, module), node.attr, None)
     return vars(module).get(node.id) if isinstance(node, ast.Name) else None

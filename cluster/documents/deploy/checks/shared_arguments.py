@@ -39,12 +39,16 @@ def _copies_changed(call: ast.Call, flows: _Flows) -> Iterator[tuple[str, str, s
     """Yield (flow, variable, why it is a copy) for each flow that a call starts and that mutates a copy of a variable."""
     match call:
         case ast.Call(ast.Attribute(ast.Name("ctx"), "start"), [ast.Attribute(ast.Name("self"), flow), *args]) if flow in flows:
-            yield from ((flow, name, "it was started by `ctx.start`") for name in _changed(flows[flow], args))
+            yield from ((flow, name, "it was started by `ctx.start`") for name in _mutated_arguments(flows[flow], args))
         case ast.Call(ast.Attribute(ast.Name("ctx"), "all" | "first")):
             branches = list(_branches(call.args, flows))
             times = Counter(name for _, args in branches for name in {each.id for each in args if isinstance(each, ast.Name)})
             for flow, args in branches:
-                yield from ((flow, name, "several flows receive it") for name in _changed(flows[flow], args) if times[name] > 1)
+                yield from (
+                    (flow, name, "several flows receive it")
+                    for name in _mutated_arguments(flows[flow], args)
+                    if times[name] > 1
+                )
 
 
 def _branches(waits: Sequence[ast.expr], flows: _Flows) -> Iterator[tuple[str, list[ast.expr]]]:
@@ -59,7 +63,7 @@ def _branches(waits: Sequence[ast.expr], flows: _Flows) -> Iterator[tuple[str, l
                 yield from _branches([part, part], flows)
 
 
-def _changed(flow: ast.AsyncFunctionDef, args: Sequence[ast.expr]) -> Iterator[str]:
+def _mutated_arguments(flow: ast.AsyncFunctionDef, args: Sequence[ast.expr]) -> Iterator[str]:
     """Yield the argument variables that a flow mutates after its first await."""
     nodes = walk(flow)
     first = min((node.lineno for node in nodes if isinstance(node, ast.Await)), default=None)

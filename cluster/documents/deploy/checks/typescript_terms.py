@@ -54,10 +54,10 @@ def spelt_for(file: str, text: str, own: Container[str] = ()) -> str:
     for python, typescript in _ADVICE:
         text = re.sub(python, typescript, text)
 
-    def named(found: re.Match[str]) -> str:
+    def translate_type(found: re.Match[str]) -> str:
         return found[0] if found[0] in own and not text.startswith("[", found.end()) else _TYPES[found[0]]
 
-    return _with_types(_NAME.sub(named, text))
+    return _with_types(_NAME.sub(translate_type, text))
 
 
 def _with_types(text: str) -> str:

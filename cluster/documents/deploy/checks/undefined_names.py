@@ -20,7 +20,7 @@ _NONE: Final = frozenset[str]()
 def unbound(tree: ast.Module, known: frozenset[str]) -> Iterator[ast.Name]:
     """Yield every use of an undefined name. `known` has the names that need no definition."""
     statements = [statement for statement in tree.body if not is_script(statement)]
-    return _unbound(statements, known | _bound(statements), _NONE)
+    return _unbound(statements, known | _bound_names(statements), _NONE)
 
 
 def imported_modules(tree: ast.Module) -> dict[str, str]:
@@ -37,7 +37,7 @@ def imported_modules(tree: ast.Module) -> dict[str, str]:
     return {name: module for name, module in modules.items() if name not in others}
 
 
-def _bound(nodes: Iterable[ast.AST]) -> frozenset[str]:
+def _bound_names(nodes: Iterable[ast.AST]) -> frozenset[str]:
     """Return the names that these nodes bind in their enclosing scope."""
     found: set[str] = set()
     pending = list(nodes)
@@ -60,12 +60,12 @@ def _unbound(nodes: Iterable[ast.AST], bound: frozenset[str], members: frozenset
         elif isinstance(node, ast.FunctionDef | ast.Lambda):
             yield from _unbound([*getattr(node, "decorator_list", ()), *defaults_of(node)], bound, members)
             body: list[ast.AST] = [*node.body] if isinstance(node, ast.FunctionDef) else [node.body]
-            yield from _unbound(body, bound | _bound([node.args, *body]), _NONE)
+            yield from _unbound(body, bound | _bound_names([node.args, *body]), _NONE)
         elif isinstance(node, ast.ClassDef):
             yield from _unbound([*node.decorator_list, *node.bases, *node.keywords], bound, members)
-            yield from _unbound(node.body, bound, _bound(node.body))
+            yield from _unbound(node.body, bound, _bound_names(node.body))
         elif isinstance(node, COMPREHENSIONS):
-            yield from _unbound(children(node), bound | _bound(node.generators), members)
+            yield from _unbound(children(node), bound | _bound_names(node.generators), members)
         elif isinstance(node, ast.AnnAssign):
             yield from _unbound([node.target, *([node.value] if node.value else [])], bound, members)
         else:

@@ -24,12 +24,12 @@ def names_used(trees: Iterable[ast.Module]) -> dict[str, set[str]]:
     for tree in trees:
         for node in tree.body:
             names = set(_names_in(node))
-            for name in _defined(node):
+            for name in _defined_names(node):
                 uses[name] |= names
     return uses
 
 
-def reached(uses: Mapping[str, Set[str]], names: Iterable[str], beyond: Set[str] = frozenset()) -> set[str]:
+def reachable_names(uses: Mapping[str, Set[str]], names: Iterable[str], beyond: Set[str] = frozenset()) -> set[str]:
     """Return everything that these names use, directly or transitively. Names in `beyond` are not followed."""
     found: set[str] = set()
     pending = set(names)
@@ -55,7 +55,7 @@ def only_after_sends(trees: Iterable[ast.Module]) -> frozenset[str]:
     return frozenset(name for name, times in after_sends.items() if times == named[name])
 
 
-def _defined(node: ast.stmt) -> Iterator[str]:
+def _defined_names(node: ast.stmt) -> Iterator[str]:
     if isinstance(node, ast.FunctionDef | ast.ClassDef):
         yield node.name
     elif isinstance(node, ast.Import | ast.ImportFrom):

@@ -33,7 +33,7 @@ class FlowBlocked(Refused):
     """
 
 
-def blocked(at: str) -> FlowBlocked:
+def refuse_as_blocked(at: str) -> FlowBlocked:
     """Refuse the running command, even if document code catches the error. at: the await whose segment failed."""
     refusal = FlowBlocked(f"the code behind {at} has failed and must succeed first: see `moot space errors`")
     METER.refusal = METER.refusal or refusal

@@ -27,7 +27,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, get_type_hints
 
-from cluster.documents.api.document import Mark, marked
+from cluster.documents.api.document import Mark, attach_mark
 from cluster.documents.edition_rules import FLOW_VARIABLES, HELD_ANSWERS
 from cluster.documents.handlers.alarms import FLOWS_FIELD, needed_by
 from cluster.documents.handlers.author_errors import author_line, error_id_of
@@ -35,24 +35,24 @@ from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX, Cancelled, Group, Sent, Wait
 from cluster.documents.handlers.flows.held_answers import HeldAnswers, answer_fields
 from cluster.documents.handlers.flows.retained_answers import (
-    blocked,
     has_priority,
     holders,
     holds_answer,
     is_ask,
     races,
+    refuse_as_blocked,
     rivals,
 )
 from cluster.documents.handlers.flows.shared_values import Sharing
 from cluster.documents.handlers.flows.status import retry_of
-from cluster.documents.handlers.flows.values import Rest, VariableDecoder, VariableEncoder, with_places
+from cluster.documents.handlers.flows.values import Rest, VariableDecoder, VariableEncoder, rewrite_paths
 from cluster.documents.handlers.outbox import made_id
 from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Invocation
 from cluster.documents.sandbox.iteration import list_of
 from cluster.documents.sandbox.rewrite.flows import AGAIN, MACHINE
 from cluster.documents.state import Dict, FieldSpec, Record, field_spec
-from cluster.documents.state.quoting import abridged
+from cluster.documents.state.quoting import abridge
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
@@ -274,11 +274,11 @@ class DocumentFlows:
         running.how, running.waits, running.results, running.below = group.how, [], {}, []
         parts = group.parts
         try:
-            for place, part in enumerate(parts):
-                running.waits.append(self._begun(running, place, part))
-                if group.how == "first" and place in running.results:
-                    running.value = (place, running.results[place])
-                    self._drop(running.ctx, [*running.waits[:place], *_waits_in(parts[place + 1 :])])
+            for index, part in enumerate(parts):
+                running.waits.append(self._begin_wait(running, index, part))
+                if group.how == "first" and index in running.results:
+                    running.value = (index, running.results[index])
+                    self._drop(running.ctx, [*running.waits[:index], *_waits_in(parts[index + 1 :])])
                     return False
             if len(running.results) < len(parts) and any(isinstance(part, Call) for part in parts):
                 self._check_again(running, parts)
@@ -292,21 +292,21 @@ class DocumentFlows:
 
         if len(running.results) < len(parts):
             return True
-        running.value = _together(group.how, [running.results[place] for place in range(len(parts))])
+        running.value = _together(group.how, [running.results[index] for index in range(len(parts))])
         return False
 
-    def _begun(self, running: Running, place: int, part: Any) -> str:
+    def _begin_wait(self, running: Running, index: int, part: Any) -> str:
         """Begin to await one operation, and return its id."""
         if isinstance(part, Call):
             below = self._start(running.ctx, part, running.id)
             if below.suspended:
                 running.below.append(below)
             else:
-                running.results[place] = below.result
+                running.results[index] = below.result
             return below.id
 
         if not isinstance(part, Wait):
-            given = abridged(part)
+            given = abridge(part)
             raise TypeError(f"a flow waits for ctx.ask, ctx.sleep, ctx.send, another flow, or several of them, not {given!r}")
         self._check_free(part, running.waits)
         return part.id
@@ -334,16 +334,16 @@ class DocumentFlows:
         running.keeps = {name: variables[name] for name in kept if name in variables}
 
         try:
-            data, packing = self._packed(running)
+            data, packing = self._pack_variables(running)
             results = {}
-            for place, value in running.results.items():
+            for index, value in running.results.items():
                 # Results are restored separately, so they cannot refer to objects in the variables.
                 own = (
                     VariableEncoder(self._document, self._declaration.classes)
                     if self._declaration.semantics >= FLOW_VARIABLES
                     else packing
                 )
-                results[place] = own.packed({"": value})
+                results[index] = own.pack({"": value})
                 packing.classes |= own.classes
         except (TypeError, ValueError) as error:
             running.failure = error.with_traceback(author_line())  # deferred, so that the flow cannot catch it
@@ -359,15 +359,15 @@ class DocumentFlows:
         since = running.ctx._moot_invocation.now_ms
         at, ids, classes = f"{running.flow.name}.{step}", tuple(running.waits), tuple(packing.classes)
         flows.put(running.id, Flow(at, running.above, running.by, since, data, classes, running.how, ids, results))
-        for place, id in enumerate(ids):
-            if place not in results and id not in flows:
+        for index, id in enumerate(ids):
+            if index not in results and id not in flows:
                 waits.put(id, running.id)
 
-    def _packed(self, running: Running) -> tuple[bytes, VariableEncoder]:
+    def _pack_variables(self, running: Running) -> tuple[bytes, VariableEncoder]:
         """Serialize the variables of a flow. Raises TypeError or ValueError."""
         if self._declaration.semantics < FLOW_VARIABLES:
             packing = VariableEncoder(self._document, self._declaration.classes)
-            return packing.packed(running.keeps), packing
+            return packing.pack(running.keeps), packing
         sharing, waiting = running.sharing, [each for each in running.below if each.id in self._flows]
         sharing.below = {each.id: each.sharing for each in waiting}
         borrowers = sharing.borrowers()
@@ -377,14 +377,14 @@ class DocumentFlows:
             return None if flow is None else (flow, sharing.lend(flow, value))
 
         packing = VariableEncoder(self._document, self._declaration.classes, lend if borrowers else None, sharing.borrowed)
-        data = packing.packed(running.keeps | sharing.hidden(), sharing.marks(borrowers))
+        data = packing.pack(running.keeps | sharing.hidden_variables(), sharing.marks(borrowers))
         sharing.kept, sharing.stale = packing.objects, False
         sharing.settle(borrowers)
         for below in waiting:
             if below.sharing.stale:
                 with uncounted():  # the child was charged for its variables when it suspended
                     flow = self._flows[below.id]
-                    flow.variables, again = self._packed(below)
+                    flow.variables, again = self._pack_variables(below)
                     flow.classes = tuple(dict.fromkeys(flow.classes) | again.classes)
         return data, packing
 
@@ -436,7 +436,7 @@ class DocumentFlows:
         flows = self._flows
         failed = [flow for flow, _ in races(flows, id, ask) if flow.came] + [flows[each] for each in rivals(flows, id, ask)]
         if failed:
-            raise blocked(failed[0].at)
+            raise refuse_as_blocked(failed[0].at)
 
     def _catch_up(self, ctx: Command, ids: Iterable[str]) -> None:
         """Retry failed flows so that they consume their retained answers. Refuses the command if one fails again."""
@@ -451,7 +451,7 @@ class DocumentFlows:
             except _HALTING:
                 raise
             except Exception as error:
-                raise blocked(at) from error
+                raise refuse_as_blocked(at) from error
         ctx._moot_refused = refused
 
     def _advance(self, ctx: Command, id: str, cause: str, value: Any, error: Exception | None, overtakes: bool = False) -> None:
@@ -498,8 +498,8 @@ class DocumentFlows:
             return True
         below = self._continued_by(ctx).get(cause) or Sharing()  # a finished child returns the objects that it borrowed
         packing = VariableEncoder(self._document, self._declaration.classes, borrowed=below.borrowed)
-        result = packing.packed(
-            {"": value} | below.hidden(), below.marks() if self._declaration.semantics >= FLOW_VARIABLES else None
+        result = packing.pack(
+            {"": value} | below.hidden_variables(), below.marks() if self._declaration.semantics >= FLOW_VARIABLES else None
         )
         flow.results.put(flow.waits.index(cause), result)  # type: ignore[attr-defined]
         if new := packing.classes.keys() - set(flow.classes):
@@ -513,7 +513,7 @@ class DocumentFlows:
 
         ended: dict[int, dict[str, Any]] = {}
         if flow.how in _ALL and (running.error is None or self._declaration.semantics >= FLOW_VARIABLES):
-            ended = {place: self._restored(results[place]) for place in range(len(flow.waits)) if place in results}
+            ended = {index: self._restore_variables(results[index]) for index in range(len(flow.waits)) if index in results}
         if running.error is None and flow.how == "first":
             running.value = (flow.waits.index(cause), running.value)
         elif running.error is None and flow.how in _ALL:
@@ -521,10 +521,10 @@ class DocumentFlows:
 
         step = running.flow.steps[flow.at.partition(".")[2]]
         if self._declaration.semantics < FLOW_VARIABLES:
-            variables = self._restored(flow.variables)
+            variables = self._restore_variables(flow.variables)
         if cause:
             retry = [retry_of(running.id)] if flow.came else []
-            self._drop(ctx, [*retry, *(id for place, id in enumerate(flow.waits) if id != cause and place not in results)])
+            self._drop(ctx, [*retry, *(id for index, id in enumerate(flow.waits) if id != cause and index not in results)])
         if self._declaration.semantics >= FLOW_VARIABLES:  # restore only after the cancelled children returned their loans
             variables = self._shared_variables(running, flow, ended)
         running.variables = tuple([variables.get(name, UNSET) for name in step.kept])
@@ -545,17 +545,15 @@ class DocumentFlows:
         """Restore a flow's variables, including the objects that its children returned. ended: the results of a `ctx.all`."""
         continued = self._continued_by(running.ctx)
         below = {id: continued[id] for id in flow.waits if id in continued}
-        below |= {flow.waits[place]: Sharing.of(result) for place, result in ended.items()}
-        variables = self._restored(flow.variables, {id: sharing.lent for id, sharing in below.items()})
+        below |= {flow.waits[index]: Sharing.of(result) for index, result in ended.items()}
+        variables = self._restore_variables(flow.variables, {id: sharing.lent for id, sharing in below.items()})
         running.sharing = Sharing.of(variables)
         running.sharing.resume(variables, below.values())
         continued[running.id] = running.sharing
         return variables
 
-    def _restored(self, data: bytes, returned: Mapping[str, Sequence[Any]] | None = None) -> dict[str, Any]:
-        return VariableDecoder(self._document, self._declaration.classes, returned or {}, self._declaration.zones).restored(
-            data
-        )
+    def _restore_variables(self, data: bytes, returned: Mapping[str, Sequence[Any]] | None = None) -> dict[str, Any]:
+        return VariableDecoder(self._document, self._declaration.classes, returned or {}, self._declaration.zones).restore(data)
 
     # Cancellation
 
@@ -669,9 +667,9 @@ class DocumentFlows:
         """
         for id, flow in self._flows.items():
             METER.grant(UPGRADE_STEPS + len(flow.variables))
-            flow.variables = with_places(flow.variables, moved)
-            for place, result in flow.results.items():
-                flow.results[place] = with_places(result, moved)
+            flow.variables = rewrite_paths(flow.variables, moved)
+            for index, result in flow.results.items():
+                flow.results[index] = rewrite_paths(result, moved)
             if flow.came:
                 self._pending.set_alarm(retry_of(id), f"{flow.at.partition('.')[0]}{AGAIN}", now_ms)
 
@@ -731,7 +729,7 @@ def _handles(function: Any) -> Any:
     takes_value = "value" in function.__code__.co_varnames
     function.__annotations__ |= {"ctx": Command, "return": None}
     function._moot_answered = lambda hints: hints.get("value")
-    return marked(function, Mark("answer" if takes_value else "alarm"))
+    return attach_mark(function, Mark("answer" if takes_value else "alarm"))
 
 
 def _hears(message: Callable[[], Any]) -> Callable[[Any], Any]:
@@ -778,7 +776,7 @@ BUILTINS: Final[dict[str, Any]] = {
     "@locals": locals,
     "@restored": lambda running: running.variables,
     "@unset": lambda value: value is UNSET,
-    "@received": lambda running: _received(running),
+    "@received": lambda running: _take_result(running),
     "@rest": _rest,
     "@next": Rest.next,
     "@wait": Wait,
@@ -791,7 +789,7 @@ BUILTINS: Final[dict[str, Any]] = {
 """The helpers that rewritten functions call, under names that document code cannot spell."""
 
 
-def _received(running: Running) -> Any:
+def _take_result(running: Running) -> Any:
     """Return the result of an await, or raise its exception."""
     error, running.error = running.error, None
     if error is not None:

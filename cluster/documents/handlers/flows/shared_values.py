@@ -63,7 +63,7 @@ class Sharing:
         sharing.copied = {id(value): value for value in variables.get(COPIED, ())}
         return sharing
 
-    def hidden(self) -> dict[str, Any]:
+    def hidden_variables(self) -> dict[str, Any]:
         """The hidden variables that do not depend on the other serialized values."""
         found: dict[str, Any] = {LENT: tuple(self.lent)} if self.lent else {}
         return found | ({_STORES: True} if self._stores() else {})
@@ -98,11 +98,11 @@ class Sharing:
     def lend(self, flow: str, value: Any) -> int:
         """Lend an object to a child flow. Returns its position among the objects that the child will return."""
         below = self.below[flow]
-        place = below._places.setdefault(id(value), len(below.lent))
-        if place == len(below.lent):
+        index = below._places.setdefault(id(value), len(below.lent))
+        if index == len(below.lent):
             below.lent.append(value)
             below.stale = True
-        return place
+        return index
 
     def forbid(self, values: Iterable[Any]) -> None:
         """Mark objects as copied."""

@@ -96,7 +96,7 @@ def _began(id: str) -> list[int]:
 
 
 def _status(held: _StoredWork, id: str, flow: _Flow) -> FlowStatus:
-    waits = [each for place, each in enumerate(flow.waits) if place not in flow.results]
+    waits = [each for index, each in enumerate(flow.waits) if index not in flow.results]
     pending = [found for each in (*waits, retry_of(id)) if (found := held.alarms.get(each) or held.asks.get(each)) is not None]
     due_ms = min((each.due for each in pending), default=None)
     descriptions = tuple(_describe_wait(held, each) for each in waits) if not flow.failures else ("another attempt",)

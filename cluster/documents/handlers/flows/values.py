@@ -8,7 +8,7 @@ as in messages, so upgraded code reads them by the same rules.
 From format 4 on, the JSON is followed by the data that it loses: the nested objects of a record that are also referenced
 elsewhere, and the fields of immutable objects that the state would convert, such as a local time.
 
-Invariant: `restored` returns values equal to those passed to `packed`, except for objects in the state. The encoding never
+Invariant: `restore` returns values equal to those passed to `pack`, except for objects in the state. The encoding never
 records whether two immutable values are identical, because that depends on whether a replica has reloaded them.
 """
 
@@ -68,12 +68,12 @@ class Gone:
 
     __slots__ = ("_moot_place",)
 
-    def __init__(self, place: list[Any]) -> None:
-        object.__setattr__(self, "_moot_place", place)
+    def __init__(self, path: list[Any]) -> None:
+        object.__setattr__(self, "_moot_place", path)
 
     def _refuse(self, *_: object) -> NoReturn:
-        place = ".".join(str(step) for step in object.__getattribute__(self, "_moot_place"))
-        raise StaleHandle(f"{place} was removed while the flow waited: keep its key, and check whether it still exists")
+        path = ".".join(str(step) for step in object.__getattribute__(self, "_moot_place"))
+        raise StaleHandle(f"{path} was removed while the flow waited: keep its key, and check whether it still exists")
 
     __getattr__ = __setattr__ = __getitem__ = __setitem__ = __delitem__ = __contains__ = _refuse
     __iter__ = __len__ = __bool__ = __eq__ = __str__ = __repr__ = _refuse
@@ -134,7 +134,7 @@ class VariableEncoder:
         """The mutable objects serialized so far, by id."""
         return {key: entry[-1] for key, entry in (*self._shared.items(), *self._parts.items())}
 
-    def packed(self, values: Mapping[str, Any], marks: Mapping[str, Callable[[Any], bool]] | None = None) -> bytes:
+    def pack(self, values: Mapping[str, Any], marks: Mapping[str, Callable[[Any], bool]] | None = None) -> bytes:
         """Serialize variables by name. Raises TypeError, naming the variable, for a value that cannot be stored.
 
         marks: hidden variables to add. Each lists the serialized mutable objects that satisfy its predicate.
@@ -166,8 +166,8 @@ class VariableEncoder:
         if depth > DEPTH_MAX:
             raise ValueError(f"it is nested more than {DEPTH_MAX} levels deep")
 
-        if isinstance(value, Node) and (place := self._place_of(value)) is not None:
-            return [_PLACE, place]
+        if isinstance(value, Node) and (path := self._path_of(value)) is not None:
+            return [_PLACE, path]
         if isinstance(value, Gone):
             return [_PLACE, object.__getattribute__(value, "_moot_place")]
         if value is self._document:
@@ -190,8 +190,8 @@ class VariableEncoder:
         if kind is range:
             return ["range", *(self._of(each, depth) for each in (value.start, value.stop, value.step))]
         if isinstance(value, Maybe):
-            place = None if value.position is None else [value.position.epoch, value.position.index]
-            return ["maybe", value.present, self._of(value.value, depth), place]
+            position = None if value.position is None else [value.position.epoch, value.position.index]
+            return ["maybe", value.present, self._of(value.value, depth), position]
         if isinstance(value, Rest):
             return ["rest", self._of(value.items[value.place :], depth)]
         if kind is tuple:
@@ -202,7 +202,7 @@ class VariableEncoder:
             raise TypeError("it is a defaultdict, which holds a function: convert it to a dict")
 
         if not issubclass(kind, _MUTABLE):
-            return [_IMMUTABLE, self._author_class(value, kind), _json_of(value), *self._converted(value, depth)]
+            return [_IMMUTABLE, self._author_class(value, kind), _json_of(value), *self._lossy_fields(value, depth)]
         if self._lend is None or (loan := self._lend(value)) is None:
             return self._mutable(value, kind, depth)
         lend, self._lend = self._lend, None
@@ -220,17 +220,17 @@ class VariableEncoder:
         self._shared[id(value)] = len(self._shared), value
         if isinstance(value, dict | Dict):
             tag = next((tag for tag, made in _MAPPINGS.items() if isinstance(value, made)), "dict")
-            return self._typed(value, [tag, [[self._of(key, depth), self._of(each, depth)] for key, each in value.items()]])
+            return self._with_type(value, [tag, [[self._of(key, depth), self._of(each, depth)] for key, each in value.items()]])
         tag = next((tag for tag, kinds in _CONTAINERS.items() if isinstance(value, kinds)), "")
         if tag:
-            return self._typed(value, [tag, [self._of(each, depth) for each in value]])
+            return self._with_type(value, [tag, [self._of(each, depth) for each in value]])
         packed = [_RECORD, self._author_class(value, kind), _json_of(value)]
         if METER.semantics >= FLOW_VARIABLES:
             elsewhere = self._register_parts(value, len(self._shared) - 1, ())
             packed += [[[self._of(step, depth) for step in path], self._of(part, depth)] for path, part in elsewhere]
         return packed
 
-    def _typed(self, container: Any, packed: list[Any]) -> list[Any]:
+    def _with_type(self, container: Any, packed: list[Any]) -> list[Any]:
         kind = getattr(container, "_type", None) if isinstance(container, Node) and METER.semantics >= FLOW_VARIABLES else None
         return packed if kind is None else [_TYPED, describe(kind), packed]
 
@@ -253,9 +253,9 @@ class VariableEncoder:
     def _is_state(self, part: Node) -> bool:
         """Whether an object nested in a record has a stable path in the state."""
         self._copyable.add(id(part))
-        return self._place_of(part) is not None
+        return self._path_of(part) is not None
 
-    def _converted(self, value: Any, depth: int) -> list[Any]:
+    def _lossy_fields(self, value: Any, depth: int) -> list[Any]:
         """Return the name and value of each field of an immutable object that a JSON round trip would change."""
         if METER.semantics < FLOW_VARIABLES:
             return []
@@ -274,7 +274,7 @@ class VariableEncoder:
         self.classes[kind.__name__] = None
         return kind.__name__
 
-    def _place_of(self, value: Node) -> list[Any] | None:
+    def _path_of(self, value: Node) -> list[Any] | None:
         """Return the path from the document to a value in its state, or None if the value is not in the state."""
         found: list[Any] = []
         node, in_list, copyable = value, False, False
@@ -345,7 +345,7 @@ class VariableDecoder:
         self._classes = classes
         self._shared: list[Any] = []
 
-    def restored(self, data: bytes) -> dict[str, Any]:
+    def restore(self, data: bytes) -> dict[str, Any]:
         """Deserialize variables by name. Raises TypeError or ValueError if the current code does not match their classes."""
         return {name: self._of(packed) for name, packed in _decode(data).items()}
 
@@ -358,9 +358,9 @@ class VariableDecoder:
             return _MAKE[tag](self, *parts)
         if tag in _SCALARS:
             return state_type(_SCALARS[tag], owner=Record).from_json(canonical_json.decode(parts[0]))
-        return self._filled(None, tag, parts[0])
+        return self._fill(None, tag, parts[0])
 
-    def _filled(self, made: Any, tag: str, items: list[Any]) -> Any:
+    def _fill(self, made: Any, tag: str, items: list[Any]) -> Any:
         """Fill the empty container `made`, or a new plain container if it is None."""
         if made is None:
             made = (_MAPPINGS.get(tag) or _CONTAINERS[tag][0])()
@@ -374,13 +374,13 @@ class VariableDecoder:
                 add(self._of(each))
         return made
 
-    def _typed(self, description: Any, packed: list[Any]) -> Any:
+    def _with_type(self, description: Any, packed: list[Any]) -> Any:
         count = len(self._shared)
         try:
-            return self._filled(empty_container(description, self._classes), *packed)
+            return self._fill(empty_container(description, self._classes), *packed)
         except (TypeError, StaleHandle):  # an element is Gone, or an upgrade changed its class
             del self._shared[count:]
-            return self._filled(None, *packed)
+            return self._fill(None, *packed)
 
     def _object(self, name: str, json: bytes, *converted: list[Any]) -> Any:
         kind = self._classes.get(name)
@@ -408,23 +408,23 @@ class VariableDecoder:
                     setattr(holder, slot, part) if isinstance(holder, Record) else holder.__setitem__(slot, part)
         return record
 
-    def _lent(self, flow: str, place: int, packed: Any) -> Any:
+    def _lent(self, flow: str, index: int, packed: Any) -> Any:
         own = self._of(packed)
         returned = self._returned.get(flow, ())
-        return returned[place] if place < len(returned) else own
+        return returned[index] if index < len(returned) else own
 
-    def _at(self, place: list[Any]) -> Any:
+    def _at(self, path: list[Any]) -> Any:
         """Return the current value at a path in the state, or Gone."""
         try:
-            found = self._document._moot_root.get(place[0])
+            found = self._document._moot_root.get(path[0])
         except AttributeError:  # the field no longer exists
-            return Gone(place)
-        for step in place[1:]:
+            return Gone(path)
+        for step in path[1:]:
             if isinstance(found, Table | Dict):
                 found = hand_out(found._items.get(self._of(step)), found._lifetime)
             else:
                 found = getattr(found, step, None) if isinstance(found, Record) and isinstance(step, str) else None
-        return Gone(place) if found is None else found
+        return Gone(path) if found is None else found
 
 
 def _below(record: Any, path: list[Any]) -> Any:
@@ -452,7 +452,7 @@ _MAKE: Final[dict[str, Callable[..., Any]]] = {
     _PLACE: VariableDecoder._at,
     _SAME: lambda restoring, number: restoring._shared[number],
     _PART: lambda restoring, number, path: _below(restoring._shared[number], list(map(restoring._of, path))),
-    _TYPED: VariableDecoder._typed,
+    _TYPED: VariableDecoder._with_type,
     _LENT: VariableDecoder._lent,
     _RECORD: VariableDecoder._record,
     _IMMUTABLE: VariableDecoder._object,
@@ -462,8 +462,8 @@ _MAKE: Final[dict[str, Callable[..., Any]]] = {
     "self": lambda restoring: restoring._document,
     "int": lambda _, text: int(text),
     "range": lambda restoring, *parts: range(*map(restoring._of, parts)),
-    "maybe": lambda restoring, present, value, place: Maybe(
-        restoring._of(value), present, position=None if place is None else Position(*place)
+    "maybe": lambda restoring, present, value, path: Maybe(
+        restoring._of(value), present, position=None if path is None else Position(*path)
     ),
     "rest": lambda restoring, items: Rest(restoring._of(items)),
     "tuple": lambda restoring, items: tuple([restoring._of(each) for each in items]),
@@ -471,7 +471,7 @@ _MAKE: Final[dict[str, Callable[..., Any]]] = {
 }
 
 
-def with_places(data: bytes, moved: Callable[[list[Any]], list[Any]]) -> bytes:
+def rewrite_paths(data: bytes, moved: Callable[[list[Any]], list[Any]]) -> bytes:
     """Rewrite the state paths in serialized variables after fields were renamed. moved: maps an old path to the new one."""
 
     def walk(packed: Any) -> Any:

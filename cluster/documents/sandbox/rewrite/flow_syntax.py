@@ -153,16 +153,16 @@ class FlowSyntax:
                 return [self._step(wait, name, name)]
             case ast.Expr() | ast.Assign() | ast.AnnAssign() | ast.Return():
                 assert node.value is not None, "the await is in it"
-                before, node.value = self._lifted(node.value, _set_by(node))
+                before, node.value = self._hoist_await(node.value, _set_by(node))
                 return [*before, node]
             case ast.Assert():
-                before, node.test = self._lifted(node.test, "")
+                before, node.test = self._hoist_await(node.test, "")
                 return [*before, node]
             case ast.Raise(exc=ast.expr() as raised):
-                before, node.exc = self._lifted(raised, "")
+                before, node.exc = self._hoist_await(raised, "")
                 return [*before, node]
             case ast.If():
-                before, node.test = self._lifted(node.test, "")
+                before, node.test = self._hoist_await(node.test, "")
                 node.body, node.orelse = self._block(node.body), self._block(node.orelse)
                 return [*before, node]
             case ast.While():
@@ -180,7 +180,7 @@ class FlowSyntax:
         self._refuse(node, f"await is not allowed inside this {kind} statement", "await before it, and keep the result")
         return [node]
 
-    def _lifted(self, value: ast.expr, label: str) -> tuple[list[ast.stmt], ast.expr]:
+    def _hoist_await(self, value: ast.expr, label: str) -> tuple[list[ast.stmt], ast.expr]:
         """Hoist the await out of an expression, in which it must be evaluated first."""
         waits = [each for each in own(value) if isinstance(each, ast.Await)]
         if not waits:
@@ -202,7 +202,7 @@ class FlowSyntax:
 
     def _step(self, wait: ast.Await, target: str, label: str) -> Step:
         named = self.said_name(wait.value)
-        label = label or _called(wait.value)
+        label = label or _callee_name(wait.value)
         name, count = label, 1
         while not named and name in self._named:
             count += 1
@@ -222,7 +222,7 @@ class FlowSyntax:
                 self._refuse(
                     node, "a loop with an await in its condition cannot have an else clause", "write `while True:`, and break"
                 )
-            before, test = self._lifted(node.test, "")
+            before, test = self._hoist_await(node.test, "")
             leave = ast.copy_location(ast.If(ast.UnaryOp(ast.Not(), test), [ast.Break()], []), node)
             node.test, node.body = ast.Constant(True), [*before, leave, *self._block(node.body)]
             return node
@@ -231,7 +231,7 @@ class FlowSyntax:
 
     def _for(self, node: ast.For) -> list[ast.stmt]:
         """Rewrite a `for` loop to iterate over a snapshot of its items. A variable holds the remaining items."""
-        before, items = self._lifted(node.iter, "")
+        before, items = self._hoist_await(node.iter, "")
         if not _waits(ast.Module([*node.body, *node.orelse], [])):
             node.iter = items
             return [*before, _Calls(self).visit(node)]
@@ -269,19 +269,19 @@ class FlowSyntax:
             if handler.name:
                 chosen.append(assign(f"{caught}e", load(handler.name)))
                 body.insert(0, assign(handler.name, load(f"{caught}e")))
-            handler.body, cases = _moved(chosen, body, caught, cases, handler)
+            handler.body, cases = _move_branch(chosen, body, caught, cases, handler)
         node.orelse, node.finalbody = self._block(node.orelse), self._block(node.finalbody)
         return ast.copy_location(Choice(caught, node, cases), node) if cases else node
 
     def _match(self, node: ast.Match) -> list[ast.stmt]:
-        before, node.subject = self._lifted(node.subject, "")
+        before, node.subject = self._hoist_await(node.subject, "")
         variable = self._temporary("m")
         cases: list[ast.If] = []
         for each in node.cases:
             if each.guard is not None and _waits(each.guard):
                 self._refuse(each.guard, "await is not allowed in a case guard", "await before it, and keep the result")
             waits, body = any(_waits(part) for part in each.body), self._block(each.body)
-            each.body, cases = _moved([], body, variable, cases, each.body[0]) if waits else (body, cases)
+            each.body, cases = _move_branch([], body, variable, cases, each.body[0]) if waits else (body, cases)
         return [*before, ast.copy_location(Choice(variable, node, cases), node) if cases else node]
 
     # Awaitable calls
@@ -316,12 +316,12 @@ class FlowSyntax:
         given = [*value.args[2:3], *(each.value for each in value.keywords if each.arg == "then")]
         return any(isinstance(each, ast.Attribute) and ast.unparse(each.value) == self.owner for each in given)
 
-    def site(self, name: str, kind: str, said: ast.expr | None, at: ast.Call) -> ast.expr:
+    def site(self, name: str, kind: str, answer_type: ast.expr | None, at: ast.Call) -> ast.expr:
         """Register a handler that resumes the flow, and return the expression that refers to it."""
         called = f"{self._name}.{name}"
         count = sum(each.name.partition("+")[0] == called for each in self.sites)
         called += f"+{count + 1}" if count else ""
-        self.sites.append(Site(called, kind, said, at))
+        self.sites.append(Site(called, kind, answer_type, at))
         return ast.Attribute(load(self.owner), called, ast.Load())
 
     def refuse_untyped(self, node: ast.Call) -> None:
@@ -330,10 +330,10 @@ class FlowSyntax:
 
     def refuse_unheard(self, node: ast.expr) -> None:
         """Reject an awaitable that is never awaited."""
-        self._refuse(node, "this call is never awaited", f"write `await {_shown(node)}`")
+        self._refuse(node, "this call is never awaited", f"write `await {_abbreviate(node)}`")
 
 
-def _moved(
+def _move_branch(
     chosen: list[ast.stmt], body: list[ast.stmt], variable: str, cases: list[ast.If], at: ast.AST
 ) -> tuple[list[ast.stmt], list[ast.If]]:
     """Move a branch after its statement. Returns the code that replaces it, and all branches moved so far."""
@@ -411,16 +411,16 @@ class _Calls(ast.NodeTransformer):
             node.keywords.append(ast.keyword("handler", self._flow.site(name, "pause", None, node)))
             function.attr = PAUSES[function.attr]
         elif function.attr == "ask" and not self._flow.names_handler(node):
-            said = next((each.value for each in node.keywords if each.arg == "answer"), None)
-            said = said or next(iter(node.args[2:3]), None)
-            if said is None:
+            answer_type = next((each.value for each in node.keywords if each.arg == "answer"), None)
+            answer_type = answer_type or next(iter(node.args[2:3]), None)
+            if answer_type is None:
                 self._flow.refuse_untyped(node)
                 return node
             del node.args[2:3]
             node.keywords = [each for each in node.keywords if each.arg != "answer"]
             if len(node.args) > 2:  # `within`, which follows the type
                 node.keywords.append(ast.keyword("within", node.args.pop()))
-            node.keywords.append(ast.keyword("then", self._flow.site(name, "ask", said, node)))
+            node.keywords.append(ast.keyword("then", self._flow.site(name, "ask", answer_type, node)))
         elif function.attr == "send" and self._sends and node.args and not any(each.arg == "then" for each in node.keywords):
             node.keywords.append(ast.keyword("then", self._flow.site(name, "send", node.args[0], node)))
         else:
@@ -428,7 +428,7 @@ class _Calls(ast.NodeTransformer):
         return ast.copy_location(call("sent" if function.attr == "send" else "wait", node), node)
 
 
-def _called(value: ast.expr) -> str:
+def _callee_name(value: ast.expr) -> str:
     match value:
         case ast.Call(func=ast.Attribute(attr=name)) | ast.Call(func=ast.Name(id=name)) | ast.Name(id=name):
             return name
@@ -442,7 +442,7 @@ def _set_by(node: ast.stmt) -> str:
     return "_".join([part.attr if isinstance(part, ast.Attribute) else binding(part) for part in parts]).strip("_")
 
 
-def _shown(value: ast.expr) -> str:
+def _abbreviate(value: ast.expr) -> str:
     """Abbreviate an expression for a message, as in `ctx.sleep(...)`."""
     return f"{ast.unparse(value.func)}(...)" if isinstance(value, ast.Call) else ast.unparse(value)
 

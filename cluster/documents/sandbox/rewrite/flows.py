@@ -104,7 +104,7 @@ def lower(tree: ast.Module, flows: Set[str], documents: Set[str], records: Set[s
             body: list[ast.stmt] = []
             for each in part.body:
                 if isinstance(each, ast.AsyncFunctionDef):
-                    body += _Flow(each, own_flows, lists, refuse).lowered()
+                    body += _Flow(each, own_flows, lists, refuse).lower()
                 else:
                     _refuse_lost(each, own_flows, refuse)
                     body.append(each)
@@ -164,7 +164,7 @@ class _Flow:
                     )
         return True
 
-    def lowered(self) -> list[ast.stmt]:
+    def lower(self) -> list[ast.stmt]:
         """Return the functions that replace the flow in its class."""
         if not self._is_possible():
             return []
@@ -248,11 +248,11 @@ class _ResumeRewriter:
 
     def block(self, block: Sequence[ast.stmt], *, passing: bool = False) -> list[ast.stmt]:
         """Rewrite a block. `passing` is true if execution may also skip past it to a later step."""
-        last = max((place for place, each in enumerate(block) if id(each) in self._inside), default=-1)
+        last = max((index for index, each in enumerate(block) if id(each) in self._inside), default=-1)
         found: list[ast.stmt] = []
         skipped: list[ast.stmt] = []
-        for place, each in enumerate(block):
-            may_pass = passing or place < last
+        for index, each in enumerate(block):
+            may_pass = passing or index < last
             if id(each) not in self._inside:
                 (skipped if may_pass else found).append(each)
                 continue

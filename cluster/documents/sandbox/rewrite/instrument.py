@@ -486,7 +486,7 @@ class _Instrumentation(ast.NodeTransformer):
                 node.value = _constant(node.value)
         return node
 
-    def _kept(self, statement: ast.Assign | ast.Expr, names: Iterable[str]) -> ast.AST | list[ast.stmt]:
+    def _rebind_stored(self, statement: ast.Assign | ast.Expr, names: Iterable[str]) -> ast.AST | list[ast.stmt]:
         """Follow a statement with code that rebinds these names to the state's nodes for the lists and dicts that it stored."""
         kept: list[ast.stmt] = [assign(name, call("kept", load(name))) for name in dict.fromkeys(names) if name in self._locals]
         return [statement, *place_at(statement, kept)] if kept else statement
@@ -494,7 +494,7 @@ class _Instrumentation(ast.NodeTransformer):
     def visit_Expr(self, node: ast.Expr) -> ast.AST | list[ast.stmt]:
         names = list(handed_over(node))
         self.generic_visit(node)
-        return self._kept(node, names)
+        return self._rebind_stored(node, names)
 
     def visit_Assign(self, node: ast.Assign) -> ast.AST | list[ast.stmt]:
         names = list(handed_over(node))
@@ -503,7 +503,7 @@ class _Instrumentation(ast.NodeTransformer):
             node.value = call("unpacked", node.value)
         if not self._in_method:
             node.value = _constant(node.value)
-        return self._kept(node, names)
+        return self._rebind_stored(node, names)
 
     def visit_Match(self, node: ast.Match) -> ast.AST:
         patterns = [inner for case in node.cases for inner in walk(case.pattern)]
@@ -541,17 +541,17 @@ class _Instrumentation(ast.NodeTransformer):
             return ast.copy_location(ast.Assign(targets=[target], value=now), node)
 
         self._temporaries += 1
-        place = f"@t{self._temporaries}"
-        first: list[ast.stmt] = [assign(place, self._owner(target))]
+        temporary = f"@t{self._temporaries}"
+        first: list[ast.stmt] = [assign(temporary, self._owner(target))]
         before: ast.expr
         after: ast.expr
         if isinstance(target, ast.Attribute):
-            before = ast.Attribute(value=load(place), attr=self._attribute(target.attr), ctx=ast.Load())
-            after = ast.Attribute(value=load(place), attr=self._attribute(target.attr), ctx=ast.Store())
+            before = ast.Attribute(value=load(temporary), attr=self._attribute(target.attr), ctx=ast.Load())
+            after = ast.Attribute(value=load(temporary), attr=self._attribute(target.attr), ctx=ast.Store())
         else:
-            first.append(assign(f"{place}k", self._key(target.slice)))
-            before = ast.Subscript(value=load(place), slice=load(f"{place}k"), ctx=ast.Load())
-            after = ast.Subscript(value=load(place), slice=load(f"{place}k"), ctx=ast.Store())
+            first.append(assign(f"{temporary}k", self._key(target.slice)))
+            before = ast.Subscript(value=load(temporary), slice=load(f"{temporary}k"), ctx=ast.Load())
+            after = ast.Subscript(value=load(temporary), slice=load(f"{temporary}k"), ctx=ast.Store())
         last = ast.Assign(targets=[after], value=call(f"i{guard}", before, value))
         return place_at(node, [*first, last])
 
@@ -687,12 +687,12 @@ class _Instrumentation(ast.NodeTransformer):
             return ast.copy_location(found, node)
 
         operands = [self._expression(item) for item in operands]
-        for place, operator in enumerate(node.ops):
-            left, right = operands[place], operands[place + 1]
+        for index, operator in enumerate(node.ops):
+            left, right = operands[index], operands[index + 1]
             if isinstance(operator, ast.Is | ast.IsNot) or isinstance(left, ast.Constant):
                 continue
             if not isinstance(right, ast.Constant):
-                operands[place] = call("charge_compare", left)
+                operands[index] = call("charge_compare", left)
         node.left, node.comparators = operands[0], operands[1:]
         return node
 
@@ -754,27 +754,27 @@ class _Instrumentation(ast.NodeTransformer):
 
     def visit_Dict(self, node: ast.Dict) -> ast.AST:
         self.generic_visit(node)
-        for place, key in enumerate(node.keys):
+        for index, key in enumerate(node.keys):
             if key is None:
-                node.values[place] = call("unpacked_mapping", node.values[place])
+                node.values[index] = call("unpacked_mapping", node.values[index])
             elif not isinstance(key, ast.Constant):
-                node.keys[place] = call("charge_hash", key)
+                node.keys[index] = call("charge_hash", key)
         return node
 
     def visit_JoinedStr(self, node: ast.JoinedStr) -> ast.AST:
-        for place, part in enumerate(node.values):
+        for index, part in enumerate(node.values):
             if isinstance(part, ast.FormattedValue):
                 conversion = chr(part.conversion) if part.conversion > 0 else ""
                 spec = self._expression(part.format_spec) if part.format_spec else ast.Constant("")
                 shown = call("format", self._expression(part.value), ast.Constant(conversion), spec)
-                node.values[place] = ast.FormattedValue(value=shown, conversion=-1, format_spec=None)
+                node.values[index] = ast.FormattedValue(value=shown, conversion=-1, format_spec=None)
         return node
 
     # Comprehensions
 
     def _comprehension(self, node: ast.ListComp | ast.SetComp | ast.DictComp | ast.GeneratorExp, body: list[ast.expr]) -> None:
-        for place, generator in enumerate(node.generators):
-            inner = body if place == len(node.generators) - 1 else [node.generators[place + 1].iter]
+        for index, generator in enumerate(node.generators):
+            inner = body if index == len(node.generators) - 1 else [node.generators[index + 1].iter]
             steps = 1 + weight([*generator.ifs, *inner])
             generator.target = self._expression(generator.target)
             outer, self._in_iterable = self._in_iterable, True

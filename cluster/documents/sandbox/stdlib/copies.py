@@ -35,7 +35,7 @@ _Copying = Generator[Any, Any, Any]
 
 def copy(x: Any) -> Any:
     """copy.copy."""
-    return _copied(x, lambda part: part)
+    return _copy_with(x, lambda part: part)
 
 
 def deepcopy(x: Any) -> Any:
@@ -82,7 +82,7 @@ class CopiedVariable:
         return METER.kept[key][1]
 
 
-def _copied(value: Any, of_part: Callable[[Any], Any]) -> Any:
+def _copy_with(value: Any, of_part: Callable[[Any], Any]) -> Any:
     """Return a copy whose children are `of_part(part)`."""
     copying, made = _copying(value, {}, {}), None
     while True:
@@ -113,8 +113,8 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
     if isinstance(value, tuple):
         parts = list_of(value)
         steps = METER.steps_charged - steps_before
-        for place, part in enumerate(parts):
-            parts[place] = yield part
+        for index, part in enumerate(parts):
+            parts[index] = yield part
             steps += costs.get(id(part), 0)
         costs[id(value)] = steps
         return kind._make(parts) if hasattr(kind, "_make") else tuple(parts)
@@ -138,8 +138,8 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
     elif isinstance(value, deque):
         made = value.copy()
         known[id(value)] = (value, made)
-        for place, part in enumerate(list_of(value)):
-            made[place] = yield part
+        for index, part in enumerate(list_of(value)):
+            made[index] = yield part
     else:
         slots = [name for base in kind.__mro__[:-1] for name, one in vars(base).items() if type(one) is MemberDescriptorType]
         names = [*getattr(value, "__dict__", ()), *(name for name in slots if hasattr(value, name))]
@@ -182,7 +182,7 @@ def _taken_apart(value: Any, what: str, make: Callable[[list[str], list[Any]], A
         names = _field_names(part)
         if names:
             return make(names, [apart(getattr(part, name)) for name in names])
-        return _copied(part, apart) if isinstance(part, tuple | list | List | dict | Dict) else deepcopy(part)
+        return _copy_with(part, apart) if isinstance(part, tuple | list | List | dict | Dict) else deepcopy(part)
 
     return apart(value)
 

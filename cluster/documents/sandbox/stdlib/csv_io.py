@@ -200,18 +200,18 @@ class StringIO(io.StringIO):
 
     def getvalue(self) -> str:
         """Return the entire contents."""
-        return _copied(super().getvalue())
+        return _charge_text(super().getvalue())
 
     def read(self, size: int | None = -1, /) -> str:
         """Read from the current position."""
-        return _copied(super().read(size))
+        return _charge_text(super().read(size))
 
     def readline(self, size: int | None = -1, /) -> str:  # type: ignore[override]
         """Read one line from the current position."""
-        return _copied(super().readline(size))  # type: ignore[arg-type]
+        return _charge_text(super().readline(size))  # type: ignore[arg-type]
 
     def __next__(self) -> str:  # type: ignore[override]
-        return _copied(super().__next__())
+        return _charge_text(super().__next__())
 
     def seek(self, pos: int, whence: int = 0, /) -> int:
         """Move to a position. Raises ValueError for a position past the end, up to which Python would pad the text."""
@@ -227,7 +227,7 @@ class StringIO(io.StringIO):
         return super().truncate(pos)
 
 
-def _copied(text: str) -> str:
+def _charge_text(text: str) -> str:
     charge(1 + len(text) // ITEMS_PER_STEP)
     return text
 

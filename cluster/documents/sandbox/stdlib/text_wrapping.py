@@ -65,7 +65,7 @@ def dedent(text: str) -> str:
     charge(len(lines))
     margins = [line[: len(line) - len(line.lstrip(" \t"))] for line in lines if line] or [""]
     first, last = min(margins), max(margins)  # their common prefix is common to all
-    margin = next((place for place, letter in enumerate(first) if letter != last[place]), len(first))
+    margin = next((index for index, letter in enumerate(first) if letter != last[index]), len(first))
     return "\n".join([line[margin:] for line in lines])
 
 

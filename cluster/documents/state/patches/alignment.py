@@ -52,7 +52,7 @@ class Alignment:
         """Return the differences, in order."""
         hunks: list[Hunk] = []
         old_at = at = self._equal(0, 0, min(self.old_length, self.length))
-        _, old_end, _, end = self._trimmed(Hunk(old_at, self.old_length, at, self.length))
+        _, old_end, _, end = self._trim_suffix(Hunk(old_at, self.old_length, at, self.length))
         while old_at < old_end or at < end:
             rest = Hunk(old_at, old_end, at, end)
             hunk = rest if self.is_text and len(hunks) == TEXT_HUNKS_MAX else self._up_to_anchor(rest)
@@ -71,11 +71,11 @@ class Alignment:
             near = self.new(at, min(at + 2 * distance + size, end))
             found = distance if near[distance : distance + size] == anchor else _find(near, anchor)
             if found >= 0:
-                return self._trimmed(Hunk(old_at, old_at + distance, at, at + found))
+                return self._trim_suffix(Hunk(old_at, old_at + distance, at, at + found))
             distance *= 2
         return rest
 
-    def _trimmed(self, hunk: Hunk) -> Hunk:
+    def _trim_suffix(self, hunk: Hunk) -> Hunk:
         """Return the range without its common suffix."""
         old_at, old_end, at, end = hunk
         equal = self._equal(old_end, end, min(old_end - old_at, end - at), backward=True)
@@ -86,7 +86,7 @@ class Alignment:
         count, size = 0, 1
         while count < most:
             offset = -count - 1 if backward else count
-            if self.runs and (known := self._known(old_at + offset, at + offset, backward=backward)):
+            if self.runs and (known := self._count_known_equal(old_at + offset, at + offset, backward=backward)):
                 count += known
                 continue
             size = min(size, most - count)
@@ -97,7 +97,7 @@ class Alignment:
                 most, size = count + size - 1, size // 2
         return min(count, most)
 
-    def _known(self, old_at: int, at: int, *, backward: bool) -> int:
+    def _count_known_equal(self, old_at: int, at: int, *, backward: bool) -> int:
         """Count the elements that are known to be equal, starting with these two."""
         origin, start, length = self.runs[max(bisect_right(self.runs, (old_at, math.inf)) - 1, 0)]
         offset = old_at - origin

@@ -54,14 +54,16 @@ def diff_at(path: Path, old: Any, new: Any, kind: StateType | None = None, *, or
         return ObjectChange(new, str, new.__getitem__, inner, list(old), list(new)).patch(path, new)
     if isinstance(old, list):
         item = kind and part_type(kind, "")
-        hunks = Alignment(_sliced(list(map(encode, old))), len(old), _sliced(list(map(encode, new))), len(new)).hunks()
+        hunks = Alignment(
+            _slice_reader(list(map(encode, old))), len(old), _slice_reader(list(map(encode, new))), len(new)
+        ).hunks()
 
         def element(was: int, at: int) -> Patch:
             return diff_at((*path, at), old[was], new[at], item, ordered=ordered)
 
-        return array_patch(path, hunks, len(new), _sliced(new), element)
+        return array_patch(path, hunks, len(new), _slice_reader(new), element)
     if isinstance(old, str) and (kind is not None or len(old) >= SPLICE_TEXT_MIN):
-        patch = text_patch(path, Alignment(_sliced(old), len(old), _sliced(new), len(new), is_text=True))
+        patch = text_patch(path, Alignment(_slice_reader(old), len(old), _slice_reader(new), len(new), is_text=True))
         if kind is not None or 2 * sum(operation["delete"] for operation in patch) <= len(old):
             return patch
     return replacement(path, new)
@@ -173,12 +175,12 @@ class ObjectChange:
     def _behind_kept(self) -> Sequence[Any]:
         """Return the members that follow the longest prefix whose members existed before in the same relative order."""
         ranks, last = {key: rank for rank, key in enumerate(self.before)}, -1
-        for place, key in enumerate(self.after):
+        for index, key in enumerate(self.after):
             if ranks.get(key, -1) <= last:
-                return self.after[place:]
+                return self.after[index:]
             last = ranks[key]
         return ()
 
 
-def _sliced(values: Any) -> Callable[[int, int], Any]:
+def _slice_reader(values: Any) -> Callable[[int, int], Any]:
     return lambda start, stop: values[start:stop]

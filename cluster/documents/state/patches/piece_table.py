@@ -29,36 +29,36 @@ class PieceTable:
 
     def origin(self, at: int) -> int:
         """Return the origin of the element that is now at this position."""
-        block, place, offset = self._find(at)
-        origin = self._origins[block][place]
+        block, index, offset = self._find(at)
+        origin = self._origins[block][index]
         return NEW if origin == NEW else origin + offset
 
     def delete(self, at: int, count: int) -> list[tuple[int, int]]:
         """Delete elements, and return their pieces in order as (origin, length)."""
         deleted = []
         while count:
-            block, place, offset = self._find(at)
-            origin, length = self._origins[block][place], self._lengths[block][place]
+            block, index, offset = self._find(at)
+            origin, length = self._origins[block][index], self._lengths[block][index]
             taken = min(count, length - offset)
             if origin == NEW:
                 deleted.append((NEW, taken))
-                self._replace(block, place, [(NEW, length - taken)])
+                self._replace(block, index, [(NEW, length - taken)])
             else:
                 deleted.append((origin + offset, taken))
-                self._replace(block, place, [(origin, offset), (origin + offset + taken, length - offset - taken)])
+                self._replace(block, index, [(origin, offset), (origin + offset + taken, length - offset - taken)])
             count -= taken
         return deleted
 
     def insert(self, at: int, count: int) -> None:
         """Insert new elements."""
-        block, place, offset = self._find(max(at - 1, 0))  # use the piece that ends here, so appends add no pieces
+        block, index, offset = self._find(max(at - 1, 0))  # use the piece that ends here, so appends add no pieces
         offset += at > 0
-        origin, length = self._origins[block][place], self._lengths[block][place]
+        origin, length = self._origins[block][index], self._lengths[block][index]
         if origin == NEW:
-            self._lengths[block][place] += count
+            self._lengths[block][index] += count
             self._sums[block] += count
         else:
-            self._replace(block, place, [(origin, offset), (NEW, count), (origin + offset, length - offset)])
+            self._replace(block, index, [(origin, offset), (NEW, count), (origin + offset, length - offset)])
 
     def runs(self, length: int) -> tuple[list[Run], int]:
         """Given the sequence's current length, return its surviving runs in order and its original length."""
@@ -75,13 +75,13 @@ class PieceTable:
         starts = [0, *accumulate(self._sums)]
         block = bisect_right(starts, at) - 1
         starts = list(accumulate(self._lengths[block], initial=starts[block]))
-        place = bisect_right(starts, at) - 1
-        return block, place, at - starts[place]
+        index = bisect_right(starts, at) - 1
+        return block, index, at - starts[index]
 
-    def _replace(self, block: int, place: int, pieces: list[tuple[int, int]]) -> None:
+    def _replace(self, block: int, index: int, pieces: list[tuple[int, int]]) -> None:
         origins, lengths = self._origins[block], self._lengths[block]
-        origins[place : place + 1] = [origin for origin, length in pieces if length]
-        lengths[place : place + 1] = [length for _, length in pieces if length]
+        origins[index : index + 1] = [origin for origin, length in pieces if length]
+        lengths[index : index + 1] = [length for _, length in pieces if length]
         self._sums[block] = sum(lengths)
         if len(lengths) > BLOCK_MAX:
             half = BLOCK_MAX // 2

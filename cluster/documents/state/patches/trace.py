@@ -100,16 +100,16 @@ class Trace:
             if trace.old is not _KEPT:
                 return
             moves = depth == len(path) and operation in (ADD, REMOVE)
-            place = trace._origin(step, operation if moves else None) if isinstance(step, int) else step
-            if place == NEW:
+            origin = trace._origin(step, operation if moves else None) if isinstance(step, int) else step
+            if origin == NEW:
                 return
-            if place not in trace.parts:
-                trace.parts[place] = Trace()
+            if origin not in trace.parts:
+                trace.parts[origin] = Trace()
             if moves and operation == REMOVE and isinstance(step, str):
                 old, sequence = old
                 if trace.parts[step].old is not _ABSENT:
                     trace.removed.setdefault(step, sequence)
-            trace = trace.parts[place]
+            trace = trace.parts[origin]
 
         if trace.old is not _KEPT:
             return
@@ -182,12 +182,12 @@ class Trace:
         def values(start: int, stop: int) -> list[Any]:
             return list(map(item.to_json, _elements(items, start, stop)))
 
-        def written(origin: int) -> Any:
+        def value_before(origin: int) -> Any:
             part = parts[origin]
             return part._before(item, snapshot(items[_position(runs, origin)]) if part.old is _KEPT else None)
 
         untouched = _without(runs, sorted(parts))
-        old = _joined(untouched, values, dict.fromkeys(parts, 1), lambda origin, _, __: [written(origin)])
+        old = _original_reader(untouched, values, dict.fromkeys(parts, 1), lambda origin, _, __: [value_before(origin)])
 
         def olds(start: int, stop: int) -> list[Any]:
             return [element for elements in old(start, stop) for element in elements]
@@ -197,7 +197,7 @@ class Trace:
                 return parts[origin].patch((*path, at), item, items[at], edits=edits)
             return diff_at((*path, at), olds(origin, origin + 1)[0], values(at, at + 1)[0], item)
 
-        arrays = Alignment(_encoded(olds), old_length, _encoded(values), len(items), untouched)
+        arrays = Alignment(_encoding_reader(olds), old_length, _encoding_reader(values), len(items), untouched)
         return array_patch(path, arrays.hunks(), len(items), values, inner)
 
     def _patch_text(self, path: Path, now: Slice, length: int, edits: bool) -> Patch:
@@ -208,10 +208,10 @@ class Trace:
             stretches = [(False, list(chain(*commands)))]
 
         patch: Patch = []
-        for place, (is_edit, writes) in enumerate(stretches, 1):
+        for number, (is_edit, writes) in enumerate(stretches, 1):
             if is_edit:
                 patch += [splice(path, *write[3]) for write in writes]
-            elif later := [write for _, stretch in stretches[place:] for write in stretch]:
+            elif later := [write for _, stretch in stretches[number:] for write in stretch]:
                 then = _texts(later, now, length)
                 patch += text_patch(path, _texts(writes, then.old, then.old_length))
             else:
@@ -256,8 +256,8 @@ class Trace:
             elements[origin : origin + length] = later[at : at + length]
         return [self._part_before(origin, item, part) for origin, part in enumerate(elements)]
 
-    def _part_before(self, place: Any, kind: StateType, later: Any) -> Any:
-        part = self.parts.get(place)
+    def _part_before(self, origin: Any, kind: StateType, later: Any) -> Any:
+        part = self.parts.get(origin)
         return _UNTOUCHED._restore(kind, later) if part is None else part._before(kind, later)
 
 
@@ -276,7 +276,7 @@ def _texts(splices: list[Write], now: Slice, length: int) -> Alignment:
         pieces.insert(at, len(insert))
     runs, old_length = pieces.runs(length)
     lengths = {origin: len(text) for origin, text in lost.items()}
-    old = _joined(runs, now, lengths, lambda origin, start, stop: lost[origin][start:stop])
+    old = _original_reader(runs, now, lengths, lambda origin, start, stop: lost[origin][start:stop])
     return Alignment(lambda start, stop: "".join(old(start, stop)), old_length, now, length, runs, is_text=True)
 
 
@@ -299,7 +299,7 @@ def _elements(items: Any, start: int, stop: int) -> list[Any]:
     return list(islice(reversed(items), len(items) - stop, len(items) - start))[::-1]
 
 
-def _encoded(values: Slice) -> Slice:
+def _encoding_reader(values: Slice) -> Slice:
     return lambda start, stop: list(map(encode, values(start, stop)))
 
 
@@ -321,7 +321,7 @@ def _without(runs: list[Run], origins: list[int]) -> list[Run]:
     return found
 
 
-def _joined(runs: list[Run], now: Slice, lost: dict[int, int], read: Callable[[int, int, int], Any]) -> Slice:
+def _original_reader(runs: list[Run], now: Slice, lost: dict[int, int], read: Callable[[int, int, int], Any]) -> Slice:
     """Return a function that reads a range of the original sequence as a list of slices.
 
     lost: the lengths of the pieces between the runs, by origin.
@@ -331,12 +331,12 @@ def _joined(runs: list[Run], now: Slice, lost: dict[int, int], read: Callable[[i
 
     def slices(start: int, stop: int) -> list[Any]:
         found = []
-        place = bisect_right(pieces, start, key=itemgetter(0)) - 1
+        index = bisect_right(pieces, start, key=itemgetter(0)) - 1
         while start < stop:
-            origin, at, length = pieces[place]
+            origin, at, length = pieces[index]
             begin, end = start - origin, min(stop - origin, length)
             found.append(read(origin, begin, end) if at == NEW else now(at + begin, at + end))
-            start, place = origin + end, place + 1
+            start, index = origin + end, index + 1
         return found
 
     return slices

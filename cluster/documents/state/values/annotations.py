@@ -148,7 +148,7 @@ def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
         check_items(f"tuple[{item.name}, ...]", [item], sent=sent)
         return _one(TupleType, item)
     if origin is tuple and METER.semantics >= EXTENDED_FIELD_TYPES:
-        items = {str(place): _of(one, owner, sent) for place, one in enumerate(args)}
+        items = {str(index): _of(one, owner, sent) for index, one in enumerate(args)}
         name = f"tuple[{', '.join(one.name for one in items.values())}]"
         check_items(name, items.values(), sent=sent)
         return _one(FixedTupleType, name, items, cache_key=tuple(map(id, items.values())))
@@ -208,10 +208,10 @@ def _resolve(annotation: Any, owner: type) -> Any:
     except Exception as error:
         if METER.runs and isinstance(error, MemoryError | RecursionError | SystemError):
             raise  # a fault of this process, which the author's code must not catch as a TypeError
-        raise TypeError(f"the annotation {annotation!r} cannot be resolved: {': '.join(unresolved(error))}") from None
+        raise TypeError(f"the annotation {annotation!r} cannot be resolved: {': '.join(explain_unresolved(error))}") from None
 
 
-def unresolved(error: Exception) -> tuple[str, str]:
+def explain_unresolved(error: Exception) -> tuple[str, str]:
     """Return the reason why an annotation cannot be evaluated, and a suggested fix."""
     if isinstance(error, NameError) and error.name:
         return f"nothing defines {error.name} when the code runs", "define it, or import it outside of `if TYPE_CHECKING:`"

@@ -33,7 +33,12 @@ from cluster.documents.edition_rules import NORMALIZED_MEDIA_TYPES
 from cluster.documents.meter import METER, charge_items, charge_visited
 from cluster.documents.state.node import Node
 from cluster.documents.state.types import Schema, StateType, expected
-from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE, MEDIA_TYPE_CHARACTERS_MAX, is_storable, normalized
+from cluster.documents.state.values.media_types import (
+    DEFAULT_MEDIA_TYPE,
+    MEDIA_TYPE_CHARACTERS_MAX,
+    is_storable,
+    normalize_media_type,
+)
 from cluster.documents.state.values.scalars import BytesType
 from cluster.errors import TooLarge
 
@@ -68,7 +73,7 @@ def _accepted_media_type(text: object) -> str:
     """Like `check_media_type`, but normalize other spellings, except for code that predates bundle format 4."""
     if METER.semantics >= NORMALIZED_MEDIA_TYPES and type(text) is str and not is_storable(text):
         charge_visited(len(text))
-        return normalized(text)
+        return normalize_media_type(text)
     return check_media_type(text)
 
 
@@ -166,7 +171,7 @@ def uploaded_blob(hash: str, size: int, media_type: str, upload: str) -> Blob:
     return _file(hash, size, _accepted_media_type(media_type), upload)
 
 
-def downloaded(data: bytes, media_type: str) -> Blob:
+def blob_from_download(data: bytes, media_type: str) -> Blob:
     """Return a blob for a file that a client has downloaded, regardless of its size."""
     if len(data) <= BLOB_BYTES_MAX:
         return Blob(data, media_type)

@@ -25,7 +25,7 @@ from cluster.documents.meter import METER, charge_copied, charge_since, charge_v
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.large_values import charge_key
-from cluster.documents.state.locations import log, place, release, taken
+from cluster.documents.state.locations import admit_under, log, place, release
 from cluster.documents.state.node import (
     Node,
     check_depth,
@@ -281,7 +281,7 @@ class Dict(Keyed, MutableMapping[K, V]):
         elif present and old is value:
             return value
         else:
-            new = taken(value_type, value, self)
+            new = admit_under(value_type, value, self)
             release(old, self, admitted, journal)
             place(new, self, admitted, journal)
         if journal is not None:
@@ -316,7 +316,7 @@ class Dict(Keyed, MutableMapping[K, V]):
             elif hasattr(other, "keys"):
                 mapping = other
                 other = ((key, mapping[key]) for key in mapping.keys())  # noqa: SIM118 - it may not be iterable
-            other = _charged(other)
+            other = _charge_pairs(other)
         super().update(other, **named)
 
     def setdefault(self, key: K, default: Any = None) -> Any:
@@ -387,7 +387,7 @@ class Dict(Keyed, MutableMapping[K, V]):
         return Dict(self._type, {k: None if v is None else v._clone(depth + 1) for k, v in self._items.items()})
 
 
-def _charged(pairs: Iterable[Any]) -> Iterator[Any]:
+def _charge_pairs(pairs: Iterable[Any]) -> Iterator[Any]:
     steps = PUT_STEPS if METER.semantics >= REPRICED_CALLS else _FORMER_PUT_STEPS
     for pair in pairs:
         charge_since(FULL_METERING, steps)
@@ -429,13 +429,13 @@ class DictType(StateType):
                 stored(value)
                 return copied
         items = self._items_of(value)
-        return self._made(value, {self.key.admit(key): self.value.admit(item, depth + 1) for key, item in items.items()})
+        return self._build(value, {self.key.admit(key): self.value.admit(item, depth + 1) for key, item in items.items()})
 
     def take(self, value: Any) -> Dict[Any, Any]:
         if (kept := kept_for(value, self)) is not None:
             return kept  # type: ignore[no-any-return]
         items = self._items_of(value)
-        return self._made(value, {self.key.admit(key): self.value.take(item) for key, item in items.items()})
+        return self._build(value, {self.key.admit(key): self.value.take(item) for key, item in items.items()})
 
     def _items_of(self, value: Any) -> dict[Any, Any]:
         if isinstance(value, Dict):
@@ -444,7 +444,7 @@ class DictType(StateType):
             raise expected(self.name, value)
         return value
 
-    def _made(self, value: Any, items: dict[Any, Any]) -> Dict[Any, Any]:
+    def _build(self, value: Any, items: dict[Any, Any]) -> Dict[Any, Any]:
         """Build a Dict from `items`, which were validated from the author's `value`."""
         if len(items) != len(value):
             raise ValueError("the dictionary has a duplicate key")

@@ -26,7 +26,7 @@ from cluster.documents.edition_rules import DECLARATION_CHECKS, EXACT_ASSIGNMENT
 from cluster.documents.meter import METER, uncounted
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.state.node import check_immutable
-from cluster.documents.state.types import MembersType, StateType, expected, located
+from cluster.documents.state.types import MembersType, StateType, expected, prefix_error
 
 _MADE_BY_US = frozenset({"__init__", "__post_init__", "__new__", "__eq__", "__hash__", "__getattribute__", "__setattr__"})
 _STRUCT_OPTIONS: dict[str, Any] = {"array_like": False, "forbid_unknown_fields": False, "tag": None, "rename": None}
@@ -76,7 +76,7 @@ class FrozenType(MembersType):
                 raise ValueError("the field has not been set")
             return self.fields[name].admit(value, depth + 1)
         except (TypeError, ValueError) as error:
-            raise located(error, f"{self.name}.{name}") from None
+            raise prefix_error(error, f"{self.name}.{name}") from None
 
     def make(self, values: dict[str, Any]) -> Any:
         """Build an instance from validated field values."""
@@ -113,7 +113,7 @@ class FrozenType(MembersType):
         try:
             return read(given[name])
         except (TypeError, ValueError) as error:
-            raise located(error, f"{self.name}.{name}") from None
+            raise prefix_error(error, f"{self.name}.{name}") from None
 
     def size(self, value: Any) -> int:
         return 5 + sum(len(name) + each.size(getattr(value, name)) for name, each in self.fields.items())
@@ -140,7 +140,7 @@ def frozen_type(cls: type, resolve: Callable[[Any, type], StateType]) -> FrozenT
         name: (annotation, base) for base in reversed(cls.__mro__) for name, annotation in inspect.get_annotations(base).items()
     }
     try:
-        for name, default in _declared(cls):
+        for name, default in _field_defaults(cls):
             annotation, base = annotations[name]
             _fill(found, name, resolve(annotation, base), default)
     except BaseException:
@@ -161,7 +161,7 @@ def _fill(found: FrozenType, name: str, field_type: StateType, default: Any) -> 
                 field_type.check(default)
             found.defaults[name] = default
     except (TypeError, ValueError) as error:
-        raise located(error, f"{found.name}.{name}") from None
+        raise prefix_error(error, f"{found.name}.{name}") from None
     found.fields[name] = field_type
     found.exact = found.exact and field_type.exact
 
@@ -194,7 +194,7 @@ def is_written(function: Any) -> bool:
     return code is not None and code.co_filename not in ("<string>", dataclasses.__file__)
 
 
-def _declared(cls: type) -> Iterable[tuple[str, Any]]:
+def _field_defaults(cls: type) -> Iterable[tuple[str, Any]]:
     """Yield (name, default or ABSENT) for each field. Raises TypeError for a default factory."""
     for field in dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else msgspec.structs.fields(cls):
         factory = field.default_factory

@@ -19,7 +19,7 @@ from cluster.documents.portable.sorting import sort
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
-from cluster.documents.state.locations import log, log_all, place, release, taken
+from cluster.documents.state.locations import admit_under, log, log_all, place, release
 from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_slot, snapshot, stored, stored_plain
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
 from cluster.documents.state.values.local_keys import in_utc
@@ -99,10 +99,10 @@ class List(Node, MutableSequence[T]):
         return self[:]
 
     def __add__(self, other: Iterable[T]) -> list[T]:
-        return self[:] + _copied(other) if _adds(other) else NotImplemented
+        return self[:] + _copy_operand(other) if _adds(other) else NotImplemented
 
     def __radd__(self, other: Iterable[T]) -> list[T]:
-        return _copied(other) + self[:] if _adds(other) else NotImplemented
+        return _copy_operand(other) + self[:] if _adds(other) else NotImplemented
 
     def __mul__(self, times: int) -> list[T]:
         self._charge(len(self._items) * max(times, 0))
@@ -190,7 +190,7 @@ class List(Node, MutableSequence[T]):
         if item_type.leaf:
             new = item_type.admit(value)
         else:
-            new = taken(item_type, value, self)
+            new = admit_under(item_type, value, self)
             place(new, self, at, journal)
         if journal is not None:
             plain = new if item_type.plain_is_value else item_type.to_plain(new)
@@ -259,7 +259,7 @@ class List(Node, MutableSequence[T]):
         elif value is old:
             return
         else:
-            new = taken(item_type, value, self)
+            new = admit_under(item_type, value, self)
             release(old, self, at, journal)
             place(new, self, at, journal)
         if journal is not None:
@@ -294,7 +294,9 @@ class List(Node, MutableSequence[T]):
         else:
             check_affordable(len(values))
             charge_visited(stop - start - len(values))
-        new = list(map(item_type.admit, values)) if item_type.leaf else [taken(item_type, value, self) for value in values]
+        new = (
+            list(map(item_type.admit, values)) if item_type.leaf else [admit_under(item_type, value, self) for value in values]
+        )
         old = items[start:stop]
         if journal is not None:
             journal.charge_for(len(new) + ((len(items) - start) >> MOVE_SHIFT))
@@ -341,7 +343,7 @@ class List(Node, MutableSequence[T]):
             new = []
             for index, value in enumerate(values):
                 if value is not None and dropped.pop(id(value), None) is None:
-                    value = taken(item_type, value, self)
+                    value = admit_under(item_type, value, self)
                     added.append((index, value))
                 elif value is not None and value._parent is self:
                     set_slot(value, index)  # a hint for _locate
@@ -400,7 +402,7 @@ class List(Node, MutableSequence[T]):
         return List(self._type, [None if item is None else item._clone(depth + 1) for item in items])
 
 
-def _copied(other: Any) -> list[Any]:
+def _copy_operand(other: Any) -> list[Any]:
     """Return the other operand of `+` as a list."""
     if METER.semantics >= FULL_METERING:
         charge_copied(len(other))
@@ -433,12 +435,12 @@ class ListType(StateType):
                 copied = value._clone(depth)
                 stored(value)
                 return copied
-        return self._made(value, [self.item.admit(item, depth + 1) for item in self._items_of(value)])
+        return self._build(value, [self.item.admit(item, depth + 1) for item in self._items_of(value)])
 
     def take(self, value: Any) -> List[Any]:
         if (kept := kept_for(value, self)) is not None:
             return kept  # type: ignore[no-any-return]
-        return self._made(value, [self.item.take(item) for item in self._items_of(value)])
+        return self._build(value, [self.item.take(item) for item in self._items_of(value)])
 
     def _items_of(self, value: Any) -> Any:
         if isinstance(value, List):
@@ -447,7 +449,7 @@ class ListType(StateType):
             raise expected(self.name, value)
         return value
 
-    def _made(self, value: Any, items: list[Any]) -> List[Any]:
+    def _build(self, value: Any, items: list[Any]) -> List[Any]:
         """Build a List from `items`, which were validated from the author's `value`."""
         charge_copied(len(items))
         made: List[Any] = List(self, items)

@@ -21,15 +21,15 @@ _PARTS_MAX: Final = 16
 def in_utc(key: Any) -> Any:
     """Convert a datetime that has a ZoneInfo, or each such element of a tuple. Return any other key unchanged."""
     if isinstance(key, tuple) and tuple.__len__(key) <= _PARTS_MAX and datetime in map(type, tuple.__iter__(key)):
-        return tuple(map(_converted, tuple.__iter__(key))) if any(map(_is_local, tuple.__iter__(key))) else key
-    return _converted(key)
+        return tuple(map(_to_utc, tuple.__iter__(key))) if any(map(_is_local, tuple.__iter__(key))) else key
+    return _to_utc(key)
 
 
 def _is_local(value: Any) -> bool:
     return value.__class__ is datetime and value.tzinfo.__class__ is ZoneInfo
 
 
-def _converted(value: Any) -> Any:
+def _to_utc(value: Any) -> Any:
     if _is_local(value):
         with suppress(OverflowError):  # the state cannot hold such a time
             return value.astimezone(UTC)

@@ -40,7 +40,7 @@ def is_storable(media_type: str) -> bool:
     return len(media_type) <= MEDIA_TYPE_CHARACTERS_MAX and _STORED.fullmatch(media_type) is not None
 
 
-def normalized(media_type: str) -> str:
+def normalize_media_type(media_type: str) -> str:
     """Convert a media type to the stored form, without the parameters that this form cannot hold. Raises ValueError."""
     if is_storable(media_type):
         return media_type

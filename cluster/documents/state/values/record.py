@@ -34,9 +34,9 @@ from cluster.documents.meter import METER, uncounted
 from cluster.documents.state.fields import ABSENT, FieldOptions, default_in
 from cluster.documents.state.journal import REPLACE, Journal
 from cluster.documents.state.load_registry import note_record
-from cluster.documents.state.locations import log, place, release, tables_of, taken
+from cluster.documents.state.locations import admit_under, log, place, release, tables_of
 from cluster.documents.state.node import Node, check_depth, clone, set_lifetime, set_parent, set_slot, snapshot, stored
-from cluster.documents.state.types import MembersType, Schema, StateType, expected, located, of_another_document
+from cluster.documents.state.types import MembersType, Schema, StateType, expected, of_another_document, prefix_error
 
 Declaration = tuple[Any, FieldOptions, type]
 """(annotation, options, the class that resolves a string annotation)."""
@@ -93,7 +93,7 @@ class Record(Node):
                     values[name] = field_type.admit(args[at])
                     at += 1
             except (TypeError, ValueError) as error:
-                raise located(error, f"{record_type.name}.{name}") from None
+                raise prefix_error(error, f"{record_type.name}.{name}") from None
         else:
             for (name, field_type), value in zip(fields.items(), args, strict=True):
                 values[name] = admit_field(record_type, name, field_type, value, self)
@@ -131,7 +131,7 @@ class Record(Node):
             try:
                 new = field_type.admit(value)
             except (TypeError, ValueError) as error:
-                raise located(error, f"{record_type.name}.{name}") from None
+                raise prefix_error(error, f"{record_type.name}.{name}") from None
         elif value is self.__dict__[name]:  # the second half of an augmented assignment
             return
         else:
@@ -234,10 +234,10 @@ def admit_field(record_type: RecordType, name: str, field_type: StateType, value
     try:
         if field_type.leaf:
             return field_type.admit(value)
-        new = taken(field_type, value, record)
+        new = admit_under(field_type, value, record)
         return new._clone() if name in record._moot_constant and new is not None and new._parent is not None else new
     except (TypeError, ValueError) as error:
-        raise located(error, f"{record_type.name}.{name}") from None
+        raise prefix_error(error, f"{record_type.name}.{name}") from None
 
 
 def write_field(record: Record, name: str, field_type: StateType, new: Any, journal: Journal) -> None:
@@ -466,7 +466,7 @@ class RecordType(MembersType):
             try:
                 values[name] = field_type.from_json(value[name], depth + 1)
             except (TypeError, ValueError) as error:
-                raise located(error, f"{self.name}.{name}") from None
+                raise prefix_error(error, f"{self.name}.{name}") from None
         for name in self.parts:
             place(values[name], record, name)
         return record
@@ -518,7 +518,7 @@ def record_type_of(cls: type[Record]) -> RecordType:
             try:
                 record_type.fields[name].check(default)
             except (TypeError, ValueError) as error:
-                raise located(error, f"{cls.__name__}.{name}") from None
+                raise prefix_error(error, f"{cls.__name__}.{name}") from None
     except BaseException:
         cls._record_type = None
         raise

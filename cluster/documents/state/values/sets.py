@@ -30,7 +30,7 @@ def refuse_builtin_set(values: object) -> None:
         raise TypeError("the order of a set differs between replicas: use OrderedSet, a list or sorted(...)")
 
 
-def _paid(values: Iterable[T], *, changes: bool = False) -> Iterable[T]:
+def _charge_values(values: Iterable[T], *, changes: bool = False) -> Iterable[T]:
     """Charge for values that are about to be scanned or, with `changes`, added or discarded one at a time."""
     if not isinstance(values, Sized):
         return values if METER.semantics < FULL_METERING else map(charge_key, metered(values))
@@ -44,7 +44,7 @@ def _paid(values: Iterable[T], *, changes: bool = False) -> Iterable[T]:
     )
 
 
-def _listed(values: Iterable[T]) -> list[T]:
+def _collect_operand(values: Iterable[T]) -> list[T]:
     """Collect an operand of `|`. Building the result charges for the values afterwards."""
     if not isinstance(values, Sized):
         return list(metered(values))
@@ -62,7 +62,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
     def __init__(self, values: Iterable[T] = ()) -> None:
         """Create a detached set. Its values are validated when it is stored. Raises TypeError for a built-in set."""
         refuse_builtin_set(values)
-        self._start(dict.fromkeys(_paid(values)))
+        self._start(dict.fromkeys(_charge_values(values)))
         self._type: OrderedSetType | None = None
 
     def __contains__(self, value: object) -> bool:
@@ -134,7 +134,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         """Add the values of `others` in order."""
         for other in others:
             refuse_builtin_set(other)
-            for value in list(_paid(other, changes=True)):
+            for value in list(_charge_values(other, changes=True)):
                 self.add(value)
 
     @classmethod
@@ -143,25 +143,25 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
 
     def __or__(self, other: Iterable[S]) -> OrderedSet[T | S]:
         refuse_builtin_set(other)
-        return OrderedSet([*self, *_listed(other)])
+        return OrderedSet([*self, *_collect_operand(other)])
 
     def __ror__(self, other: Iterable[S]) -> OrderedSet[T | S]:
         refuse_builtin_set(other)
-        return OrderedSet([*_listed(other), *self])
+        return OrderedSet([*_collect_operand(other), *self])
 
     def __and__(self, other: Iterable[Any]) -> OrderedSet[T]:
-        kept = other if isinstance(other, AbstractSet) else dict.fromkeys(_paid(other))
-        return OrderedSet([value for value in _paid(self) if value in kept])
+        kept = other if isinstance(other, AbstractSet) else dict.fromkeys(_charge_values(other))
+        return OrderedSet([value for value in _charge_values(self) if value in kept])
 
     __rand__ = __and__
 
     def __sub__(self, other: Iterable[Any]) -> OrderedSet[T]:
-        dropped = other if isinstance(other, AbstractSet) else dict.fromkeys(_paid(other))
-        return OrderedSet([value for value in _paid(self) if value not in dropped])
+        dropped = other if isinstance(other, AbstractSet) else dict.fromkeys(_charge_values(other))
+        return OrderedSet([value for value in _charge_values(self) if value not in dropped])
 
     def __rsub__(self, other: Iterable[Any]) -> OrderedSet[Any]:
         refuse_builtin_set(other)
-        return OrderedSet([value for value in _paid(other) if value not in self])
+        return OrderedSet([value for value in _charge_values(other) if value not in self])
 
     def __xor__(self, other: Iterable[S]) -> OrderedSet[T | S]:
         refuse_builtin_set(other)
@@ -175,18 +175,18 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         return self
 
     def __iand__(self, other: AbstractSet[Any]) -> OrderedSet[T]:  # type: ignore[misc]
-        for value in [value for value in _paid(self, changes=True) if value not in other]:
+        for value in [value for value in _charge_values(self, changes=True) if value not in other]:
             self.discard(value)
         return self
 
     def __isub__(self, other: Iterable[Any]) -> OrderedSet[T]:
-        for value in list(_paid(other, changes=True)):
+        for value in list(_charge_values(other, changes=True)):
             self.discard(value)
         return self
 
     def __ixor__(self, other: Iterable[Any]) -> OrderedSet[T]:  # type: ignore[misc]
         refuse_builtin_set(other)
-        for value in dict.fromkeys(_paid(other, changes=True)):
+        for value in dict.fromkeys(_charge_values(other, changes=True)):
             if value in self:
                 self.discard(value)
             else:

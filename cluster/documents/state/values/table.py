@@ -48,9 +48,9 @@ from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.large_values import charge_key
-from cluster.documents.state.locations import depth_of, log, place, taken
+from cluster.documents.state.locations import admit_under, depth_of, log, place
 from cluster.documents.state.node import STORED, Node, clone, hand_out, set_lifetime, set_parent, set_slot, stored
-from cluster.documents.state.quoting import abridged
+from cluster.documents.state.quoting import abridge
 from cluster.documents.state.types import KeyType, Schema, StateType, as_key, expected, of_another_document
 from cluster.documents.state.values.dicts import Dict, DictType, Keyed
 from cluster.documents.state.values.index import Indexes
@@ -255,7 +255,7 @@ class Table(Keyed, Generic[R]):
         such field, or if its values cannot be compared.
         """
         if charge_key(name) not in self._type.row.fields:
-            raise TypeError(f"{self._type.row.name} declares no field {abridged(name)!r}")
+            raise TypeError(f"{self._type.row.name} declares no field {abridge(name)!r}")
         found = self._matching(equals)
         self._charge(len(found) * len(found).bit_length())
         sort(found, lambda row: row.__dict__[name], reverse)
@@ -295,7 +295,7 @@ class Table(Keyed, Generic[R]):
         self._check_live()
         for name in equals:
             if name not in self._type.row.fields:
-                raise TypeError(f"{self._type.row.name} declares no field {abridged(name)!r}")
+                raise TypeError(f"{self._type.row.name} declares no field {abridge(name)!r}")
             if isinstance(equals[name], MAY_BE_LOCAL):
                 equals[name] = in_utc(equals[name])
             kind = self._type.row.fields[name]
@@ -372,14 +372,14 @@ class Table(Keyed, Generic[R]):
             self.remove(present)  # the row comes from elsewhere in the state and must keep its identity
         is_loose = row_type.is_simple and row._parent is None and METER.semantics >= STORED_OBJECTS
         if is_loose and journal is not None and ((lifetime := row._lifetime) is None or lifetime is journal.lifetime):
-            new: Any = row  # `taken` and `place`, inlined for this case
+            new: Any = row  # `admit_under` and `place`, inlined for this case
             set_parent(row, self)
             if row._slot is not name:
                 set_slot(row, name)
             if lifetime is None:
                 set_lifetime(row, journal.lifetime or journal.handles())
         else:
-            new = taken(row_type, row, self)
+            new = admit_under(row_type, row, self)
             place(new, self, name, journal)
         if journal is not None:
             step, plain = table_type.name_type.step_of(name), row_type.to_plain(new)
@@ -399,7 +399,7 @@ class Table(Keyed, Generic[R]):
         if key is None:
             raise TypeError("setdefault requires a table with a key: use put(row)")
         if getattr(row, key, name) != name:
-            raise ValueError(f"the row is named {getattr(row, key)!r} by its {key}, not {abridged(name)!r}")
+            raise ValueError(f"the row is named {getattr(row, key)!r} by its {key}, not {abridge(name)!r}")
         return self.put(row)
 
     def _overwrite(self, present: Any, row: R, journal: Journal | None) -> R:
@@ -607,14 +607,14 @@ class TableType(StateType):
 
     def admit(self, value: Any, depth: int = 0) -> Table[Any]:
         """Accept an empty table, or the rows of a keyed table. Only `put` assigns row ids."""
-        return self._made([self.row.admit(row) for row in self._rows_of(value)])
+        return self._build([self.row.admit(row) for row in self._rows_of(value)])
 
     def take(self, value: Any) -> Table[Any]:
         if METER.semantics >= TABLES_FROM_BEFORE and isinstance(value, Table) and of_another_document(value):
             return self.admit(value)
         rows = self._rows_of(value)
         check_affordable(len(rows) // ITEMS_PER_STEP)
-        return self._made(rows)
+        return self._build(rows)
 
     def _rows_of(self, value: Any) -> Any:
         if isinstance(value, Table):
@@ -628,7 +628,7 @@ class TableType(StateType):
             raise ValueError(f"{self.name}: rows get their ids from put, one by one")
         return rows
 
-    def _made(self, rows: Iterable[Any]) -> Table[Any]:
+    def _build(self, rows: Iterable[Any]) -> Table[Any]:
         made: Table[Any] = Table(self, {})
         for row in rows:
             made.put(row)

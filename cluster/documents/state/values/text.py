@@ -219,16 +219,16 @@ class Text(Node):
         if steps := (delete + inserted) >> CHARGE_SHIFT:
             journal.charge_for(steps)
         retained, floor = self._retained, self._floor
-        room = journal.splices_retained_max - len(retained)
-        grown = inserted - delete + SPLICE_SIZE * (1 if room > 0 else room)
+        capacity = journal.splices_retained_max - len(retained)
+        grown = inserted - delete + SPLICE_SIZE * (1 if capacity > 0 else capacity)
         deleted = self._moot_between(at, at + delete) if delete else ""
         log(journal, self, grown, 0, SPLICE, (), None, (at, delete, insert), (deleted, edit))  # first, because it may raise
         is_saved = id(self) in journal.saved or (len(journal.undo) >= SAVED_AFTER and self._moot_save(journal))
         self._replace(at, delete, insert)
         retained.append((journal.index, at, delete, inserted))
         evicted: list[Retained] | None = None
-        if room <= 0:
-            evicted = [retained.popleft()] if room == 0 else [retained.popleft() for _ in range(1 - room)]
+        if capacity <= 0:
+            evicted = [retained.popleft()] if capacity == 0 else [retained.popleft() for _ in range(1 - capacity)]
             self._floor = evicted[-1][0] if evicted[-1][0] > floor else floor
         if not is_saved:
             journal.undo.append((self._undo_write, at, inserted, deleted, evicted, floor))

@@ -15,7 +15,7 @@ import msgspec
 from cluster.documents.edition_rules import EXTENDED_FIELD_TYPES, SHARED_IMMUTABLES
 from cluster.documents.meter import METER, uncounted
 from cluster.documents.state.node import check_depth, check_immutable
-from cluster.documents.state.types import KeyType, Schema, StateType, expected, located
+from cluster.documents.state.types import KeyType, Schema, StateType, expected, prefix_error
 from cluster.documents.state.values.scalars import DecimalType
 
 _encode = msgspec.json.Encoder().encode
@@ -49,7 +49,7 @@ class _ArrayType(KeyType):
         """Build the tuple from validated items."""
         return tuple(items)
 
-    def _admitted(self, value: Any, items: list[Any]) -> Any:
+    def _reuse_or_build(self, value: Any, items: list[Any]) -> Any:
         """Return `value` itself if validation changed none of its items, or else a new tuple."""
         same = all(one is other for one, other in zip(items, value, strict=True))
         return value if same else self.make(items)
@@ -57,12 +57,11 @@ class _ArrayType(KeyType):
     def wire_key(self, plain: Any) -> str:
         names = [
             kind.wire_key(item) if isinstance(kind, DecimalType) else kind.plain_to_json(item)
-            for kind, item in self._typed(plain)
+            for kind, item in self._pair_with_types(plain)
         ]
         return _encode(names).decode()
 
-    def _typed(self, items: Sequence[Any]) -> Iterable[tuple[Any, Any]]:
-        """Pair each item with its type."""
+    def _pair_with_types(self, items: Sequence[Any]) -> Iterable[tuple[Any, Any]]:
         raise AssertionError("each kind of tuple knows")
 
     def from_wire_key(self, name: str) -> Any:
@@ -71,7 +70,7 @@ class _ArrayType(KeyType):
         except (msgspec.DecodeError, RecursionError):
             raise ValueError(f"expected {self.name} as JSON text") from None
         if type(names) is list:
-            for at, (kind, item) in enumerate(self._typed(names)):
+            for at, (kind, item) in enumerate(self._pair_with_types(names)):
                 names[at] = kind.json_of_name(item) if isinstance(kind, DecimalType) else item
         key = self.from_json(names)
         if self.wire_key(self.to_plain(key)) != name:
@@ -91,14 +90,14 @@ class TupleType(_ArrayType):
         super().__init__(f"tuple[{item.name}, ...]", (item,))
         self.item = item
 
-    def _typed(self, items: Sequence[Any]) -> Iterable[tuple[Any, Any]]:
+    def _pair_with_types(self, items: Sequence[Any]) -> Iterable[tuple[Any, Any]]:
         return ((self.item, item) for item in items)
 
     def admit(self, value: Any, depth: int = 0) -> tuple[Any, ...]:
         check_immutable(depth, len(value) if type(value) is tuple else 0)
         if type(value) is not tuple:
             raise expected(self.name, value)
-        return self._admitted(value, [self.item.admit(item, depth + 1) for item in value])  # type: ignore[no-any-return]
+        return self._reuse_or_build(value, [self.item.admit(item, depth + 1) for item in value])  # type: ignore[no-any-return]
 
     def to_plain(self, value: Any) -> tuple[Any, ...]:
         return tuple(map(self.item.to_plain, value))
@@ -141,7 +140,7 @@ class FixedTupleType(_ArrayType):
         self.defaults = defaults
         self.names = tuple(items)
 
-    def _typed(self, items: Sequence[Any]) -> Iterable[tuple[Any, Any]]:
+    def _pair_with_types(self, items: Sequence[Any]) -> Iterable[tuple[Any, Any]]:
         return zip(self.items, items, strict=False)  # a wire key may have too few items
 
     def make(self, items: Sequence[Any]) -> Any:
@@ -157,7 +156,7 @@ class FixedTupleType(_ArrayType):
         if self.of.__eq__ is not tuple.__eq__ and METER.semantics >= SHARED_IMMUTABLES:  # type: ignore[comparison-overlap]
             # Python skips the author's `__eq__` for identical objects, so each location gets its own copy, as after a load.
             return self.make(items)
-        return self._admitted(value, items)
+        return self._reuse_or_build(value, items)
 
     def _each(self, value: Sequence[Any], read: Callable[[StateType, Any], Any]) -> list[Any]:
         read_items = []
@@ -165,7 +164,7 @@ class FixedTupleType(_ArrayType):
             try:
                 read_items.append(read(kind, item))
             except (TypeError, ValueError) as error:
-                raise located(error, f"{self.name}[{name}]" if self.of is tuple else f"{self.name}.{name}") from None
+                raise prefix_error(error, f"{self.name}[{name}]" if self.of is tuple else f"{self.name}.{name}") from None
         return read_items
 
     def to_plain(self, value: Any) -> tuple[Any, ...]:
@@ -174,7 +173,7 @@ class FixedTupleType(_ArrayType):
     def from_plain(self, plain: Any) -> Any:
         if type(plain) not in (list, tuple):  # MessagePack decodes keys as tuples
             raise expected(self.name, plain)
-        return self.filled(self._each(plain, lambda kind, item: kind.from_plain(item)), len(plain))
+        return self.build_with_defaults(self._each(plain, lambda kind, item: kind.from_plain(item)), len(plain))
 
     def plain_to_json(self, plain: Any) -> list[Any]:
         return [kind.plain_to_json(item) for kind, item in zip(self.items, plain, strict=True)]
@@ -183,9 +182,9 @@ class FixedTupleType(_ArrayType):
         check_depth(depth)
         if type(value) is not list:
             raise expected(f"an array ({self.name})", value)
-        return self.filled(self._each(value, lambda kind, item: kind.from_json(item, depth + 1)), len(value))
+        return self.build_with_defaults(self._each(value, lambda kind, item: kind.from_json(item, depth + 1)), len(value))
 
-    def filled(self, items: list[Any], given: int) -> Any:
+    def build_with_defaults(self, items: list[Any], given: int) -> Any:
         """Build the tuple, using defaults for missing trailing values."""
         missing = len(self.items) - given
         if not 0 <= missing <= len(self.defaults):
@@ -252,6 +251,6 @@ def _made_type(cls: Any, resolve: Callable[[Any, type], StateType]) -> FixedTupl
                 with uncounted():
                     items[name].check(cls._field_defaults[name])
         except (TypeError, ValueError) as error:
-            raise located(error, f"{cls.__name__}.{name}") from None
+            raise prefix_error(error, f"{cls.__name__}.{name}") from None
     check_items(cls.__name__, items.values())
     return FixedTupleType(cls.__name__, items, cls, tuple(cls._field_defaults.values()))

@@ -30,7 +30,7 @@ def sections(module: bytes) -> Iterator[tuple[int, bytes]]:
 
 def core_module(parts: Iterable[tuple[int, bytes]]) -> bytes:
     """Assemble a core module from sections."""
-    return CORE_MODULE + b"".join(bytes((kind,)) + sized(content) for kind, content in parts)
+    return CORE_MODULE + b"".join(bytes((kind,)) + prefix_length(content) for kind, content in parts)
 
 
 def number(data: bytes, at: int) -> tuple[int, int]:
@@ -51,7 +51,7 @@ def text(data: bytes, at: int) -> tuple[str, int]:
     return data[at : at + size].decode(), at + size
 
 
-def written(number: int) -> bytes:
+def encode_leb128(number: int) -> bytes:
     """Encode an unsigned integer as LEB128."""
     found = bytearray()
     while number >= 0x80:
@@ -60,6 +60,5 @@ def written(number: int) -> bytes:
     return bytes((*found, number))
 
 
-def sized(content: bytes) -> bytes:
-    """Prefix content with its length."""
-    return written(len(content)) + content
+def prefix_length(content: bytes) -> bytes:
+    return encode_leb128(len(content)) + content

@@ -56,7 +56,7 @@ class CoreModule:
             raise UnfitModule(" ".join(str(error).split())) from None
         if imported := [f"{each.module}.{each.name}" for each in compiled.imports]:
             raise UnfitModule(f"the module imports {', '.join(imported[:3])}, but imports are not allowed")
-        exported = {each.name: _shown(each.type) for each in compiled.exports}
+        exported = {each.name: _describe_type(each.type) for each in compiled.exports}
         for name, wanted in EXPORTS.items():
             if exported.get(name) != wanted:
                 raise UnfitModule(f"the module must export {name}: {wanted}")
@@ -86,7 +86,7 @@ def compiled_module(module: bytes) -> Any:
     return wasmtime.Module(core_engine(), module)
 
 
-def _shown(kind: Any) -> str:
+def _describe_type(kind: Any) -> str:
     if isinstance(kind, wasmtime.FuncType):
         return f"({', '.join(map(str, kind.params))}) -> {', '.join(map(str, kind.results))}"
     return "memory" if isinstance(kind, wasmtime.MemoryType) else ""

@@ -109,8 +109,8 @@ class Instance:
         self._values = self._room.values
         self._get_fuel = _bind_get_fuel(self.context, self._at + _FUEL)
         self._memory_size = _bind_memory_size(self.context, self._at + MEMORY)
-        self._allocate = self._bound(self._at + _ALLOCATE, 4)
-        self._handle = self._bound(self._at + _HANDLE, 2)
+        self._allocate = self._bind(self._at + _ALLOCATE, 4)
+        self._handle = self._bind(self._at + _HANDLE, 2)
         self.begun = 0
         self.address: int | None = None
         self.memory = memoryview(b"")
@@ -159,7 +159,7 @@ class Instance:
         """Whether the guest has grown its memory since instantiation."""
         return self._memory_size() != self._size  # type: ignore[no-any-return]
 
-    def _bound(self, function: int, arguments: int) -> Callable[[], Any]:
+    def _bind(self, function: int, arguments: int) -> Callable[[], Any]:
         """Bind a guest function to its number of arguments in `_values`. The result returns an error's address, or None."""
         return _bind_call(self.context, function, self._at + _VALUES, arguments, self._at + _TRAP)
 
@@ -189,27 +189,27 @@ class Instance:
 
         An oversized response is truncated to one byte over the limit.
         """
-        room, values, memory, size = self._room, self._values, self.memory, len(request)
+        scratch, values, memory, size = self._room, self._values, self.memory, len(request)
         values[0] = values[4] = 0
         values[8], values[12] = 1, size
-        if (error := self._allocate()) or room.trap:
+        if (error := self._allocate()) or scratch.trap:
             self._fail(error)
         start = values[0]
         if start + size > len(memory):
-            memory = self._grown(start, size, "cabi_realloc")
+            memory = self._refresh_memory(start, size, "cabi_realloc")
         memory[start : start + size] = request
         values[4] = size
-        if (error := self._handle()) or room.trap:
+        if (error := self._handle()) or scratch.trap:
             self._fail(error)
         result_address = values[0]
         if result_address + _PAIR.size > len(memory):
-            memory = self._grown(result_address, _PAIR.size, "handle")
+            memory = self._refresh_memory(result_address, _PAIR.size, "handle")
         start, size = _PAIR.unpack_from(memory, result_address)
         if start + size > len(memory):
-            memory = self._grown(start, size, "handle")
+            memory = self._refresh_memory(start, size, "handle")
         return memory[start : start + (size if size <= ANSWER_BYTES_MAX else ANSWER_BYTES_MAX + 1)].tobytes()
 
-    def _grown(self, start: int, size: int, said_by: str) -> memoryview:
+    def _refresh_memory(self, start: int, size: int, said_by: str) -> memoryview:
         """Refresh and return `memory`. Raises Trapped if the range is still out of bounds."""
         self._look()
         if start + size > len(self.memory):

@@ -148,9 +148,9 @@ class _ReusableInstance:
         items, values = (c.wasmtime_extern_t * globals)(), (c.wasmtime_val_t * globals)()
         self._room = items, values
         self._resets = []
-        for place in range(globals):
-            item, value = ctypes.addressof(items[place]) + ITEM, ctypes.addressof(values[place])
-            instance.export(f"{GLOBAL}{place}".encode(), item - ITEM)
+        for index in range(globals):
+            item, value = ctypes.addressof(items[index]) + ITEM, ctypes.addressof(values[index])
+            instance.export(f"{GLOBAL}{index}".encode(), item - ITEM)
             global_get(instance.context, item, value)
             self._resets.append(bind_global_set(instance.context, item, value))
 

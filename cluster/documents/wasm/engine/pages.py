@@ -62,8 +62,8 @@ class DirtyPageTracker:
         faults = _faults()
         if faults == self._faults or (written := self._look()) == self._written:  # most calls write the same pages
             self._faults = faults
-            for place, content in self._runs:
-                self._memory[place] = content
+            for span, content in self._runs:
+                self._memory[span] = content
             return
         for page in self._written_pages(written):
             if page not in self._first:
@@ -98,8 +98,8 @@ class DirtyPageTracker:
             else:
                 runs.append([page])
         self._runs = [(slice(run[0] * PAGE, (run[-1] + 1) * PAGE), b"".join(self._first[page] for page in run)) for run in runs]
-        for place, content in self._runs:
-            self._memory[place] = content
+        for span, content in self._runs:
+            self._memory[span] = content
         self._faults = _faults()
         self._written = self._look()
 

@@ -121,10 +121,10 @@ class ProgramInstance(Instance):
 
         parts = []
         for start in range(0, len(self.memory), _PART):
-            place = slice(start, start + _PART)
-            now = bytes(self.memory[place])
-            if now != (before[place] or bytes(_PART)):
-                parts.append((place, now))
+            span = slice(start, start + _PART)
+            now = bytes(self.memory[span])
+            if now != (before[span] or bytes(_PART)):
+                parts.append((span, now))
         if len(parts) * _PART > LEFT_BYTES_MAX:
             raise Trapped(f"it uses more than {LEFT_BYTES_MAX >> 20} MiB of memory at startup")
 
@@ -163,16 +163,16 @@ class ProgramInstance(Instance):
             self._fail(error)
         self._look()
         self._size = size
-        for place, content in parts:
-            self.memory[place] = content
+        for span, content in parts:
+            self.memory[span] = content
         for value, item in zip(values, self._globals(len(values)), strict=True):
             bind_global_set(self.context, addressof(item) + ITEM, addressof(value))()
 
     def _globals(self, count: int) -> Any:
         """Return the exports of the mutable globals."""
         items = (c.wasmtime_extern_t * count)()
-        for place, item in enumerate(items):
-            self.export(f"{GLOBAL}{place}".encode(), addressof(item))
+        for index, item in enumerate(items):
+            self.export(f"{GLOBAL}{index}".encode(), addressof(item))
         return items
 
     def _answer(self, request: bytes) -> bytes:
@@ -191,12 +191,12 @@ class ProgramInstance(Instance):
         """Let the guest free its response. Otherwise each call would start with less stack, which makes `Date.parse` fail."""
         end = c.wasmtime_extern_t()
         self.export(b"cabi_post_handle", addressof(end))
-        if (error := self._bound(addressof(end) + ITEM, 1)()) or self._room.trap:
+        if (error := self._bind(addressof(end) + ITEM, 1)()) or self._room.trap:
             self._fail(error)
 
     def _text_at(self, start: int, size: int) -> str:
         return str(self._part(start, size), "utf-8")
 
     def _part(self, start: int, size: int) -> memoryview:
-        memory = self.memory if start + size <= len(self.memory) else self._grown(start, size, "the interpreter")
+        memory = self.memory if start + size <= len(self.memory) else self._refresh_memory(start, size, "the interpreter")
         return memory[start : start + size]

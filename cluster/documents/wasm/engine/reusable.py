@@ -11,7 +11,16 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.documents.wasm.engine.binary import CODE, EXPORTS, GLOBALS, core_module, number, sections, sized, written
+from cluster.documents.wasm.engine.binary import (
+    CODE,
+    EXPORTS,
+    GLOBALS,
+    core_module,
+    encode_leb128,
+    number,
+    prefix_length,
+    sections,
+)
 
 GLOBALS_MAX: Final = 64
 """The maximum number of mutable globals, because resetting each one takes a call to the engine."""
@@ -65,9 +74,12 @@ def reusable(module: bytes) -> bytes | None:
     if len(mutable) > GLOBALS_MAX:
         return None
 
-    added = [sized(b"%b%d" % (GLOBAL.encode(), place)) + _IS_GLOBAL + written(index) for place, index in enumerate(mutable)]
-    added.append(sized(MARK.encode()) + _IS_MEMORY + b"\0")
-    opened = written(count + len(added)) + exports[at:] + b"".join(added)
+    added = [
+        prefix_length(b"%b%d" % (GLOBAL.encode(), ordinal)) + _IS_GLOBAL + encode_leb128(index)
+        for ordinal, index in enumerate(mutable)
+    ]
+    added.append(prefix_length(MARK.encode()) + _IS_MEMORY + b"\0")
+    opened = encode_leb128(count + len(added)) + exports[at:] + b"".join(added)
     return core_module((kind, opened if kind == EXPORTS else content) for kind, content in parts)
 
 

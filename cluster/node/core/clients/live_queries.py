@@ -25,7 +25,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.documents.runtime import DeclaredAggregate, LiveResult
-from cluster.documents.views.indexes import spelled
+from cluster.documents.views.indexes import normalize_query
 from cluster.errors import ClusterError, InvalidArguments, InvalidRequest, Overloaded, PermissionDenied, TooLarge
 from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.failures import failure_of
@@ -285,7 +285,7 @@ class LiveQueries:
             if old is None:
                 raise InvalidArguments(f"no watch {watch} is open")
             operation.aggregate, operation.principal = old.question.name, old.watchers[asker].principal
-        operation.page = spelled(operation.page or b"{}") if "." in operation.aggregate else b""
+        operation.page = normalize_query(operation.page or b"{}") if "." in operation.aggregate else b""
         question = self._aggregates.admitted(operation)
         if len(self._watched[number]) > WATCHES_PER_STREAM_MAX:
             raise TooLarge("too many watches on one stream", limit="watches_per_stream_max")

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from cluster.client.conversion import converted
+from cluster.client.conversion import convert_json
 from cluster.documents import sent_values
 from cluster.documents.declaration.channels import Parameter
 from cluster.documents.declaration.compatibility import unreadable
@@ -18,7 +18,7 @@ from cluster.documents.meter import METER
 from cluster.documents.sandbox.costs import SCALAR_TYPES
 from cluster.documents.state import Record, state_type
 from cluster.documents.state.conversion import Conversions
-from cluster.documents.state.json_coercion import read, respelled
+from cluster.documents.state.json_coercion import coerce_json, read
 from cluster.documents.state.values.scalars import SCALARS, ScalarType
 from cluster.documents.wasm.type_parser import parse_type
 from cluster.replay.altered_values import another
@@ -86,7 +86,7 @@ def test_older_bundle_formats_cannot_store_the_type(kind, monkeypatch):
 def test_a_value_survives_every_encoding(kind):
     value = read(kind, kind.example)
     assert type(value) is kind.python_type
-    assert kind.to_json(kind.admit(value)) == respelled(kind, kind.example) == kind.example
+    assert kind.to_json(kind.admit(value)) == coerce_json(kind, kind.example) == kind.example
     assert kind.from_plain(msgspec.msgpack.decode(msgspec.msgpack.encode(kind.to_plain(value)))) == value
     assert not kind.is_key or kind.from_wire_key(kind.step_of(value)) == value
     with pytest.raises(TypeError):
@@ -142,7 +142,7 @@ def test_a_generated_client_sends_and_receives_the_type(kind):
     exec(python_stub(loaded(source_for(kind)).schema(), "shelf"), stub)
     annotation = eval(stub["Shelf"].put.__annotations__["value"], stub)
     assert annotation is (str if kind.name == "Principal" else kind.python_type)
-    received = converted(kind.example, annotation)
+    received = convert_json(kind.example, annotation)
     assert type(received) is annotation
     assert read(kind, json.loads(sent_values.encode(received))) == kind.from_json(kind.example)
 
