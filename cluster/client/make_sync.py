@@ -74,7 +74,7 @@ from cluster.client.blocking import (
     BlockingClient,
     BlockingContext,
     BlockingSteps,
-    opened,
+    open_client,
 )
 from cluster.client.client import Arguments, Payload
 from cluster.client.credentials import Token
@@ -206,7 +206,7 @@ def _connect(node: ast.ClassDef) -> str:
         [
             f"def connect({ast.unparse(start.args)}) -> Client:",
             _format_docstring(text, 4),
-            f"    return Client(*opened(asynchronous.connect({_format_arguments(start.args)})))",
+            f"    return Client(*open_client(asynchronous.connect({_format_arguments(start.args)})))",
         ]
     )
 
