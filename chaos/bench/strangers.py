@@ -111,12 +111,12 @@ class UnauthenticatedConnection(Link):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.Protocol."""
-        self.connection.lost()
+        self.connection.on_connection_lost()
 
     def _handle(self, events: list[Event]) -> None:
         for event in events:
             if type(event) is DataReceived:
-                self.connection.consumed(event.stream, len(event.data))
+                self.connection.note_consumed(event.stream, len(event.data))
         self.wants_to_write()
 
 

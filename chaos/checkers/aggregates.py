@@ -75,7 +75,7 @@ class Aggregates(WorkloadChecker):
             for name in self.names:
                 if replica.cache.owns(*name) and name not in replica.fanout.documents:
                     with suppress(StorageError):
-                        found = replica.cache.peek(*name) or replica.cache.stored(DocumentId(*name))
+                        found = replica.cache.peek(*name) or replica.cache.read_checkpoint(DocumentId(*name))
                         if found and (decode_record(found) if isinstance(found, bytes) else found).code_hash == code_hash:
                             self.idle.add(name[1])
 

@@ -146,7 +146,7 @@ def waiting(replica: ShardReplica, name: Name) -> PendingWork:
     if live is not None:
         return live.waiting
     try:
-        body = replica.cache.stored(DocumentId(*name))
+        body = replica.cache.read_checkpoint(DocumentId(*name))
     except StorageDamaged:
         return NOT_WAITING  # latent corruption that the node has not read yet
     return NOT_WAITING if body is None else waiting_of(body)

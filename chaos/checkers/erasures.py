@@ -106,7 +106,7 @@ def _stored(node: SimulatedNode, replica: ShardReplica, document: DocumentId) ->
     """
     try:
         yield "its record", replica.cache.get(document.space, document.key).record()
-        yield "its stored record", replica.cache.stored(document) or b""
+        yield "its stored record", replica.cache.read_checkpoint(document) or b""
     except (StorageDamaged, CodeMissing):
         pass  # latent corruption, or code that a new leader has not fetched yet
     if not replica.incomplete:

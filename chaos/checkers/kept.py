@@ -85,7 +85,7 @@ class HistoryDurabilityChecker(Checker):
         for replica in leaders:
             for name in self.world.documents_of(replica.id) if replica.id != SYSTEM_SHARD else ():
                 live = replica.cache.peek(*name)
-                body = replica.cache.stored(DocumentId(*name)) if live is None else None
+                body = replica.cache.read_checkpoint(DocumentId(*name)) if live is None else None
                 known = decode_record(body) if body else live
                 if known is not None:
                     yield name, known.chain, known.code_hash if known.alive else b""

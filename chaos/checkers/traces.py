@@ -46,7 +46,7 @@ class Traces(Checker):
                 self._last += 1
                 if self._last % ONE_IN == 0:
                     context = self._last.to_bytes(CONTEXT_BYTES, "big")
-                    node.core.context.traces.arrived((node.name, stream), [(operation.id, context)])
+                    node.core.context.traces.record_arrival((node.name, stream), [(operation.id, context)])
 
     def turned(self, node: SimulatedNode) -> None:
         traces = node.core.context.traces

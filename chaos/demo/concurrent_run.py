@@ -202,10 +202,10 @@ async def _kill(
     before = [editor.position for editor in editors]
     await live.kill(leader)
     result.victims.append(victim)
-    spectator.killed(leader.node_id, victim.message)
+    spectator.on_killed(leader.node_id, victim.message)
     await asyncio.gather(*(editor.reached(position.index + 1) for editor, position in zip(editors, before, strict=True)))
     victim.unavailable_ms = 1000 * (time.monotonic() - victim.at_s)
-    spectator.repaired(leader.node_id, victim.unavailable_ms)
+    spectator.on_repaired(leader.node_id, victim.unavailable_ms)
     await asyncio.sleep(DOWN_S)
     live.local.start(leader)
     await live.healthy()

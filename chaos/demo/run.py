@@ -48,13 +48,13 @@ class ProgressReporter(Protocol):
     def phase(self, text: str) -> None:
         """Report the start of a phase, described by `text`."""
 
-    def acknowledged(self, count: int) -> None:
+    def on_acknowledged(self, count: int) -> None:
         """Report that `count` messages have been acknowledged so far."""
 
-    def killed(self, node: str, message: int) -> None:
+    def on_killed(self, node: str, message: int) -> None:
         """Report that a leader was killed after `message` messages."""
 
-    def repaired(self, node: str, unavailable_ms: float) -> None:
+    def on_repaired(self, node: str, unavailable_ms: float) -> None:
         """Report that the killed node has rejoined. `unavailable_ms` is the longest gap between acknowledgements."""
 
 
@@ -70,7 +70,7 @@ class Progress:
         """Add `more` to the count."""
         self.count += more
         self._moved.set()
-        self._spectator.acknowledged(self.count)
+        self._spectator.on_acknowledged(self.count)
 
     async def reached(self, count: int) -> None:
         """Wait until the count is at least `count`."""
@@ -330,7 +330,7 @@ async def _kill(live: LiveCluster, kills: list[Kill], writer: _Writer, result: R
         victim = Victim(leader.node_id, writer.acknowledged.count, at_s)
         result.victims.append(victim)
         writer.killed.set()
-        spectator.killed(leader.node_id, victim.message)
+        spectator.on_killed(leader.node_id, victim.message)
         await asyncio.sleep(kill.down_ms / 1000)
         live.local.start(leader)
         await live.healthy()
@@ -340,7 +340,7 @@ async def _kill(live: LiveCluster, kills: list[Kill], writer: _Writer, result: R
         else:
             await writer.acknowledged.reached(result.messages)
         victim.unavailable_ms = writer.longest_gap_ms(at_s)
-        spectator.repaired(leader.node_id, victim.unavailable_ms)
+        spectator.on_repaired(leader.node_id, victim.unavailable_ms)
         writer.released.set()
 
 

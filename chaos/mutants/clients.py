@@ -121,7 +121,7 @@ def disk_noted_again(patch: Patch) -> None:
             entry.lacking.add(node)
         original(traces, shard, term, through, node)
 
-    original = patch.set(Traces, "stored", stored)
+    original = patch.set(Traces, "record_stored", stored)
 
 
 @mutant("a command that a leader rejects stays in its queue", only("overload"), checker="overload")

@@ -62,7 +62,7 @@ def sync_counts_for_later_writes(patch: Patch) -> None:
     def persisted(core: NodeCore, write: int, now_ms: float) -> Any:
         return original(core, core.written, now_ms)
 
-    original = patch.set(NodeCore, "persisted", persisted)
+    original = patch.set(NodeCore, "on_persisted", persisted)
 
 
 @mutant("the acknowledgement of an installed snapshot does not wait for the disk (trap 5)", OUTAGES)

@@ -55,7 +55,7 @@ def placement_rebuilds_maintained_hosts(patch: Patch) -> None:
     def maintained(draft: Draft, node: NodeId) -> bool:
         return bool(original(draft, node)) and not draft.away(node)
 
-    original = patch.set(Draft, "maintained", maintained)
+    original = patch.set(Draft, "is_in_maintenance", maintained)
 
 
 @mutant("a shard is split although every node has one", episode("shard-growth"), checker="shard growth")

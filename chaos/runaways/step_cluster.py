@@ -117,7 +117,7 @@ class Node:
     def clear(self) -> None:
         """See RunningMarker."""
 
-    def suspected(self, shard: int, index: int) -> int | None:
+    def suspected_offset(self, shard: int, index: int) -> int | None:
         """Return None, because no node crashes."""
         return None
 

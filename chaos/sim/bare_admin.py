@@ -99,7 +99,7 @@ class BareClusterAccess(ClusterAccess):
 
 def places_of(nodes: Mapping[NodeId, BareNode], now_ms: Callable[[], float], wall_ms: Callable[[], int]) -> list[NodeRoute]:
     """The addresses of these nodes, for the operator's commands."""
-    return BareClusterAccess(list(nodes), lambda principal: {}, nodes=nodes, now_ms=now_ms, operator_ms=wall_ms).places
+    return BareClusterAccess(list(nodes), lambda principal: {}, nodes=nodes, now_ms=now_ms, operator_ms=wall_ms).routes
 
 
 class _Timers:

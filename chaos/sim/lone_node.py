@@ -134,6 +134,6 @@ class LoneNode:
     def clear(self) -> None:
         """See RunningMarker."""
 
-    def suspected(self, shard: int, index: int) -> int | None:
+    def suspected_offset(self, shard: int, index: int) -> int | None:
         """See `chaos.sim.node`."""
         return None

@@ -236,7 +236,7 @@ class SimulatedArchiveIo:
         for upload in archiver.take_uploads() if takes else ():
             _answer(archiver.uploads, upload.name, self.store.create(upload.name, upload.encode()), now_ms)
         for download in archiver.take_downloads():
-            archiver.downloads.answered(download, _content(download, self.store.of("" if takes else "new")), now_ms)
+            archiver.downloads.deliver(download, _content(download, self.store.of("" if takes else "new")), now_ms)
         _offload_nothing(archiver)
 
     def _create(self, node: SimulatedNode, life: int, store: ObjectStore, name: str, body: bytes) -> None:
@@ -253,7 +253,7 @@ class SimulatedArchiveIo:
         """Perform a download. The response to a dead process is lost."""
         content = _content(download, store)
         if life == node.lives:
-            node.ask(lambda core, now_ms: core.archiver.downloads.answered(download, content, now_ms))  # type: ignore[union-attr]
+            node.ask(lambda core, now_ms: core.archiver.downloads.deliver(download, content, now_ms))  # type: ignore[union-attr]
 
 
 def _content(download: Download, store: ObjectStore) -> object:
@@ -278,8 +278,8 @@ def _offload_nothing(archiver: Archiver) -> None:
 
 def _answer(uploads: Uploads, name: str, outcome: Created | Unavailable, now_ms: float) -> None:
     if isinstance(outcome, Unavailable):
-        uploads.failed(name, outcome.message, now_ms)
+        uploads.on_failed(name, outcome.message, now_ms)
     elif outcome is Created.OTHER:
         uploads.taken_by_another(name)
     else:
-        uploads.stored(name, now_ms)
+        uploads.on_stored(name, now_ms)

@@ -72,9 +72,9 @@ class ArchiveLocation:
         if not found:
             raise WrongUsage(f"no cluster has an archive in {self._store}", next_step="pass the `archive` setting of the nodes")
         if cluster or len(found) > 1:
-            what = f"there is no archive of {cluster}" if cluster else "several clusters have an archive there"
+            message = f"there is no archive of {cluster}" if cluster else "several clusters have an archive there"
             raise WrongUsage(
-                f"{what}; the archives belong to {', '.join(found)}",
+                f"{message}; the archives belong to {', '.join(found)}",
                 next_step=f"moot backup list {self._store} shows how recent each is; then pass --cluster ID",
             )
         return found[0]

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final, TypeVar
 import typer
 import uvloop
 
-from cluster.cli.target_cluster import way_to
+from cluster.cli.target_cluster import resolve_cluster
 from cluster.cli.target_options import Target
 from cluster.client import Client, connect
 from cluster.client.connection.proxies import proxy_for
@@ -60,12 +60,12 @@ class Cluster(Target):
     @property
     def access(self) -> NamedCluster:
         """The addresses and credentials of the cluster."""
-        return way_to(self)
+        return resolve_cluster(self)
 
     @property
-    def places(self) -> list[NodeRoute]:
+    def routes(self) -> list[NodeRoute]:
         """The nodes to try, in order."""
-        return self.access.places
+        return self.access.routes
 
     def node_id(self, name: str) -> str:
         """Resolve a node name to its ID. Nodes of a local cluster can also be named by number. Raises InvalidRequest."""
@@ -98,20 +98,20 @@ class Cluster(Target):
         """Call every node, and return each response or error by node ID."""
         from cluster.tools.rpc.gateways import gateways
 
-        return await ask_all(await gateways(self.places), method, **fields)
+        return await ask_all(await gateways(self.routes), method, **fields)
 
     def answers(self, method: str, **fields: Any) -> list[Any]:
         """Return the responses of all nodes that respond. If any node denies the caller, raise that error."""
-        found, trouble = [], ""
+        found, last_error = [], ""
         for node, answer in run(self.ask_all(method, **fields)).items():
             if isinstance(answer, REFUSALS):
                 raise answer
             if isinstance(answer, ClusterError):
-                trouble = f"{node}: {answer.message}"
+                last_error = f"{node}: {answer.message}"
             else:
                 found.append(answer)
         if not found:
-            raise Unreachable(f"no node answered: {trouble}", "moot status")
+            raise Unreachable(f"no node answered: {last_error}", "moot status")
         return found
 
 
@@ -147,12 +147,12 @@ async def open_client(access: NamedCluster, who: str = "", **options: Any) -> As
         except AddressTaken as error:
             taken = taken or error
 
-    for place, address in enumerate(addresses):
+    for index, address in enumerate(addresses):
         refusal = await _refusal(address)
         if refusal:
             tried.append(f"{address}: {refusal}")
             continue
-        others = [*addresses[place + 1 :], *addresses[:place]]
+        others = [*addresses[index + 1 :], *addresses[:index]]
         opening = connect(address, *others, **proof, open_timeout_ms=OPEN_TIMEOUT_MS, in_order=True, **options)
         try:
             client = await opening.__aenter__()
@@ -187,25 +187,25 @@ async def _refusal(address: str) -> str:
     return ""
 
 
-async def ask_first(places: Sequence[NodeRoute], method: str, *, but_not: str = "", **fields: Any) -> Any:
+async def ask_first(routes: Sequence[NodeRoute], method: str, *, but_not: str = "", **fields: Any) -> Any:
     """Call the first reachable node other than `but_not`, and return its response.
 
     No session is opened, so the call can safely invalidate its own token. Raises Unreachable or the node's own error.
     """
     tried: list[str] = []
     refused: ClusterError | None = None
-    for place in places:
-        trouble = await _refusal(place.address)
-        if but_not and not trouble:
+    for route in routes:
+        last_error = await _refusal(route.address)
+        if but_not and not last_error:
             try:
-                if (await ask_one(place, "GetStatus")).node_id == but_not:
-                    trouble = f"this is {but_not} itself"
+                if (await ask_one(route, "GetStatus")).node_id == but_not:
+                    last_error = f"this is {but_not} itself"
             except ClusterError as error:  # nothing has changed yet, so it is safe to try another node
-                trouble = f"cannot identify the node: {error.message}"
+                last_error = f"cannot identify the node: {error.message}"
                 refused = error if isinstance(error, REFUSALS) else refused
-        if not trouble:
-            return await ask_one(place, method, timeout_s=CHANGE_TIMEOUT_S, **fields)
-        tried.append(f"{place}: {trouble}")
+        if not last_error:
+            return await ask_one(route, method, timeout_s=CHANGE_TIMEOUT_S, **fields)
+        tried.append(f"{route}: {last_error}")
     if refused is not None:
         raise refused
     raise Unreachable(f"no node answered ({'; '.join(tried)})", "check moot status, or select another node with --address")

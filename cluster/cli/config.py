@@ -94,14 +94,15 @@ def show(
             row["source"] = origins.get(setting.name, "not set")
         rows.append(row)
     if_json({"settings": rows})
+
     columns = ("setting", "value", "unit", *(("source",) if sources else ()), "allowed")
-    shown = table(*columns)
+    grid = table(*columns)
     for row in rows:
         value = row["value"]
         text = "\n".join(map(str, value)) if isinstance(value, list) else "" if value is None else str(value)
-        given = styled(text, "bold") if value != row["default"] else text
-        shown.add(row["name"], given, row["unit"], *((row["source"],) if sources else ()), styled(str(row["legal"]), "dim"))
-    out.print(shown)
+        cell = styled(text, "bold") if value != row["default"] else text
+        grid.add(row["name"], cell, row["unit"], *((row["source"],) if sources else ()), styled(str(row["legal"]), "dim"))
+    out.print(grid)
 
 
 def _resolve(config: ConfigurationFile, flags: dict[str, Any]) -> tuple[dict[str, object], dict[str, str]]:

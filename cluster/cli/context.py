@@ -51,20 +51,22 @@ def add(
     Example: moot context add prod --from alice.toml
     """
     saved = Contexts.of_user(os.environ)
-    given = Context.load(file) if file is not None else None
-    if given is None and not addresses:
+    from_file = Context.load(file) if file is not None else None
+    if from_file is None and not addresses:
         raise WrongUsage(
             "--from or --address is required", state="nothing was saved", next_step="--from FILE, or --address host:port"
         )
+
     context = Context(
-        tuple(addresses or ()) or (given.addresses if given else ()),
-        certificate_of(ca) if ca is not None else given.ca if given else "",
-        "" if token_command or given is None else given.token,
+        tuple(addresses or ()) or (from_file.addresses if from_file else ()),
+        certificate_of(ca) if ca is not None else from_file.ca if from_file else "",
+        "" if token_command or from_file is None else from_file.token,
         token_command=token_command,
-        principal=principal or (given.principal if given and not token_command else ""),
+        principal=principal or (from_file.principal if from_file and not token_command else ""),
     )
     if context.ca and not (context.token or context.token_command):
         raise WrongUsage("a secure cluster requires a token", state="nothing was saved", next_step="--token-command COMMAND")
+
     saved.save(name, context)
     if_json(_row(name, context, saved.used))
     say(f"saved. Use it: moot --context {name} status, or always: moot context use {name}")
@@ -104,20 +106,22 @@ def list_() -> None:
             rows.append(_row(name, saved.load(name), saved.used))
         except ConfigurationInvalid as error:
             rows.append({"name": name, "used": name == saved.used, "error": error.message})
+
     if_json({"contexts": rows})
     if not rows:
         say("no contexts are saved; add one: moot context add NAME --from FILE")
         return
-    shown = table("", "context", "who", "=valid until (UTC)", "gateways")
+
+    grid = table("", "context", "who", "=valid until (UTC)", "gateways")
     for row in rows:
         used = styled("●" if row["used"] else "", "green")
         if "error" in row:
-            shown.add(used, row["name"], styled("cannot be read", "red"), "", row["error"])
+            grid.add(used, row["name"], styled("cannot be read", "red"), "", row["error"])
             continue
         until_ms = row["expires_at_ms"]
         until = "" if until_ms is None else styled("expired", "red") if row["expired"] else moment(until_ms)
-        shown.add(used, row["name"], row["principal"] or "from the token command", until, " ".join(row["addresses"]))
-    out.print(shown)
+        grid.add(used, row["name"], row["principal"] or "from the token command", until, " ".join(row["addresses"]))
+    out.print(grid)
 
 
 @command

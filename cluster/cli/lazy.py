@@ -62,26 +62,26 @@ Module names are relative to this package and start with a dot, which distinguis
 class _Commands(Mapping[str, Any]):
     """A mapping from names to the commands of a group, which imports each command on first use."""
 
-    def __init__(self, places: CommandTable) -> None:
-        self._places = places
+    def __init__(self, commands: CommandTable) -> None:
+        self._commands = commands
         self._loaded: dict[str, Any] = {}
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._places)
+        return iter(self._commands)
 
     def __len__(self) -> int:
-        return len(self._places)
+        return len(self._commands)
 
     def __contains__(self, name: object) -> bool:
-        return name in self._places
+        return name in self._commands
 
     def __getitem__(self, name: str) -> Any:
         if name not in self._loaded:
-            place, part = self._places[name], typer.Typer()
-            if isinstance(place, Group):
-                part.add_typer(_group(place), name=name)
+            entry, part = self._commands[name], typer.Typer()
+            if isinstance(entry, Group):
+                part.add_typer(_group(entry), name=name)
             else:
-                part.command(name)(_function(place.module if isinstance(place, LazyCommand) else place, name))
+                part.command(name)(_function(entry.module if isinstance(entry, LazyCommand) else entry, name))
             self._loaded[name] = get_group(part).commands[name]
         return self._loaded[name]
 
@@ -113,7 +113,7 @@ class _PlaceholderCommand(TyperCommand):
         return self._commands[str(self.name)].make_context(info_name, args, parent, **extra)
 
 
-def lazily(places: CommandTable, other_names: Mapping[str, str] = MappingProxyType({})) -> type[TyperGroup]:
+def lazily(commands: CommandTable, other_names: Mapping[str, str] = MappingProxyType({})) -> type[TyperGroup]:
     """Return a group class with these commands, for `typer.Typer(cls=...)`.
 
     other_names: aliases for commands or subcommands. The help does not list them.
@@ -124,7 +124,7 @@ def lazily(places: CommandTable, other_names: Mapping[str, str] = MappingProxyTy
 
         def __init__(self, **attributes: Any) -> None:
             super().__init__(**attributes)
-            self.commands = _Commands(places)  # type: ignore[assignment]
+            self.commands = _Commands(commands)  # type: ignore[assignment]
 
         def list_commands(self, ctx: Any) -> list[str]:
             return list(self.commands)
@@ -135,8 +135,8 @@ def lazily(places: CommandTable, other_names: Mapping[str, str] = MappingProxyTy
                 for word in other_names[cmd_name].split():
                     found = found.commands[word]
                 return found
-            if isinstance(place := places.get(cmd_name), LazyCommand | Group):
-                return _PlaceholderCommand(cmd_name, place, self.commands)
+            if isinstance(entry := commands.get(cmd_name), LazyCommand | Group):
+                return _PlaceholderCommand(cmd_name, entry, self.commands)
             return self.commands.get(cmd_name)
 
     return LazyGroup

@@ -166,10 +166,10 @@ def failure_of(error: ClusterError) -> CommandFailed:
         code = Exit.UNKNOWN
     elif isinstance(error, OperatorError):
         code = Exit.OPERATOR
-    what = error.message
+    message = error.message
     if isinstance(error, InvalidBundle):
-        what = f"the code cannot be deployed:\n{error.message}"
-    failed = CommandFailed(what, state=_STATES[error.applied], next_step=next_step(error), code=code, reason=error.reason)
+        message = f"the code cannot be deployed:\n{error.message}"
+    failed = CommandFailed(message, state=_STATES[error.applied], next_step=next_step(error), code=code, reason=error.reason)
     failed.details = {**error.details, "retryable": "true" if error.retryable else "false", "applied": error.applied.value}
     return failed
 
@@ -266,10 +266,10 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
 def _failure_of_system(error: OSError, look: str) -> CommandFailed:
     """Convert an operating system error, such as a full disk, into a command failure. `look` is described in `changing`."""
     named = f"{error.filename}: " if error.filename else ""
-    what = f"{named}{error.strerror or error}"
+    message = f"{named}{error.strerror or error}"
     if look:  # writing the output may have failed after the change was applied
-        return CommandFailed(what, next_step=f"check before you retry: {look}", code=Exit.UNKNOWN, reason="SYSTEM_REFUSED")
-    return CommandFailed(what, code=Exit.USAGE, reason="SYSTEM_REFUSED")
+        return CommandFailed(message, next_step=f"check before you retry: {look}", code=Exit.UNKNOWN, reason="SYSTEM_REFUSED")
+    return CommandFailed(message, code=Exit.USAGE, reason="SYSTEM_REFUSED")
 
 
 def _forget_unwritten(stream: TextIO) -> None:
@@ -391,23 +391,23 @@ def state(text: str) -> Text:
 
 
 @contextlib.contextmanager
-def progress(what: str, total: int | None) -> Iterator[Callable[..., None]]:
+def progress(label: str, total: int | None) -> Iterator[Callable[..., None]]:
     """Show a progress bar on a terminal, or periodic progress lines elsewhere. Nothing is shown with --json.
 
     Yields a function that advances the count by one, or sets it to its argument. `total` is None if it is unknown.
     """
     if not (wants_json() or err.is_terminal):
-        yield _counted_in_lines(what, total)
+        yield _counted_in_lines(label, total)
         return
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
-    columns = (TextColumn(what), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
-    with Progress(*columns, console=err, transient=True, disable=wants_json()) as shown:
-        task = shown.add_task("", total=total)
-        yield lambda done=None: shown.advance(task) if done is None else shown.update(task, completed=done)
+    columns = (TextColumn(label), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+    with Progress(*columns, console=err, transient=True, disable=wants_json()) as bar:
+        task = bar.add_task("", total=total)
+        yield lambda done=None: bar.advance(task) if done is None else bar.update(task, completed=done)
 
 
-def _counted_in_lines(what: str, total: int | None) -> Callable[..., None]:
+def _counted_in_lines(label: str, total: int | None) -> Callable[..., None]:
     count, printed_s = 0, time.monotonic()
 
     def advance(done: int | None = None) -> None:
@@ -415,7 +415,7 @@ def _counted_in_lines(what: str, total: int | None) -> Callable[..., None]:
         count = count + 1 if done is None else done
         if time.monotonic() - printed_s >= LINES_S:
             printed_s = time.monotonic()
-            err.print(f"{what} {count:,}" + (f" of {total:,}" if total is not None else ""))
+            err.print(f"{label} {count:,}" + (f" of {total:,}" if total is not None else ""))
 
     return advance
 
@@ -428,15 +428,15 @@ def shorten(text: str, length: int = 60) -> str:
 def shortened_apart(one: str, other: str, length: int = 60) -> tuple[str, str]:
     """Truncate two different strings for table cells, keeping their first difference visible."""
     if max(len(one), len(other)) > length:
-        differ = (place for place, (left, right) in enumerate(zip(one, other, strict=False)) if left != right)
+        differ = (index for index, (left, right) in enumerate(zip(one, other, strict=False)) if left != right)
         begin = next(differ, min(len(one), len(other))) - length // 3
         if begin > 1:
             one, other = f"…{one[begin:]}", f"…{other[begin:]}"
     return shorten(one, length), shorten(other, length)
 
 
-def print_failure(error_id: str, time_ms: int, what: str, traceback: str) -> None:
-    """Print one failure of author code. `what` describes the failed command."""
+def print_failure(error_id: str, time_ms: int, message: str, traceback: str) -> None:
+    """Print one failure of author code. `message` describes the failed command."""
     out.print(styled(error_id, "bold red") + f"  {moment(time_ms)} UTC", end="  ")
-    out.print(what)
+    out.print(message)
     out.print(Text(traceback.rstrip() + "\n", style="dim"))

@@ -98,11 +98,11 @@ class AdaptiveTable:
     def _table(self) -> Table:
         """Build the borderless Rich table."""
         title = self._title or None
-        made = Table(box=None, title=title, title_justify="left", title_style="bold", pad_edge=False, padding=(0, 2, 0, 0))
-        made.show_header = any(self._columns)
+        grid = Table(box=None, title=title, title_justify="left", title_style="bold", pad_edge=False, padding=(0, 2, 0, 0))
+        grid.show_header = any(self._columns)
         for column, head, cells in zip(self._columns, self._heads, self._by_column(), strict=True):
             is_short = all(_width(cell) <= WORD_MAX and " " not in cell for cell in cells)
-            made.add_column(
+            grid.add_column(
                 head,
                 justify="right" if column.startswith(">") else "left",
                 no_wrap=is_short or column.startswith("="),
@@ -110,27 +110,27 @@ class AdaptiveTable:
                 header_style="dim",
             )
         for row in self._rows:
-            made.add_row(*(cell if isinstance(cell, Text) else Text(cell) for cell in row))
-        return made
+            grid.add_row(*(cell if isinstance(cell, Text) else Text(cell) for cell in row))
+        return grid
 
     def lines(self, width: int) -> Iterator[str]:
         """Yield the rows as plain lines, in chunks. Only `output.one_line` cells are truncated to fit the width."""
         heads, first = self._heads, self._rows[:LONG_ROWS]
         widths = [max(map(_width, cells)) for cells in zip(heads, *(map(_text, row) for row in first), strict=True)]
-        cut = [place for place, cell in enumerate(first[0]) if isinstance(cell, Text) and cell.overflow == "ellipsis"]
-        room = width - len(_GAP) * (len(heads) - 1) - sum(each for place, each in enumerate(widths) if place not in cut)
-        for done, place in enumerate(sorted(cut, key=widths.__getitem__)):
-            widths[place] = min(widths[place], max(room // (len(cut) - done), CUT_WIDTH_MIN))
-            room -= widths[place]
+        cut = [index for index, cell in enumerate(first[0]) if isinstance(cell, Text) and cell.overflow == "ellipsis"]
+        room = width - len(_GAP) * (len(heads) - 1) - sum(each for index, each in enumerate(widths) if index not in cut)
+        for done, index in enumerate(sorted(cut, key=widths.__getitem__)):
+            widths[index] = min(widths[index], max(room // (len(cut) - done), CUT_WIDTH_MIN))
+            room -= widths[index]
         right = [column.startswith(">") for column in self._columns]
 
         def line(row: tuple[str | Text, ...]) -> str:
             cells = []
-            for place, cell in enumerate(map(_text, row)):
-                missing = widths[place] - _width(cell)
-                if missing < 0 and place in cut:
-                    cell = set_cell_size(cell, widths[place] - 1) + "…"
-                cells.append(" " * missing + cell if right[place] else cell + " " * missing)
+            for index, cell in enumerate(map(_text, row)):
+                missing = widths[index] - _width(cell)
+                if missing < 0 and index in cut:
+                    cell = set_cell_size(cell, widths[index] - 1) + "…"
+                cells.append(" " * missing + cell if right[index] else cell + " " * missing)
             return _GAP.join(cells).rstrip() + "\n"
 
         yield (f"{self._title}\n" if self._title else "") + (line(heads) if any(heads) else "")

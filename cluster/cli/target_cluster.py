@@ -31,7 +31,7 @@ from cluster.tools.local.connections import NamedCluster, access_to_local, acces
 from cluster.tools.local.local_cluster import LocalCluster, NoCluster
 
 
-def way_to(target: Target) -> NamedCluster:
+def resolve_cluster(target: Target) -> NamedCluster:
     """Return the cluster that the options select. Raises CommandFailed."""
     listed = [part.strip() for each in target.address for part in each.split(",") if part.strip()]
     for address in listed:
@@ -39,6 +39,7 @@ def way_to(target: Target) -> NamedCluster:
             check_address(address)
         except ConfigurationInvalid as error:
             raise WrongUsage(error.message, state="nothing was tried") from None
+
     if target.node_data:
         return access_to_node(Path(os.path.expanduser(target.node_data)), listed, target.ca)
     variable = os.environ.get("MOOT_CONTEXT", "") if listed or target.folder == DEFAULT_FOLDER else ""
@@ -46,6 +47,7 @@ def way_to(target: Target) -> NamedCluster:
         return _access_from_context(Contexts.of_user(os.environ).find(target.context or variable), listed, target.ca)
     if listed:
         return _access_from_options(listed, target)
+
     saved = Contexts.of_user(os.environ)
     try:
         return access_to_local(LocalCluster.open(target.folder))

@@ -125,8 +125,8 @@ def add_target_options(function: Callable[..., None]) -> Callable[..., None]:
 
     @functools.wraps(function)
     def run(invocation: Any, address: list[str] | None, **options: Any) -> None:
-        given = {each.name: value for each in added if (value := options.pop(each.name, ""))}
-        target = kind(**asdict(global_target()) | given)
+        values = {each.name: value for each in added if (value := options.pop(each.name, ""))}
+        target = kind(**asdict(global_target()) | values)
         is_named = target.context or target.node_data or target.address
         is_variable = invocation.get_parameter_source("address").name == "ENVIRONMENT"
         if address and not (is_named and is_variable):  # an option overrides an environment variable

@@ -837,8 +837,8 @@ class NodeConfig:
         names = [node.node_id for node in self.initial_nodes]
         if len(set(names)) < len(names):
             _refuse("initial_nodes", ",".join(names), "a list without duplicate node IDs")
-        places = [(n.host, port) for n in self.initial_nodes for port in (n.client_port, n.peer_port, n.gossip_port)]
-        if len(set(places)) < len(places):
+        addresses = [(n.host, port) for n in self.initial_nodes for port in (n.client_port, n.peer_port, n.gossip_port)]
+        if len(set(addresses)) < len(addresses):
             _refuse("initial_nodes", ",".join(map(str, self.initial_nodes)), "a list without duplicate host:port pairs")
         if names and self.replication_factor > len(names):
             _refuse("replication_factor", self.replication_factor, f"at most the number of initial nodes, {len(names)}")

@@ -19,7 +19,7 @@ def listed(shards: Sequence[int]) -> str:
 
 def natural_order(name: str) -> list[str | int]:
     """Return a sort key that compares numbers by value, so that n2 precedes n10."""
-    return [int(part) if place % 2 else part for place, part in enumerate(re.split(r"([0-9]+)", name))]
+    return [int(part) if index % 2 else part for index, part in enumerate(re.split(r"([0-9]+)", name))]
 
 
 def size(count: int) -> str:

@@ -113,8 +113,8 @@ class _RedactingFormatter(JsonFormatter):
         row["text"] = row["text"][:TEXT_CHARACTERS_MAX]
         if record.exc_info and record.exc_info[1] is not None:
             error = record.exc_info[1]
-            places = [f"{each.filename}:{each.lineno} {each.name}" for each in traceback.extract_tb(error.__traceback__)]
-            row["error"] = [*places, type(error).__name__]
+            frames = [f"{each.filename}:{each.lineno} {each.name}" for each in traceback.extract_tb(error.__traceback__)]
+            row["error"] = [*frames, type(error).__name__]
         return row
 
 

@@ -68,10 +68,10 @@ def toml_of(content: bytes | str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        lines, place = text.split("\n"), _TOML_PLACE.search(str(error))
-        if place is None:
+        lines, location = text.split("\n"), _TOML_PLACE.search(str(error))
+        if location is None:
             raise InvalidToml(str(error), len(lines), "") from None
-        line, column = map(int, place.groups())
+        line, column = map(int, location.groups())
         raise InvalidToml(str(error), line, _advice(lines[line - 1][column - 1 :])) from None
 
 

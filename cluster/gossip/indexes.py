@@ -54,9 +54,9 @@ class BucketHashes:
     def differing(self, encoded: bytes) -> int:
         """Return a bitmask of the buckets that differ from `encoded`."""
         found = 0
-        for bucket, here in enumerate(self._buckets):
-            there = encoded[bucket * BUCKET_HASH_BYTES : (bucket + 1) * BUCKET_HASH_BYTES]
-            found |= (here != int.from_bytes(there, "little")) << bucket
+        for bucket, local_hash in enumerate(self._buckets):
+            remote_hash = encoded[bucket * BUCKET_HASH_BYTES : (bucket + 1) * BUCKET_HASH_BYTES]
+            found |= (local_hash != int.from_bytes(remote_hash, "little")) << bucket
         return found
 
 

@@ -418,8 +418,8 @@ class Members:
     def forget_dead(self, now_ms: int) -> None:
         """Drop tombstones after the retention period, and stop sharing them after half of it."""
         retention_ms = self._config.dead_retention_ms
-        gone = [member for member in self._members.values() if member.state >= State.DEAD]
-        for member in gone:
+        departed = [member for member in self._members.values() if member.state >= State.DEAD]
+        for member in departed:
             if member.since_ms <= now_ms - retention_ms:
                 self._drop(member)
             elif member.taught and member.since_ms <= now_ms - retention_ms // 2:
@@ -456,10 +456,10 @@ class Members:
         self.changes.append(MemberChange(member.view(), None))
 
     def _make_room(self) -> bool:
-        gone = [m for m in self._members.values() if m.state >= State.DEAD]
-        if gone:
-            self._drop(min(gone, key=lambda member: member.since_ms))
-        return bool(gone)
+        departed = [m for m in self._members.values() if m.state >= State.DEAD]
+        if departed:
+            self._drop(min(departed, key=lambda member: member.since_ms))
+        return bool(departed)
 
     def _become(self, member: Member, alive: Alive, state: State, now_ms: int) -> None:
         assert alive.identity >= member.alive.identity, "a member's identity must not decrease"
@@ -490,9 +490,9 @@ class Members:
             hashed = hash_of(alive.node, *alive.identity, member.state, member.hints_sequence)
         self.hashes.put(alive.node, hashed)
 
-    def _record(self, member: Member, what: Transition, now_ms: int, alive: Alive | None = None) -> None:
+    def _record(self, member: Member, transition: Transition, now_ms: int, alive: Alive | None = None) -> None:
         generation, incarnation = (alive or member.alive).identity
-        episode = StateChange(now_ms, what, self.teller, member.held_accusers, generation, incarnation)
+        episode = StateChange(now_ms, transition, self.teller, member.held_accusers, generation, incarnation)
         member.episodes = append_episode(member.episodes, episode)
 
     def _plausible(self, member: Member, generation: int, incarnation: int) -> bool:

@@ -173,8 +173,8 @@ class Prober:
     def deadline_ms(self) -> int:
         deadline_ms = self._period_ms if self._remind_ms is None else min(self._period_ms, self._remind_ms)
         for waiting in (self._probes, self._relays):
-            for one in waiting.values():
-                deadline_ms = min(deadline_ms, one.deadline_ms)
+            for pending in waiting.values():
+                deadline_ms = min(deadline_ms, pending.deadline_ms)
         return deadline_ms
 
     def add(self, node: NodeId) -> None:

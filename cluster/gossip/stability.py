@@ -86,8 +86,8 @@ class StabilityFilter:
             self._last_ms = now_ms
 
     def forget(self, node: NodeId) -> None:
-        for known in (self.published, self._pending, self._held, self._flaps):
-            known.pop(node, None)
+        for by_node in (self.published, self._pending, self._held, self._flaps):
+            by_node.pop(node, None)
 
     def deadline_ms(self) -> int | None:
         """Return when the next change can be published, or None if no change is waiting."""

@@ -55,24 +55,24 @@ def entries(members: Members, buckets: int) -> list[DigestEntry]:
 
 def compare(members: Members, reply: SyncReply, now_ms: int) -> SyncDelta:
     """Compare the buckets of a reply, and return the records that are newer here and the members that are newer on the peer."""
-    known = {entry.node: (entry.generation, entry.incarnation, entry.state, entry.hints) for entry in reply.entries}
+    remote_versions = {entry.node: (entry.generation, entry.incarnation, entry.state, entry.hints) for entry in reply.entries}
     records, wanted = [], []
     own = _own_record(members)
     if reply.buckets >> bucket_of(own.alive.node) & 1:
-        ours = (*own.alive.identity, own.state, own.hints.sequence if own.hints is not None else 0)
-        if known.pop(own.alive.node, (-1, -1, State.ALIVE, 0)) < ours:
+        own_version = (*own.alive.identity, own.state, own.hints.sequence if own.hints is not None else 0)
+        if remote_versions.pop(own.alive.node, (-1, -1, State.ALIVE, 0)) < own_version:
             records.append(own)
     for member in members:
         if not reply.buckets >> bucket_of(member.alive.node) & 1:
             continue
-        here = (member.alive.generation, member.alive.incarnation, member.state, member.hints_sequence)
-        there = known.pop(member.alive.node, None)
-        if there is not None and there > here:
+        local = (member.alive.generation, member.alive.incarnation, member.state, member.hints_sequence)
+        remote = remote_versions.pop(member.alive.node, None)
+        if remote is not None and remote > local:
             wanted.append(member.alive.node)
-        elif (there is None or there < here) and member.taught:
+        elif (remote is None or remote < local) and member.taught:
             records.append(_record(member, now_ms))
-    known.pop(own.alive.node, None)
-    wanted += [node for node in known if not members.is_removed(node)]
+    remote_versions.pop(own.alive.node, None)
+    wanted += [node for node in remote_versions if not members.is_removed(node)]
     return SyncDelta(_truncate(records)[0], wanted[:RECORDS_MAX])
 
 

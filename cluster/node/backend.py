@@ -58,14 +58,14 @@ class ClientStream(NodeStream):
 
         def record_and_deliver(events: list[Reply | Delta]) -> None:
             if type(events[-1]) is Reply:  # replies come last, and most batches have only deltas
-                self._calls.answered(events, monotonic_ms())
+                self._calls.record_replies(events, monotonic_ms())
             deliver(events)
 
         super().__init__(loop, record_and_deliver)
 
     def submit(self, operations: list[Operation]) -> None:
         now_ms = monotonic_ms()
-        self._calls.arrived(operations, now_ms)
+        self._calls.record_calls(operations, now_ms)
         self._loop.on_client(self._loop.core.submit, self._number, operations, now_ms)
 
 

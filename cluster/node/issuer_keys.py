@@ -64,8 +64,8 @@ async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
             found = await _get(base + DISCOVERY, trust)
             if found.status not in (OK, NOT_FOUND):
                 raise _fetch_error(issuer, f"{base + DISCOVERY} returned status {found.status}")
-            place = _place_of_keys(found.body, issuer) if found.status == OK else base + KEY_SET
-            answer = await _get(place, trust)
+            keys_url = _parse_keys_url(found.body, issuer) if found.status == OK else base + KEY_SET
+            answer = await _get(keys_url, trust)
     except TimeoutError:
         raise _fetch_error(issuer, f"no complete response within {TIMEOUT_S:.0f} s") from None
     except ssl.SSLCertVerificationError as error:
@@ -76,16 +76,17 @@ async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
     except h11.ProtocolError:
         raise _fetch_error(issuer, "the response is not valid HTTP") from None
     if answer.status != OK:
-        raise _fetch_error(issuer, f"{place} returned status {answer.status}")
+        raise _fetch_error(issuer, f"{keys_url} returned status {answer.status}")
     return read_key_set(answer.body)
 
 
-def _place_of_keys(body: bytes, issuer: str) -> str:
+def _parse_keys_url(body: bytes, issuer: str) -> str:
     """Return the key set URL from an issuer's discovery document. Raises InvalidRequest."""
     try:
         discovery = msgspec.json.decode(body, type=_Discovery)
     except UNDECODABLE:
         raise _fetch_error(issuer, f"{DISCOVERY} is not a valid discovery document") from None
+
     if "{" in discovery.issuer:  # Entra's multi-tenant endpoints
         raise InvalidRequest(f"this URL is a multi-tenant endpoint; use {discovery.issuer!r} with the ID of your tenant")
     if discovery.issuer != issuer:
@@ -104,17 +105,17 @@ def _fetch_error(issuer: str, why: str) -> InvalidRequest:
 
 async def _get(url: str, trust: ssl.SSLContext) -> _HttpResponse:
     """Send an HTTPS GET request. Raises OSError, ValueError, h11.ProtocolError or InvalidRequest."""
-    place = urlsplit(url)
-    if place.scheme != "https" or not place.hostname or place.username is not None:
+    parts = urlsplit(url)
+    if parts.scheme != "https" or not parts.hostname or parts.username is not None:
         raise InvalidRequest(
             f"the URLs of an issuer and its keys must begin with https://, not {url!r}; for a local issuer, create a "
             "certificate and pass it with --ca FILE"
         )
-    reader, writer = await asyncio.open_connection(place.hostname, place.port or 443, ssl=trust)
+    reader, writer = await asyncio.open_connection(parts.hostname, parts.port or 443, ssl=trust)
     try:
         http = h11.Connection(h11.CLIENT)
-        headers = [("host", place.netloc), ("accept", "application/json"), ("connection", "close")]
-        target = (place.path or "/") + (f"?{place.query}" if place.query else "")
+        headers = [("host", parts.netloc), ("accept", "application/json"), ("connection", "close")]
+        target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         writer.write(http.send(h11.Request(method="GET", target=target, headers=headers)) or b"")
         http.send(h11.EndOfMessage())
         status, body = 0, b""

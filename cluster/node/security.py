@@ -153,7 +153,7 @@ class NodeSecurity:
         """
         credentials = replace(self._credentials, secrets=secrets)
         contexts = credentials.contexts(self._cluster_id, self._node)
-        shown_unaware = credentials.shown(self._cluster_id, self._node)
+        shown_unaware = credentials.for_introduction(self._cluster_id, self._node)
         show(self._gateway_certificate(secrets, self._hosts), self._own_tls)
         self.host_certificates.discard()
         self._credentials, self.proof.contexts = credentials, contexts

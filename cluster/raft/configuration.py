@@ -62,8 +62,8 @@ def entries_in(run: Run) -> list[tuple[LogIndex, Configuration]]:
     if max(run.payloads) < _TAG_BYTES:
         return []  # the common case: one comparison per entry, in C
     return [
-        (LogIndex(run.first_index + place), decode(payload))
-        for place, payload in enumerate(run.payloads)
+        (LogIndex(run.first_index + offset), decode(payload))
+        for offset, payload in enumerate(run.payloads)
         if payload[:1] == _TAG_BYTES
     ]
 
@@ -168,13 +168,13 @@ def single_survivor(now: Configuration, survivor: ReplicaId, node: NodeId, index
     """Return the configuration with which a group continues from one surviving replica after a quorum loss.
 
     index: the index of the entry that holds the configuration.
-    timeline: passed to `Lineage.forked`, which raises InvalidRequest if it is out of range.
+    timeline: passed to `Lineage.with_fork`, which raises InvalidRequest if it is out of range.
 
     This is the only step that violates the module's invariant. The caller must ensure that no majority of `now` can ever form
     again (`cluster.shard.recovery.planner`).
     """
     assert survivor > highest_of(now), "the survivor must continue under an unused replica ID"
-    lineage = now.lineage.forked(index, timeline)
+    lineage = now.lineage.with_fork(index, timeline)
     return Configuration((survivor,), (), (), survivor, ((survivor, node),), lineage.forks, lineage.timelines)
 
 

@@ -137,11 +137,11 @@ def _on_leader_persisted(state: State, event: Persisted, now_ms: float) -> None:
 def _settle_writes(state: State, event: Persisted) -> bool:
     """Mark the given write and all earlier ones as durable. Returns False if no such write is in flight (trap 6)."""
     writes = state.writes
-    place = event.sequence - writes[0][0] if writes else -1
-    if not 0 <= place < len(writes) or writes[place][1] != event.term:
+    offset = event.sequence - writes[0][0] if writes else -1
+    if not 0 <= offset < len(writes) or writes[offset][1] != event.term:
         return False
-    state.log.persisted = max(state.log.persisted, writes[place][2])
-    state.writes = writes[place + 1 :] or NO_ITEMS
+    state.log.persisted = max(state.log.persisted, writes[offset][2])
+    state.writes = writes[offset + 1 :] or NO_ITEMS
     return True
 
 

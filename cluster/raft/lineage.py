@@ -75,7 +75,7 @@ class Lineage:
         """Whether this history passes through `timeline` and has not yet forked from it at `index`."""
         return timeline in (0, *self.numbers) and self.until(index).timeline <= timeline
 
-    def forked(self, index: LogIndex, timeline: int = 0) -> Lineage:
+    def with_fork(self, index: LogIndex, timeline: int = 0) -> Lineage:
         """Return the lineage after another fork. A `timeline` of 0 means the next number. Raises like `check_next`."""
         self.check_next(timeline)
         return _build_lineage((*self.forks, index), (*self.numbers, timeline or self.timeline + 1))

@@ -141,16 +141,16 @@ async def hear_first_message(call: Call) -> None:
             await call.read()
 
 
-def end(call: Call, error: Exception, what: str, amend: Callable[[Failure], Failure] | None = None) -> None:
+def end(call: Call, error: Exception, description: str, amend: Callable[[Failure], Failure] | None = None) -> None:
     """End a call with the error's status. An unexpected exception is logged, and the client gets only an error ID."""
     if isinstance(error, Unauthenticated) and (cause := error.details.get("cause")):
-        audit.failed_proof(host_of(call.peer()), what, cause)
+        audit.failed_proof(host_of(call.peer()), description, cause)
     if isinstance(error, FailedCall):
         failure = error.failure
     elif isinstance(error, ClusterError):
         failure = failure_of(error)
     else:
-        failure = internal_failure(error, what, call.metadata)
+        failure = internal_failure(error, description, call.metadata)
     call.finish(*status_of(amend(failure) if amend else failure))
     drop_frames(error)
 

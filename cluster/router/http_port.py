@@ -88,21 +88,21 @@ class SharedPort:
             return await asyncio.to_thread(self._load_once, self._entrance.dependencies())
         return self._protocols
 
-    def _load_once(self, known: Dependencies) -> HttpProtocols:
+    def _load_once(self, dependencies: Dependencies) -> HttpProtocols:
         """Build one stack for all first requests, even canceled ones. A spare stack would be a dead reference cycle."""
         with self._loading:
-            self._protocols = self._protocols or self._load(known)
+            self._protocols = self._protocols or self._load(dependencies)
             return self._protocols
 
-    def _load(self, known: Dependencies) -> HttpProtocols:
+    def _load(self, dependencies: Dependencies) -> HttpProtocols:
         from cluster.router.http.guard import Site
         from cluster.router.http.metrics import MetricsPath
         from cluster.router.http_server import HttpProtocols
         from cluster.router.http_service import HttpService
 
         at = self._entrance
-        site = Site(self._port, self._names, self._origins, space_at=known.space_at)
-        service = HttpService(at, site, known, self._policy, is_further=False)
+        site = Site(self._port, self._names, self._origins, space_at=dependencies.space_at)
+        service = HttpService(at, site, dependencies, self._policy, is_further=False)
         if self._metrics is not None and isinstance(at.identity, TokenIdentity):
             service.app = MetricsPath(service.app, self._metrics, at.identity, self._access)
         return HttpProtocols(service, lambda: at.backend.ready)

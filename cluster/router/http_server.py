@@ -76,13 +76,13 @@ class Connection(FastPathConnection):
 
     def __init__(
         self,
-        *given: Any,
+        *args: Any,
         live: WebSocketSessions | None = None,
         connections_max: int = CONNECTIONS_MAX,
         crowded: App | None = None,
         **named: Any,
     ) -> None:
-        super().__init__(*given, **named)
+        super().__init__(*args, **named)
         self._waiting: asyncio.TimerHandle | None = None
         self._live = live
         self._connections_max = connections_max
@@ -100,13 +100,13 @@ class Connection(FastPathConnection):
         """Run the application once the previous response has drained, and account for the data that it holds for the client."""
 
         async def sending(message: Message) -> None:
-            held = message.get(HELD, 0)
-            if max(held, len(message.get("body", b""))) > JOINED_BYTES_MAX:
+            held_bytes = message.get(HELD, 0)
+            if max(held_bytes, len(message.get("body", b""))) > JOINED_BYTES_MAX:
                 self.before_much(scope["headers"])
             if self._backlog is None:
                 await send(message)
                 return
-            self._backlog.hold(self, held)
+            self._backlog.hold(self, held_bytes)
             try:
                 await send(message)
             finally:
@@ -116,13 +116,13 @@ class Connection(FastPathConnection):
             await self.flow.drain()
         await self.config.loaded_app(scope, receive, sending)
 
-    def before_much(self, asked: Headers) -> None:
+    def before_much(self, request_headers: Headers) -> None:
         """Start accounting for unread responses if the caller has no account."""
         live = self._live
         if self._backlog is not None or live is None or not isinstance(live.identity, TokenIdentity):
             return
-        shown = tuple([(name.decode("latin-1"), value.decode("latin-1")) for name, value in asked])
-        if not self.transport.is_closing() and doubt_of(live.identity, peer_name(self.client), shown) is not None:
+        metadata = tuple([(name.decode("latin-1"), value.decode("latin-1")) for name, value in request_headers])
+        if not self.transport.is_closing() and doubt_of(live.identity, peer_name(self.client), metadata) is not None:
             self._backlog = Backlog(live.unfinished.untaken, self.transport, is_paused=self.flow.write_paused)
             self.transport = self._backlog.transport
             if self.cycle is not None:
@@ -327,8 +327,8 @@ class HttpProtocols:
 
     def protocol(self) -> asyncio.Protocol:
         """Create the protocol for one connection."""
-        made: Any = self._config.http_protocol_class
-        protocol: asyncio.Protocol = made(self._config, self._state, {}, crowded=self._crowded)
+        protocol_class: Any = self._config.http_protocol_class
+        protocol: asyncio.Protocol = protocol_class(self._config, self._state, {}, crowded=self._crowded)
         return protocol
 
     def stop(self, reason: str) -> None:
@@ -423,8 +423,8 @@ class HttpGateway(_StandaloneServer):
         )
 
     def _policy(self, path: str) -> bytes:
-        known = self._entrance.dependencies()
-        return policy_of(path, known.page_policies, known.logins)
+        dependencies = self._entrance.dependencies()
+        return policy_of(path, dependencies.page_policies, dependencies.logins)
 
     async def stop(self) -> None:
         """Give the requests in progress GRACE_S to finish. The outcome of the others is unknown."""

@@ -22,16 +22,18 @@ from cluster.router.sessions.session import Dependencies
 class HttpService:
     """The complete HTTP stack for documents on one port: the ASGI application, its fast path, and WebSocket sessions.
 
-    known: what the node knows about the code of its spaces.
+    dependencies: what the node knows about the code of its spaces.
     policy: returns the Content Security Policy of a page, given its path.
     is_further: whether this is a separate HTTP port, which other nodes do not know.
     """
 
     def __init__(
-        self, at: PortState, site: Site, known: Dependencies, policy: Callable[[str], bytes], *, is_further: bool
+        self, at: PortState, site: Site, dependencies: Dependencies, policy: Callable[[str], bytes], *, is_further: bool
     ) -> None:
         self._watches = SseWatches(at.backend, at.limits, at.unfinished)
-        edge = HttpEdge(at.unary, at.identity, self._watches, known.has_page, at.unfinished, at.webhooks, known.code_keeps)
+        edge = HttpEdge(
+            at.unary, at.identity, self._watches, dependencies.has_page, at.unfinished, at.webhooks, dependencies.code_keeps
+        )
         guard = Guard(
             edge,
             site,

@@ -38,14 +38,14 @@ class RejectingServer(Http2Server):
     """A server that fails every gRPC call and HTTP request with a fixed error, except for the liveness check.
 
     error: the error for gRPC calls.
-    what: the phrase that describes a rejected gRPC call in the node's log, such as "a call without TLS".
+    description: the phrase that describes a rejected gRPC call in the node's log, such as "a call without TLS".
     answer: the response to HTTP requests.
     """
 
-    def __init__(self, error: ClusterError, what: str, answer: HttpResponse) -> None:
+    def __init__(self, error: ClusterError, description: str, answer: HttpResponse) -> None:
         super().__init__(connections_max=CONNECTIONS_MAX, http1=self._http1, app=self._refuse_request)
         self._error = error
-        self._what = what
+        self._what = description
         self._answer = answer
         self._refusal = BidiStreamingMethod(self._refuse_call)
         self._since: WeakKeyDictionary[object, float] = WeakKeyDictionary()

@@ -113,8 +113,8 @@ class RoutingTable:
         hinted = self._hints.get(shard)
         if hinted is not None and hinted in connected:
             return hinted
-        known = self.map.get(shard)
-        holders = [place.node for place in known.replicas if place.node in connected] if known is not None else []
+        entry = self.map.get(shard)
+        holders = [placement.node for placement in entry.replicas if placement.node in connected] if entry is not None else []
         if not holders:
             return None
         turn = self._tried.get(shard, 0)

@@ -76,9 +76,10 @@ def _apply_some(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expire
     except StorageDamaged as error:
         replica.silence(error, turn)
         return False
+
     for run in runs:
-        for place, payload in enumerate(run.payloads):
-            index = LogIndex(run.first_index + place)
+        for offset, payload in enumerate(run.payloads):
+            index = LogIndex(run.first_index + offset)
             if not payload:
                 replica.cache.pass_recoveries(replica.raft.configuration_at(index).lineage)
             elif not _apply_entry(replica, index, run.term, payload, now_ms, turn):
@@ -121,6 +122,7 @@ def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: by
     except (ApplyHalted, CodeMissing, StorageDamaged) as error:
         _stop_apply(replica, error, now_ms, turn)
         return False
+
     turn.complete = len(turn.batch.operations)  # clients receive responses, so the history must include the entry
     for interrupted in replica.applier.interrupted:
         parking.park(replica, interrupted, turn)
@@ -128,7 +130,7 @@ def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: by
         replica.proposer.finish_proposal(proposed, turn)
     for live in changed:
         replica.fanout.note_change(live)
-        replica.leader_tasks.applied(live, turn)
+        replica.leader_tasks.on_applied(live, turn)
         if replica.on_metadata is not None and live.id.key == SYSTEM_KEY:
             replica.on_metadata(live, turn)
             turn.complete = len(turn.batch.operations)  # the callback may have added writes for other shards

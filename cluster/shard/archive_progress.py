@@ -138,7 +138,7 @@ class LogHold:
             self.bytes += size
             self._backlog.bytes += size
 
-    def arrived(self, archived: ArchiveProgress, log: LogSize, at_ms: float) -> None:
+    def record_progress(self, archived: ArchiveProgress, log: LogSize, at_ms: float) -> None:
         """Record new progress, which covers the entries that were applied by `at_ms`."""
         if archived.through != self.archived.through:
             self._set_bytes(log.at_least_after(archived.through))  # too high an estimate could cause a needless gap

@@ -63,7 +63,7 @@ class Members:
         for replica in known:
             self._strangers.pop(replica, None)
         for replica, node in left.items():
-            self.heard(replica, node)  # messages may still be sent to it
+            self.note_sender(replica, node)  # messages may still be sent to it
         return left
 
     def disown(self, replica: ReplicaId) -> None:
@@ -72,7 +72,7 @@ class Members:
         Only a committed entry creates a replica. The local entry will therefore be rolled back, and a later leader has
         reassigned the ID.
         """
-        self._set_places(tuple([place for place in self._places if place[0] != replica]))
+        self._set_places(tuple([member for member in self._places if member[0] != replica]))
 
     def names(self, replica: ReplicaId, node: NodeId) -> bool:
         """Whether the configuration has `replica` on `node`."""
@@ -80,10 +80,10 @@ class Members:
 
     def admits(self, replica: ReplicaId, node: NodeId) -> bool:
         """Whether a message from `node` can come from `replica`."""
-        place = self._place(replica)
-        return place is None or place == node
+        known_node = self._place(replica)
+        return known_node is None or known_node == node
 
-    def heard(self, replica: ReplicaId, node: NodeId) -> None:
+    def note_sender(self, replica: ReplicaId, node: NodeId) -> None:
         """Remember that `replica` sent a message from `node`, unless the replica is in the configuration."""
         if self.has(replica) or self._strangers.get(replica) == node:
             return

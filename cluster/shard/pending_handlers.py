@@ -36,7 +36,7 @@ class HandlerScan(SpaceScan):
     def _read(self, cache: DocumentCache) -> Iterator[tuple[str, bytes]]:
         if self._keys is None:
             return super()._read(cache)
-        bodies = ((key, cache.stored(DocumentId(self._space, key))) for key in self._keys if key > self.after)
+        bodies = ((key, cache.read_checkpoint(DocumentId(self._space, key))) for key in self._keys if key > self.after)
         return ((key, body) for key, body in bodies if body is not None)
 
     def _examine(self, cache: DocumentCache, document: DocumentId, body: bytes) -> frozenset[str]:

@@ -93,7 +93,7 @@ class Proposer:
 
     def purge_erased(self, before_ms: int) -> Job:
         """Purge the tombstones of the documents that were erased by this time. Those in use are left for the next job."""
-        return self._purge_tombstones(self._replica.cache.records.erased, before_ms)
+        return self._purge_tombstones(self._replica.cache.records.list_erased, before_ms)
 
     def purge_ended(self, time_ms: float, kept_ms_min: float) -> Job:
         """Purge the tombstones of documents that deleted themselves or expired, once their history's retention has passed."""
@@ -101,7 +101,7 @@ class Proposer:
         while self._leads and (space := cache.records.next_ended_space(cache.generation, space)):
             before_ms = time_ms - max(kept_ms_min, self._replica.services.metadata.settings.kept_ms(space))
             if before_ms > 0:
-                yield from self._purge_tombstones(partial(cache.records.ended, space), int(before_ms))
+                yield from self._purge_tombstones(partial(cache.records.list_ended, space), int(before_ms))
             yield 0.0
 
     def _purge_tombstones(self, index: Callable[[int, bytes, int, int], list[bytes]], before_ms: int) -> Job:

@@ -275,7 +275,7 @@ class ReadServer:
         """Pass the responses to this leader's queries of its own shard back to the outbox relay."""
         relay = self._replica.leader_tasks.find(OutboxRelay) if ITSELF in turn.replies else None
         if relay is not None:
-            relay.arrived(turn.replies.pop(ITSELF), now_ms)
+            relay.on_responses(turn.replies.pop(ITSELF), now_ms)
 
     def order_replies(self, turn: ReadyBuilder) -> None:
         """Keep this turn's replies from overtaking deltas: send the deltas now, or else hold the replies back."""
@@ -342,7 +342,7 @@ class ReadServer:
             for name in caught_up:
                 admission.viewers_served(name)
 
-    def applied(self, proposed: InflightEntry, replies: list[Reply], turn: ReadyBuilder) -> None:
+    def on_applied(self, proposed: InflightEntry, replies: list[Reply], turn: ReadyBuilder) -> None:
         """Resume the reads that waited for an entry. `replies` are the responses to the leader's own commands in it."""
         if self.waiting.held:
             self.release([(command.space, command.key) for command in proposed.commands])
@@ -377,7 +377,7 @@ class ReadServer:
     def serve_created(self, replies: list[Reply], turn: ReadyBuilder) -> None:
         """Queue the reads whose document has been created. `replies` are the responses to the leader's own commands."""
         assert self.creations is not None, "a creation is in progress"
-        for (stream, operation), failure in self.creations.concluded(replies):
+        for (stream, operation), failure in self.creations.on_concluded(replies):
             if failure is not None:
                 turn.reply(stream, Reply(operation.id, 0, 0, b"", failure))
             elif self._replica.serves:

@@ -32,29 +32,29 @@ if TYPE_CHECKING:
 # -- removed from the shard -----------------------------------------------------------------------------------------------
 
 
-def removal_of(teller: ShardReplica, replica: ReplicaId, node: NodeId) -> RemovedItem | None:
-    """Return a removal notice for `replica` on `node`, if the committed configuration of `teller` proves its removal."""
-    raft = teller.raft
+def removal_of(reporter: ShardReplica, replica: ReplicaId, node: NodeId) -> RemovedItem | None:
+    """Return a removal notice for `replica` on `node`, if the committed configuration of `reporter` proves its removal."""
+    raft = reporter.raft
     committed = raft.committed_configuration
     if committed.loaded or replica > highest_of(committed) or (replica, node) in committed.places:
         return None
-    leader = None if teller.leads else teller.leader_node  # a quiescent leader may not know that its quorum is lost
-    return RemovedItem(teller.id, replica, raft.committed_configured_index, raft.term, leader or NodeId(""))
+    leader = None if reporter.leads else reporter.leader_node  # a quiescent leader may not know that its quorum is lost
+    return RemovedItem(reporter.id, replica, raft.committed_configured_index, raft.term, leader or NodeId(""))
 
 
-def tell_removed(teller: ShardReplica, removed: dict[ReplicaId, NodeId], turn: ReadyBuilder) -> None:
+def tell_removed(reporter: ShardReplica, removed: dict[ReplicaId, NodeId], turn: ReadyBuilder) -> None:
     """Once the latest configuration is committed, clear `removed` and, on the leader, notify the removed replicas.
 
     A replica that misses the notice asks for it later.
     """
-    if teller.raft.committed_configured_index != teller.raft.configured_index:
+    if reporter.raft.committed_configured_index != reporter.raft.configured_index:
         return
-    if teller.leads:
+    if reporter.leads:
         for replica, node in removed.items():
-            removal = removal_of(teller, replica, node)
-            lived_here = node == teller.leader_node  # an earlier replica on this node no longer exists
+            removal = removal_of(reporter, replica, node)
+            lived_here = node == reporter.leader_node  # an earlier replica on this node no longer exists
             if removal is not None and not lived_here:
-                turn.send_now(node, replace(removal, leader=teller.node) if teller.serves else removal)
+                turn.send_now(node, replace(removal, leader=reporter.node) if reporter.serves else removal)
     removed.clear()
 
 

@@ -103,9 +103,9 @@ class FieldValueScan(SpaceScan):
             raise Unavailable("some documents run code that declares no fields")
 
         self._note_upgrades(program, has_failed=bool(failed))
-        return frozenset(self._held(program, document, instance.state()))
+        return frozenset(self._held_fields(program, document, instance.state()))
 
-    def _held(self, program: DocumentProgram, document: DocumentId, state: dict[str, Any]) -> set[str]:
+    def _held_fields(self, program: DocumentProgram, document: DocumentId, state: dict[str, Any]) -> set[str]:
         defaults = self._defaults.get(program.code_hash)
         if defaults is None:
             defaults = self._defaults[program.code_hash] = self._defaults_of(program, document)

@@ -106,13 +106,13 @@ class RequestTracker:
 
     def retry(self, waited: list[Waiting]) -> None:
         """Requeue operations whose wait is over, ahead of those that have arrived since."""
-        again = [(stream, [operation]) for stream, operation in waited]
-        if again and (admission := self._replica.proposer.proposals.admission) is not None:
-            commands = [asked for asked in again if asked[1][0].kind in COMMAND_KINDS]
+        retries = [(stream, [operation]) for stream, operation in waited]
+        if retries and (admission := self._replica.proposer.proposals.admission) is not None:
+            commands = [request for request in retries if request[1][0].kind in COMMAND_KINDS]
             admission.put_back(commands, self._replica.services.scheduler.shares.clock())
-            again = [asked for asked in again if asked[1][0].kind not in COMMAND_KINDS]
-        if again:
-            self._arrived, self._only_commands = [*again, *self._arrived], False
+            retries = [request for request in retries if request[1][0].kind not in COMMAND_KINDS]
+        if retries:
+            self._arrived, self._only_commands = [*retries, *self._arrived], False
 
     def take(self, now_ms: float, wall_ms: int, turn: ReadyBuilder) -> None:
         """Process new operations and due timers: propose commands if possible, and queue reads."""
@@ -128,9 +128,10 @@ class RequestTracker:
             something_due = proposer.due_ms <= time_ms
         if not self._arrived and not something_due:
             return
+
         arrived, self._arrived = self._arrived, NO_ITEMS
         if self._ended:
-            arrived = [(stream, _without_watches(asked) if stream in self._ended else asked) for stream, asked in arrived]
+            arrived = [(stream, _without_watches(queued) if stream in self._ended else queued) for stream, queued in arrived]
             self._ended = NO_ENTRIES
         try:
             self._take(arrived, something_due, now_ms, wall_ms, time_ms, turn)
@@ -215,17 +216,17 @@ class RequestTracker:
                 self.close_stream(stream, lost=True)
         if self._arrived:
             self._arrived = [
-                (stream, _without_watches(asked) if stream[0] == node and stream[1] < before else asked)
-                for stream, asked in self._arrived
+                (stream, _without_watches(queued) if stream[0] == node and stream[1] < before else queued)
+                for stream, queued in self._arrived
             ]
 
     def node_silent(self, node: NodeId, turn: ReadyBuilder) -> None:
         """Reject the pending watches of an unresponsive gateway, which would otherwise become viewers after it is gone."""
         self._replica.read_server.node_silent(node, turn)
-        for place, (stream, asked) in enumerate(self._arrived):
+        for index, (stream, queued) in enumerate(self._arrived):
             if stream[0] == node:
-                refuse_all([(stream, [each for each in asked if each.kind == Kind.WATCH])], silent_gateway(), turn)
-                self._arrived[place] = (stream, [each for each in asked if each.kind != Kind.WATCH])
+                refuse_all([(stream, [each for each in queued if each.kind == Kind.WATCH])], silent_gateway(), turn)
+                self._arrived[index] = (stream, [each for each in queued if each.kind != Kind.WATCH])
 
     # -- leadership ----------------------------------------------------------------------------------------------------
 
@@ -249,16 +250,16 @@ class RequestTracker:
         """
         proposed = self._replica.proposer.proposals.at(index)
         if proposed is not None:
-            self._replica.proposer.proposals.applied(proposed)
+            self._replica.proposer.proposals.remove_applied(proposed)
         if not moved:
             return
         cache, term = self._replica.cache, self.led_term
         arrived, self._arrived = [*self._replica.proposer.take_waiting().arrived, *self._arrived], NO_ITEMS
         self.answer_all(turn)
         for stream, operations in arrived:
-            here = [each for each in operations if not each.key or cache.owns(each.space, each.key)]
-            if here:
-                self.submit(stream, here)
+            owned = [each for each in operations if not each.key or cache.owns(each.space, each.key)]
+            if owned:
+                self.submit(stream, owned)
             gone = [each for each in operations if each.key and not cache.owns(each.space, each.key)]
             refuse_all([(stream, gone)], cache.moved_away("the document"), turn)
         if term is not None:
@@ -271,7 +272,9 @@ class RequestTracker:
         replica.proposer.fail_in_flight(turn)
         waited = replica.leader_tasks.end(error, leader, turn, still_leads=self.led_term is not None)
         arrived, self._arrived = [*replica.proposer.take_waiting().arrived, *self._arrived], NO_ITEMS
-        never_taken = [(asker, [asked for asked in operations if asked.kind != Kind.UNWATCH]) for asker, operations in arrived]
+        never_taken = [
+            (asker, [operation for operation in operations if operation.kind != Kind.UNWATCH]) for asker, operations in arrived
+        ]
         refuse_all(never_taken, error, turn)
         redirect([*replica.read_server.take_all(), *waited], leader, turn)
         replica.cache.totals = None

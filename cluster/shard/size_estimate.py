@@ -49,11 +49,11 @@ class SizeEstimate:
         self.bytes += sum([len(name) + len(body) for name, body in pieces])
         for name, body in pieces[: SAMPLE_MAX - len(self._hashes)]:
             at = key_hash(*document_of(name))
-            place = bisect_left(self._hashes, at)
-            if at not in self._hashes[place : place + 1]:
-                self._hashes.insert(place, at)
-                self._sizes.insert(place, 0)
-            self._sizes[place] += len(name) + len(body)
+            index = bisect_left(self._hashes, at)
+            if at not in self._hashes[index : index + 1]:
+                self._hashes.insert(index, at)
+                self._sizes.insert(index, 0)
+            self._sizes[index] += len(name) + len(body)
 
     def middle(self, start: int, end: int) -> SplitPoint:
         """Return the point that splits the hash range into two halves of about the same size in bytes."""

@@ -96,8 +96,8 @@ def propose(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> bool:
 
 def voters_alone(configuration: Configuration) -> Configuration:
     """Return the child's initial configuration: the parent's voters, without its learners."""
-    places = tuple([place for place in configuration.places if place[0] in configuration.voters])
-    return replace(configuration, learners=(), places=places)
+    replica_nodes = tuple([member for member in configuration.places if member[0] in configuration.voters])
+    return replace(configuration, learners=(), places=replica_nodes)
 
 
 def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, turn: ReadyBuilder) -> bool:
@@ -122,7 +122,7 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
             staging.awaited = True
             return False
         staging.finish(turn.batch)
-        replica.child = _found(replica, heir, entry, index, term, turn)
+        replica.child = _create_child(replica, heir, entry, index, term, turn)
     narrow(replica, (start, split.at), NO_HEIR if heir is None else split.child, turn)
     replica.cache.last_split = ":".join([str(part) for part in (split.shard, split.at, split.child, end)])
     replica.request_tracker.split_applied(index, turn, moved=replica.leads)
@@ -152,8 +152,8 @@ def is_unconfirmed(replica: ShardReplica) -> bool:
         return False
     if decided is None:  # this node has been offline since the cluster was created
         return replica.shard.epoch > 1
-    place = bisect_left(decided.shards, end, key=attrgetter("start"))
-    return place == len(decided.shards) or decided.shards[place].start != end
+    position = bisect_left(decided.shards, end, key=attrgetter("start"))
+    return position == len(decided.shards) or decided.shards[position].start != end
 
 
 def _id_in_new_shard(replica: ShardReplica, first: Configuration, index: LogIndex) -> ReplicaId | None:
@@ -178,17 +178,21 @@ def _id_in_new_shard(replica: ShardReplica, first: Configuration, index: LogInde
     return had[0] if had else ReplicaId(highest_of(first) + 1)
 
 
-def _found(replica: ShardReplica, heir: ReplicaId, entry: SplitEntry, index: LogIndex, term: Term, turn: ReadyBuilder) -> Child:
+def _create_child(
+    replica: ShardReplica, heir: ReplicaId, entry: SplitEntry, index: LogIndex, term: Term, turn: ReadyBuilder
+) -> Child:
     """Write the initial state of the local child replica, whose ID is `heir`. Its checkpoints have already been copied."""
     split, configuration = entry.split, entry.configuration
-    places = dict(configuration.places)
-    voters = tuple([Placement(voter, places[voter]) for voter in configuration.voters])
+    replica_nodes = dict(configuration.places)
+    voters = tuple([Placement(voter, replica_nodes[voter]) for voter in configuration.voters])
+
     meta = SnapshotMeta(index, term, configuration, index)
     # The history that this node hands over extends to this entry. If the parent's history is incomplete, the handover must not
     # count as complete. The child's first entry is then marked as missing too, so that only the child's peers can fill the
     # range.
     last = index if replica.stored.lacking is None else LogIndex(index + 1)
     found_stored(split.child, GENERATION, HardState(term, ReplicaId(0)), meta, replica.time_ms, last, turn.batch)
+
     end = min(entry.end, replica.cache.interval[1])  # this node may already host a shard from a later split of the child
     shard = Shard(split.child, split.at, end, 1, voters, index)
     return Child(split, shard, heir, configuration, term, replica.leads, replica.cache.copied_through)

@@ -132,15 +132,15 @@ class CoreDriver:
         sync, self.syncing = self.syncing, None
         self.engine.sync_through(sync.batches)
         self._passed(SYNCED)
-        output = self.core.persisted(sync.write, self._now_ms())
+        output = self.core.on_persisted(sync.write, self._now_ms())
         self._passed(SYNCED)
         self.carry_out(output)
 
     def carry_out(self, output: Ready) -> None:
         """Send the frames, write the batch, and deliver the events of an output.
 
-        Frames can be sent before the write, because those that depend on it come from `NodeCore.persisted`. As on a real node,
-        once a frame is rejected, the remaining frames for its lane are dropped.
+        Frames can be sent before the write, because those that depend on it come from `NodeCore.on_persisted`. As on a real
+        node, once a frame is rejected, the remaining frames for its lane are dropped.
         """
         refused: set[tuple[NodeId, Lane]] = set()
         for receiver, lane, frame in output.frames:

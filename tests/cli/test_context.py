@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.target_cluster import way_to
+from cluster.cli.target_cluster import resolve_cluster
 from cluster.cli.target_options import Target
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
@@ -111,7 +111,7 @@ def test_a_local_cluster_in_the_working_directory_overrides_the_current_context(
     saved.use("prod")
 
     def found() -> str:
-        return way_to(Target()).addresses[0].partition(":")[0]
+        return resolve_cluster(Target()).addresses[0].partition(":")[0]
 
     assert found() == "prod.example"
     LocalCluster.create(tmp_path / ".moot", 1)

@@ -102,7 +102,7 @@ async def test_every_command_reports_a_gap(tmp_path, last_missing):
         listed = [row["position"]["index"] for row in (await moot("doc log counter/c")).json["commands"]]
         assert listed == [*range(1, 5), *range(last_missing + 1, CURRENT + 1)]
 
-        places = ClusterAccess([address], lambda who: {"principal": "ann@acme"}).places
+        places = ClusterAccess([address], lambda who: {"principal": "ann@acme"}).routes
         pasts = HistoryCache(lambda: places, lambda: asyncio.sleep(0, places[0]))
         with patience():
             about = await pasts.document(DOCUMENT, 0)

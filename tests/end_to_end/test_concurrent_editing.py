@@ -34,14 +34,14 @@ class Silent:
     def phase(self, text: str) -> None:
         assert text
 
-    def acknowledged(self, count: int) -> None:
+    def on_acknowledged(self, count: int) -> None:
         self.count = count
 
-    def killed(self, node: str, message: int) -> None:
+    def on_killed(self, node: str, message: int) -> None:
         assert node
         self.kills += message > 0
 
-    def repaired(self, node: str, unavailable_ms: float) -> None:
+    def on_repaired(self, node: str, unavailable_ms: float) -> None:
         assert node
         assert unavailable_ms > 0
 

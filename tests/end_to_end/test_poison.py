@@ -90,7 +90,7 @@ async def test_a_command_halts_its_shard_until_an_operator_isolates_it(folder: P
             assert (await client.send("counter", victim, "add", b'{"amount":1}')).value == 8, "repaired and thawed"
         verdict = replay(
             await exported_history(
-                ClusterAccess(live.addresses, lambda who: {"principal": "ops@local"}).places, DocumentId("counter", victim)
+                ClusterAccess(live.addresses, lambda who: {"principal": "ops@local"}).routes, DocumentId("counter", victim)
             )
         )
         assert (verdict.commands, verdict.differences, verdict.chain) == (4, [], "verified")

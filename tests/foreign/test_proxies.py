@@ -113,7 +113,7 @@ async def test_a_session_outlives_the_time_limit_of_traefik(tmp_path: Path, capl
         # Traefik also accepts TLS on a plaintext port, which must not be diagnosed as the cause of its 502.
         await cluster.stop(0)
         with pytest.raises(Unavailable) as raised:
-            await ask_one(NamedCluster([proxy], by_name).places[0], "FreezePlacement", timeout_s=PATIENCE_MS / 1000)
+            await ask_one(NamedCluster([proxy], by_name).routes[0], "FreezePlacement", timeout_s=PATIENCE_MS / 1000)
         assert raised.value.applied is Applied.UNKNOWN
 
 

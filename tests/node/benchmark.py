@@ -33,11 +33,11 @@ def once(world: World, client: Client, calls: InFlightCalls, tracings: list[Trac
     started = time.process_time()
     for _ in range(BATCHES):
         operations = [client.operation(Kind.SEND, f"d{n % DOCUMENTS}", "refuse", b"{}") for n in range(BATCH)]
-        calls.arrived(operations, world.now_ms)
+        calls.record_calls(operations, world.now_ms)
         client.submit_all(*operations)
         last = operations[-1].id
         world.run_until(lambda last=last: last in client.replies)
-        calls.answered(client.order, world.now_ms)
+        calls.record_replies(client.order, world.now_ms)
         client.order.clear()
         for tracing in tracings:
             tracing.flush()

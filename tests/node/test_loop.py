@@ -176,7 +176,7 @@ async def test_a_sync_in_the_thread_is_measured_too(monkeypatch: pytest.MonkeyPa
         over.set()
         return Ready()
 
-    core.needs_sync, core.persisted = True, persisted
+    core.needs_sync, core.on_persisted = True, persisted
     core.step.return_value = core.apply.return_value = Ready()
     engine.sync.side_effect = lambda: now_ms.append(256.0)
     loop = NodeLoop(core, engine, MagicMock(), "thread", ROOMY, MagicMock(), MagicMock(), MagicMock())

@@ -19,7 +19,7 @@ ONE = Deployment(b"closed", 1, "ann@staff", 0)
 def may_have(*deployments: Deployment, bundle_format: int = 3) -> bool:
     space = space_of("kanban", deployments[0])
     for each in deployments[1:]:
-        space = space.deployed(each)
+        space = space.with_deployment(each)
     spaces: dict[str, Space] = {"kanban": space}
     metadata: Any = SimpleNamespace(find_space=spaces.get, current=SimpleNamespace(bundle_format=bundle_format))
     pages = PublicPages(metadata, {b"open": OPEN, b"manifest": MANIFEST, b"closed": CLOSED}.get)

@@ -33,7 +33,7 @@ HTTP: list[Step] = [(HttpGateway, "stop"), (HttpServer, "stop")]
 """The HTTP gateway, then the metrics server."""
 CLIENTS: list[Step] = [(Gateway, "stop"), (NodeGossip, "stop")]
 PEERS: list[Step] = [(CodeAnalysis, "stop"), (NodeLoop, "stop"), (TcpPeerTransport, "stop"), (Watchdog, "stop")]
-MARK_CLEAN: list[Step] = [(PowerLossDetector, "stopped")]
+MARK_CLEAN: list[Step] = [(PowerLossDetector, "record_shutdown")]
 FILES: list[Step] = [(RocksEngine, "close"), (RunawayGuard, "uninstall"), (StuckReads, "close"), (PageMarker, "close")]
 EVERYTHING = HTTP + CLIENTS + PEERS + MARK_CLEAN + FILES
 

@@ -169,7 +169,7 @@ class Site:
 
     def checkpoints(self, key):
         shard = self.shard_of(key)
-        stored = [node.core.replicas[shard].cache.stored(DocumentId(SPACE, key)) for node in self.world.holders(shard)]
+        stored = [node.core.replicas[shard].cache.read_checkpoint(DocumentId(SPACE, key)) for node in self.world.holders(shard)]
         return [each for each in stored if each]
 
     def is_cold(self, key):

@@ -291,14 +291,14 @@ def test_a_lineage_agrees_with_the_list_of_its_forks() -> None:
         lineage, numbers = UNFORKED, [0]
         for fork, step in zip([2, 4, 6], steps, strict=True):
             numbers.append(numbers[-1] + step)
-            parent, lineage = lineage, lineage.forked(fork, numbers[-1])
+            parent, lineage = lineage, lineage.with_fork(fork, numbers[-1])
             lineage.check()
             assert (lineage.parent, lineage.fork, [0, *lineage.numbers]) == (parent, fork, numbers)
-            assert (lineage == parent.forked(fork)) == (step == 1)
+            assert (lineage == parent.with_fork(fork)) == (step == 1)
         for number, index in product(range(8), repeat=2):
             assert lineage.includes(number, index) == (number in numbers[index // 2 :])
-    assert (UNFORKED.fork, UNFORKED.forked(2).forked(4)) == (0, Lineage((2, 4)))
-    UNFORKED.forked(2, next_timeline(TIMELINE_MAX - 1, 0)).check()
+    assert (UNFORKED.fork, UNFORKED.with_fork(2).with_fork(4)) == (0, Lineage((2, 4)))
+    UNFORKED.with_fork(2, next_timeline(TIMELINE_MAX - 1, 0)).check()
     assert [restored_timeline(known, 7_999, number) for known in (3, 9) for number in (1, 2)] == [8, 9, 11, 12]
 
 

@@ -14,14 +14,14 @@ NOW = 1_780_000_000
 
 def test_forks_without_timeline_numbers_are_numbered_consecutively() -> None:
     old = decode(b"\xc1" + msgspec.msgpack.encode([[1], [], [], 1, [], [10, 20]])).lineage
-    assert (old.timeline, old.numbers, old) == (2, (1, 2), UNFORKED.forked(10).forked(20))
-    mixed = old.forked(30, NOW).forked(40)
+    assert (old.timeline, old.numbers, old) == (2, (1, 2), UNFORKED.with_fork(10).with_fork(20))
+    mixed = old.with_fork(30, NOW).with_fork(40)
     assert mixed.numbers == (1, 2, NOW, NOW + 1)
     assert (mixed.parent.parent, mixed.until(29), mixed.until(30).timeline, mixed.until(9)) == (old, old, NOW, UNFORKED)
 
 
 def test_a_history_includes_its_ancestors_only_before_their_forks() -> None:
-    lineage = UNFORKED.forked(10, NOW)
+    lineage = UNFORKED.with_fork(10, NOW)
     asked = [(0, 9), (0, 10), (NOW, 9), (NOW, 10), (NOW - 1, 9), (NOW + 1, 10)]
     assert [lineage.includes(*each) for each in asked] == [True, False, True, True, False, False]
 
@@ -34,7 +34,7 @@ def test_later_configurations_keep_the_lineage() -> None:
 @pytest.mark.parametrize("timeline", [NOW, NOW - 1, TIMELINE_MAX + 1])
 def test_a_new_timeline_is_later_and_bounded(timeline: int) -> None:
     with pytest.raises(InvalidRequest, match=f"not {timeline}"):
-        UNFORKED.forked(10, NOW).forked(20, timeline)
+        UNFORKED.with_fork(10, NOW).with_fork(20, timeline)
 
 
 @pytest.mark.parametrize(("forks", "timelines"), [((), (5,)), ((1, 2), (7, 7)), ((1,), (0,)), ((1,), (TIMELINE_MAX + 1,))])

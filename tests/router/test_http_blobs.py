@@ -80,7 +80,7 @@ async def test_a_download_is_aborted_if_the_rest_of_the_file_is_unreadable() -> 
     async def take(message: Message) -> None:
         sent.append(message)
 
-    calls: Any = SimpleNamespace(run=run, traced=lambda _: "")
+    calls: Any = SimpleNamespace(run=run, traceparent_of=lambda _: "")
     path = f"/album/wall/-blob/{PICTURE.hash}"
     scope = {"type": "http", "method": "GET", "path": path, "raw_path": path.encode(), "query_string": b"as=ann"}
     edge = HttpEdge(calls, InsecureHeader("127.0.0.1"), SseWatches(EchoBackend(), Limits()))

@@ -84,12 +84,12 @@ class Leader:
             elif self.act is DeliveryAction.GLANCE:
                 self.do(self.machine.on_glance(answer))
         elif self.act in (DeliveryAction.CREATE, DeliveryAction.DELIVER):
-            self.do(self.machine.answered(answer))
+            self.do(self.machine.on_response(answer))
 
     def give_up(self) -> None:
         """No answer has come for long."""
         if self.act in (DeliveryAction.CREATE, DeliveryAction.DELIVER):
-            self.do(self.machine.answered(None))
+            self.do(self.machine.on_response(None))
         elif self.act in (DeliveryAction.GLANCE, DeliveryAction.ASK):
             self.do(DeliveryAction.ASK)
 

@@ -73,14 +73,14 @@ def test_a_document_that_freezes_with_two_updates_in_flight_stops_following_its_
     memory: Any = Memory()
     links = Links(memory)
     room = memory.add("a", ".card/b", ".card/c")
-    links.changed(room)
+    links.on_change(room)
     assert links.take(0.0) == []
     updates = [msgspec.json.encode(Update(source, 1, 1, present=True)) for source in room.instance.links.wanted]
-    links.arrived([Delta(number, 0, -1, 1, 1, True, body) for number, body in enumerate(updates, 1)], 0.0)
+    links.on_responses([Delta(number, 0, -1, 1, 1, True, body) for number, body in enumerate(updates, 1)], 0.0)
     commands = links.take(0.0)
     assert [command.payload for command in commands] == updates
     room.frozen = "poison"
-    links.concluded(commands, [], ReadyBuilder())
+    links.on_concluded(commands, [], ReadyBuilder())
     assert followed(links) == 0
 
 
@@ -88,7 +88,7 @@ def test_evicted_documents_are_forgotten_while_others_are_loaded() -> None:
     memory: Any = Memory()
     links = Links(memory)
     for number in range(1_000):
-        links.changed(memory.add(str(number), ".card/never-changes"))
+        links.on_change(memory.add(str(number), ".card/never-changes"))
         links.take(0.0)
         memory.pop(("room", str(number - 10)), None)
     assert len(memory) <= followed(links) <= 3 * len(memory)
@@ -97,14 +97,14 @@ def test_evicted_documents_are_forgotten_while_others_are_loaded() -> None:
 def test_an_update_that_went_around_a_cycle_waits_even_if_an_earlier_one_is_applied_meanwhile() -> None:
     memory: Any = Memory()
     links = Links(memory)
-    links.changed(memory.add("a", ".card/b"))
+    links.on_change(memory.add("a", ".card/b"))
     links.take(0.0)
     for index, hops in ((1, 0), (2, HOPS_AT_ONCE + 1)):
         body = msgspec.json.encode(Update(".card/b", 1, index, hops, present=True))
-        links.arrived([Delta(1, 0, -1, 1, index, True, body)], 0.0)
+        links.on_responses([Delta(1, 0, -1, 1, index, True, body)], 0.0)
         if not hops:
             first = links.take(0.0)
-    links.concluded(first, [], ReadyBuilder())
+    links.on_concluded(first, [], ReadyBuilder())
     assert links.take(PAUSE_MS - 1) == []
     assert len(links.take(PAUSE_MS)) == 1
 
@@ -113,11 +113,11 @@ def test_a_newer_update_does_not_restart_the_backoff() -> None:
     """Otherwise a source that sends more often than the backoff lasts would never be heard."""
     memory: Any = Memory()
     links = Links(memory)
-    links.changed(memory.add("a", ".card/b"))
+    links.on_change(memory.add("a", ".card/b"))
     links.take(0.0)
     for index, now_ms in enumerate((0.0, PAUSE_MS - 1), 1):
         body = msgspec.json.encode(Update(".card/b", 1, index, HOPS_AT_ONCE + 1, present=True))
-        links.arrived([Delta(1, 0, -1, 1, index, True, body)], now_ms)
+        links.on_responses([Delta(1, 0, -1, 1, index, True, body)], now_ms)
         assert links.take(now_ms) == []
     assert [command.payload for command in links.take(PAUSE_MS)] == [body]
 
@@ -128,18 +128,18 @@ def test_a_source_that_is_followed_again_waits_for_the_update_in_flight() -> Non
     links = Links(memory)
     room = memory.add("a", ".card/b")
     older, newer = (msgspec.json.encode(Update(".card/b", 1, index, present=True)) for index in (2, 3))
-    links.changed(room)
+    links.on_change(room)
     links.take(0.0)
-    links.arrived([Delta(1, 0, -1, 1, 2, True, older)], 0.0)
+    links.on_responses([Delta(1, 0, -1, 1, 2, True, older)], 0.0)
     on_its_way = links.take(0.0)
     room.upgraded_index = 5  # by the entry before
-    links.changed(room)
+    links.on_change(room)
     links.take(0.0)
     room.instance.links.lacks = lambda payload: payload == older
-    links.arrived([Delta(2, 0, -1, 1, 3, True, newer)], 0.0)
+    links.on_responses([Delta(2, 0, -1, 1, 3, True, newer)], 0.0)
     assert links.take(0.0) == []
     room.instance.links.lacks = lambda payload: payload == newer
-    links.concluded(on_its_way, [], ReadyBuilder())
+    links.on_concluded(on_its_way, [], ReadyBuilder())
     assert [command.payload for command in links.take(0.0)] == [newer]
 
 
@@ -150,7 +150,7 @@ def test_documents_that_take_turns_do_not_keep_their_leader_busy(monkeypatch: py
     links = Links(memory)
     links.take(0.0)
     for number in range(2 * OPENED_AT_ONCE + 1):
-        links.changed(memory.add(str(number), ".card/b"))
+        links.on_change(memory.add(str(number), ".card/b"))
     links.take(0.0)
     for now_ms in (0.0, LATER_MS, 2 * LATER_MS):
         links.take(now_ms)
@@ -166,7 +166,7 @@ def test_every_link_gets_a_turn(documents: int, monkeypatch: pytest.MonkeyPatch)
     memory: Any = Memory()
     links, sources = Links(memory), {str(number) for number in range(documents)}
     for key in sorted(sources):
-        links.changed(memory.add(key, f".card/{key}"))
+        links.on_change(memory.add(key, f".card/{key}"))
     for turn in range(documents**2):
         links.take(turn * LATER_MS)
     assert {each.key for each in links.operations if each.kind == Kind.WATCH} == sources
@@ -177,15 +177,15 @@ def test_a_turn_lasts_until_the_pause_of_an_update_is_over(monkeypatch: pytest.M
     monkeypatch.setattr(proposals, "FOLLOWS_MAX", 1)
     memory: Any = Memory()
     links, hops = Links(memory), HOPS_AT_ONCE + 8
-    links.changed(memory.add("a", ".card/b"))
+    links.on_change(memory.add("a", ".card/b"))
     links.take(0.0)
     update = msgspec.json.encode(Update(".card/b", 1, 1, hops, present=True))
-    links.arrived([Delta(1, 0, -1, 1, 1, True, update)], 0.0)
-    links.changed(memory.add("next", ".card/c"))
+    links.on_responses([Delta(1, 0, -1, 1, 1, True, update)], 0.0)
+    links.on_change(memory.add("next", ".card/c"))
     assert links.take(LATER_MS) == []
     commands = links.take(pause_after(hops))
     assert [command.payload for command in commands] == [update]
-    links.concluded(commands, [], ReadyBuilder())
+    links.on_concluded(commands, [], ReadyBuilder())
     links.take(pause_after(hops) + LATER_MS)
     assert (links.operations[-1].kind, links.operations[-1].key) == (Kind.WATCH, "c")
 
@@ -195,7 +195,7 @@ def test_no_turn_ends_more_follows_than_it_may_begin(monkeypatch: pytest.MonkeyP
     memory: Any = Memory()
     links = Links(memory)
     for number in range(5 * OPENED_AT_ONCE):
-        links.changed(memory.add(str(number), ".card/b"))
+        links.on_change(memory.add(str(number), ".card/b"))
     for _ in range(4):
         links.take(0.0)
     memory.clear()
@@ -209,9 +209,9 @@ def test_a_document_that_links_to_nothing_takes_no_memory() -> None:
     memory: Any = Memory()
     links = Links(memory)
     room = memory.add("a", ".card/b")
-    links.changed(room)
+    links.on_change(room)
     room.instance.links.wanted = {}
-    links.changed(room)
+    links.on_change(room)
     links.take(0.0)
     assert not links._targets
     assert not links.urgent
@@ -224,12 +224,14 @@ def test_a_source_is_followed_again_if_its_value_was_dropped_while_the_link_was_
     room.create()
     live.instance = room.instance
     room.answer("sit", host="", members=["ann", "bob"])
-    links.changed(live)
+    links.on_change(live)
     links.take(0.0)
 
     def arrives(key: str) -> list[Any]:
         number = next(each.id for each in links.operations if each.key == key)
-        links.arrived([Delta(number, 0, -1, 1, 1, True, msgspec.json.encode(Update(f"people.card/{key}", 1, 1, 0, True)))], 0.0)
+        links.on_responses(
+            [Delta(number, 0, -1, 1, 1, True, msgspec.json.encode(Update(f"people.card/{key}", 1, 1, 0, True)))], 0.0
+        )
         return links.take(0.0)
 
     for key in ("ann", "bob"):
@@ -238,8 +240,8 @@ def test_a_source_is_followed_again_if_its_value_was_dropped_while_the_link_was_
             room.answer("sit", host="", members=["bob"])
         room.fire(command.channel, command.payload, Principal("system:link", "moot"))
         room.answer("sit", host="", members=["ann", "bob"])
-        links.concluded([command], [], ReadyBuilder())
-        links.changed(live)
+        links.on_concluded([command], [], ReadyBuilder())
+        links.on_change(live)
     links.take(0.0)
     watches = [each for each in links.operations if each.key == "ann" and each.kind == Kind.WATCH]
     assert room.instance.links.received("people.card/ann") is not None or len(watches) == 2

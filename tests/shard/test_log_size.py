@@ -38,5 +38,5 @@ def test_large_entries_stay_in_the_archives_backlog_when_many_small_ones_are_arc
     for index, size in enumerate([SEGMENT] * 98 + [1_000_000] * 2, 1):
         log.add(index, size)
         hold.grew(index, size)
-    hold.arrived(ArchiveProgress(through=98), log, 0.0)
+    hold.record_progress(ArchiveProgress(through=98), log, 0.0)
     assert backlog.bytes == 2 * (1_000_000 + ENTRY_OVERHEAD_BYTES)

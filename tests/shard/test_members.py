@@ -47,8 +47,8 @@ def test_messages_of_a_member_are_accepted_only_from_its_node() -> None:
 
 def test_a_non_member_is_answered_at_the_node_of_its_last_message() -> None:
     members = Members(Configuration(()))
-    members.heard(replica(7), C)
-    members.heard(replica(7), D)
+    members.note_sender(replica(7), C)
+    members.note_sender(replica(7), D)
     assert members.node_of(replica(7)) == D
     members.adopt(configuration((7, A)))
     assert members.node_of(replica(7)) == A, "the configuration knows better"
@@ -57,6 +57,6 @@ def test_a_non_member_is_answered_at_the_node_of_its_last_message() -> None:
 def test_non_members_are_bounded_and_the_oldest_is_forgotten() -> None:
     members = Members(Configuration(()))
     for number in range(1, STRANGERS_MAX + 2):
-        members.heard(replica(number), C)
+        members.note_sender(replica(number), C)
     assert members.node_of(replica(1)) is None
     assert all(members.node_of(replica(number)) == C for number in range(2, STRANGERS_MAX + 2))

@@ -223,13 +223,13 @@ def test_documents_are_not_counted_indefinitely_after_one_query(define: Define, 
     code = define(GAMES + BOARD)
     game = code.Game.simulate(by="ann@acme")
     forgotten: list[str] = []
-    changed = totals.Totals.changed
+    changed = totals.Totals.note_change
 
     def note(counted: totals.Totals, live: LiveDocument) -> None:
         changed(counted, live)
         forgotten.extend({game.space} - set(counted._by_space))
 
-    monkeypatch.setattr(totals.Totals, "changed", note)
+    monkeypatch.setattr(totals.Totals, "note_change", note)
     assert game.aggregate(code.Board, by="ann@acme").documents == 0
     for _ in range(8):
         game.visitor("ann@acme").score(points=1)

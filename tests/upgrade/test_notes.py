@@ -57,5 +57,5 @@ async def test_an_earlier_release_opens_a_store_with_named_code_and_truncated_hi
         assert await asyncio.to_thread(live.local.stop, node)
     assert not live.errors(node)
     with closing(RocksEngine.open(store)) as engine:  # the next upgrade needs them again
-        assert BundleStore(engine).named() == named
+        assert BundleStore(engine).named_hashes() == named
         assert CheckpointStore(engine, SHARD).transfer_note(keys.SHARD_CUT) is not None

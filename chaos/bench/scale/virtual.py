@@ -62,7 +62,7 @@ class _NoMarker:
     def clear(self) -> None:
         pass
 
-    def suspected(self, shard: int, index: int) -> int | None:
+    def suspected_offset(self, shard: int, index: int) -> int | None:
         return None
 
 

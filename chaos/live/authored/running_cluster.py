@@ -46,7 +46,7 @@ class RunningCluster:
     @classmethod
     async def reach(cls, way: ClusterAccess) -> RunningCluster:
         """Discover all nodes. Raises ClusterError."""
-        return cls(way, await gateways(way.places))
+        return cls(way, await gateways(way.routes))
 
     async def admit(self, users: Collection[str], for_s: float) -> None:
         """Create tokens for the test's users if the cluster requires them. Raises ClusterError, such as for an unknown

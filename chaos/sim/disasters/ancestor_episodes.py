@@ -66,7 +66,7 @@ async def _interrupt_before_entries(stage: EpisodeContext, *lost: NodeId) -> Rec
     world = stage.world
     await stage.dry_run(*lost, only=ALL, archive=True)  # waits until the survivors have noticed the loss
     archive = world.stores.archive_of(world.machines.cluster)
-    work = Recovery(world.machines.places, frozenset(lost), open_archive=lambda _: archive)
+    work = Recovery(world.machines.routes, frozenset(lost), open_archive=lambda _: archive)
     plan = await work.plan()
     world.safety_copies.began(plan)
     with patch.object(recovery, "ask_one", ask), suppress(Interrupted):
@@ -222,7 +222,7 @@ async def _interrupt_after(stage: EpisodeContext, text: str, *lost: NodeId) -> R
     world = stage.world
     await stage.dry_run(*lost, only=ALL, archive=True)  # waits until the survivors have noticed the loss
     archive = world.stores.archive_of(world.machines.cluster)
-    work = Recovery(world.machines.places, frozenset(lost), open_archive=lambda _: archive)
+    work = Recovery(world.machines.routes, frozenset(lost), open_archive=lambda _: archive)
     plan = await work.plan()
     world.safety_copies.began(plan)
     with suppress(Interrupted):
@@ -378,7 +378,7 @@ async def _recover_with_unknown_node(stage: EpisodeContext, interrupt_at: str = 
     await until(lambda: node.up)
     try:
         await stage.dry_run(N5, only=ALL)  # waits until the survivors have noticed the loss
-        work = Recovery(world.machines.places, frozenset({N5}))
+        work = Recovery(world.machines.routes, frozenset({N5}))
         plan = await work.plan()
     except NothingSurvives:
         stage.destroy(N4)  # as the error advises
@@ -411,7 +411,7 @@ async def _recover_beside_abandoned_timeline(stage: EpisodeContext, *, uses_arch
     written = await _lose_later_timeline(stage, splits=False)
     archive = world.stores.archive_of(machines.cluster)
     opener = (lambda _: archive) if uses_archive else None
-    work = Recovery(machines.places[::-1], frozenset({N1}), open_archive=opener)  # N4 has no live peer
+    work = Recovery(machines.routes[::-1], frozenset({N1}), open_archive=opener)  # N4 has no live peer
     try:
         await stage.dry_run(N1, only=ALL, archive=uses_archive)  # waits until the survivors have noticed the loss
         plan = await work.plan()
@@ -433,13 +433,13 @@ async def abandoned_child_responds_late(stage: EpisodeContext) -> None:
     """Only the archive shows that a parent has taken over a child's range. The child's only voter responds after the plan."""
     world, machines = stage.world, stage.world.machines
     written = await _lose_later_timeline(stage, splits=True)
-    archive, places = world.stores.archive_of(machines.cluster), list(machines.places[-1:])
-    with patch.object(type(machines), "places", places):
+    archive, places = world.stores.archive_of(machines.cluster), list(machines.routes[-1:])
+    with patch.object(type(machines), "routes", places):
         await stage.dry_run(N1, only=ALL, archive=True)  # waits until the survivors have noticed the loss
     work = Recovery(places, frozenset({N1}), open_archive=lambda _: archive)
     plan = await work.plan()
     world.safety_copies.began(plan)
-    places[:] = machines.places[::-1]
+    places[:] = machines.routes[::-1]
     try:
         await work.carry_out(plan, "an episode", lambda _: None)
     except RecoveryInterrupted:
@@ -466,7 +466,7 @@ async def _lose_later_timeline(stage: EpisodeContext, *, splits: bool) -> LogPos
     await stage.housekeep()
     stage.destroy(N2, N3)
     stage.partition(N4)
-    with patch.object(type(machines), "places", machines.places[:1]):  # the operator reaches only N1
+    with patch.object(type(machines), "routes", machines.routes[:1]):  # the operator reaches only N1
         await stage.try_recovery(N2, N3)
     await stage.write([LAST_KEY], times=10)
     written = world.journals.commands[LAST_KEY][-1].logged
@@ -541,7 +541,7 @@ async def abandoned_child_beside_short_log(stage: EpisodeContext) -> None:
     await until(lambda: PARENT not in world.nodes[N1].core.replicas)
     node.restart()
     await until(lambda: node.up)
-    work = Recovery(world.machines.places, frozenset({N2, N3}))
+    work = Recovery(world.machines.routes, frozenset({N2, N3}))
     try:
         plan = await work.plan()
     except NothingSurvives:

@@ -228,7 +228,7 @@ async def source_damaged_beside_reserve(stage: EpisodeContext) -> None:
     await _lose_source_beside_two_copies(stage)
     stage.destroy(N4)
     await stage.try_recovery(*lost, only=[SYSTEM_SHARD])  # otherwise a second round would check the plan again
-    work = Recovery(stage.world.machines.places, frozenset(lost))
+    work = Recovery(stage.world.machines.routes, frozenset(lost))
     plan = await work.plan()
     recover = work._recover
 
@@ -289,7 +289,7 @@ async def _corrupt_confirmed_source(stage: EpisodeContext) -> RecoveryPlan:
     stage.destroy(N2, N3)
     await stage.dry_run(N2, N3, only=frozenset())  # waits until N1 has noticed the loss
     archive = world.stores.archive_of(world.machines.cluster)
-    work = Recovery(world.machines.places, frozenset([N2, N3]), open_archive=lambda _: archive)
+    work = Recovery(world.machines.routes, frozenset([N2, N3]), open_archive=lambda _: archive)
     plan = await work.plan()
     _find_fault(stage, diverged=False)
     with suppress(RecoveryInterrupted):

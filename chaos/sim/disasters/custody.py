@@ -103,7 +103,9 @@ class RetiredCopies:
 
 
 def _labels(core: NodeCore, shard: ShardId) -> list[Label]:
-    copies = [(place, record) for place, record in core.replica_set.custody._aside.retired() if record.shard.shard == shard]
+    copies = [
+        (place, record) for place, record in core.replica_set.custody._aside.retired_copies() if record.shard.shard == shard
+    ]
     return [label for copy in copies for label in core.replica_set.custody._labels(*copy)]
 
 

@@ -92,7 +92,7 @@ async def status_during_replay(stage: EpisodeContext) -> None:
     await until(lambda: FIRST in replaying(), every_s=0.01)
     checked = False
     while FIRST in (before := replaying()):
-        status = await overview_data(world.machines.places)
+        status = await overview_data(world.machines.routes)
         check_replay(status, before & replaying())
         checked |= FIRST in replaying()
     assert checked, "the replay outlasts a call of `moot status`"
@@ -232,14 +232,14 @@ async def _steady_status(stage: EpisodeContext, gone: set[NodeId]) -> Status:
 
 
 async def _status(stage: EpisodeContext, holds: Callable[[Status], bool]) -> Status:
-    while not ((status := await overview_data(stage.world.machines.places))["reachable"] and holds(status)):  # noqa: ASYNC110
+    while not ((status := await overview_data(stage.world.machines.routes))["reachable"] and holds(status)):  # noqa: ASYNC110
         await asyncio.sleep(POLL_S)
     return status
 
 
 async def _admin(stage: EpisodeContext, method: str, **fields: Any) -> Any:
     while True:
-        for place in stage.world.machines.places:
+        for place in stage.world.machines.routes:
             with suppress(ClusterError):
                 return await ask_one(place, method, **fields)
         await asyncio.sleep(POLL_S)

@@ -364,7 +364,7 @@ class EpisodeContext:
     @property
     def _place(self) -> NodeRoute:
         machines = self.world.machines
-        places = zip(machines.existing, machines.places, strict=True)
+        places = zip(machines.existing, machines.routes, strict=True)
         return next(place for node, place in places if node.name not in self.traffic.avoided)
 
     # -- machines ----------------------------------------------------------------------------------------------------
@@ -489,7 +489,7 @@ class EpisodeContext:
         open_archive = (lambda cluster: self.world.stores.archive_of(bytes.fromhex(cluster))) if archive else None
         while True:
             with suppress(NodeAlive):
-                return await Recovery(self.world.machines.places, frozenset(lost), only, open_archive).plan()
+                return await Recovery(self.world.machines.routes, frozenset(lost), only, open_archive).plan()
             await asyncio.sleep(RETRY_S)
 
     async def force_recovery(self, *lost: NodeId) -> None:

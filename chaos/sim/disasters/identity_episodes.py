@@ -186,7 +186,7 @@ async def _check_and_follow_remedy(stage: EpisodeContext, before: set[str]) -> N
     await stage.ship()
     if added := _history(stage) - before:
         raise Violation("archives", f"{min(added)} was added to the archive of another history")
-    status = await overview_data(world.machines.places)
+    status = await overview_data(world.machines.routes)
     if not any(REMEDY in each["text"] for each in status["findings"]):
         raise Violation("repairs", "`moot status` does not report that the archive holds another history")
     await _replace_archive(stage)

@@ -148,7 +148,7 @@ class DisasterInjector:
     async def _change(self, changes: tuple[Change, ...], behind: ShardReplica, voters: list[NodeId]) -> None:
         """Change a shard while one of its replicas is partitioned. Raises ClusterError if a change fails."""
         traffic, names = self._traffic, [node.name for node in self._machines.existing]
-        places = [place for name, place in zip(names, self._machines.places, strict=True) if name != behind.node]
+        places = [place for name, place in zip(names, self._machines.routes, strict=True) if name != behind.node]
         unused = [name for name in names if name not in voters]
         if not changes or not places:
             return

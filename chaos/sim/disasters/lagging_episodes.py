@@ -34,7 +34,7 @@ async def stopping_last_copy_of_lost_child(stage: EpisodeContext) -> None:
     """Like `full_disk_hides_lost_child`, but the operator previews a recovery without N1, which has the child's last copy."""
     await _lag_behind_lost_child(stage)
     try:
-        await Recovery(stage.world.machines.places, frozenset({N1, N5})).plan()
+        await Recovery(stage.world.machines.routes, frozenset({N1, N5})).plan()
     except NodeAlive as error:
         if "best copy" not in error.message:
             raise Violation(

@@ -80,7 +80,7 @@ class Machines(Observer):
         return [node for node in self.world.nodes.values() if not node.lost and node.name not in self.destroyed]
 
     @property
-    def places(self) -> list[NodeRoute]:
+    def routes(self) -> list[NodeRoute]:
         """The addresses that the operator uses."""
         return [self._way.at(f"{node.name}:{listed(node.name).client_port}") for node in self.existing]
 

@@ -111,7 +111,7 @@ class DisasterOperator:
         if not self._machines.existing:
             self.restore()
             return
-        status = await overview_data(self._machines.places)
+        status = await overview_data(self._machines.routes)
         findings = status.get("findings", ())
         self.trouble = "; ".join([*[each["text"] for each in findings if each["severity"] != "note"], self._error])
         if not status["reachable"]:
@@ -192,13 +192,13 @@ class DisasterOperator:
         self._machines.give_up_spares(lost)
         if not lost <= self._machines.destroyed:
             return False  # a node that is only down will restart
-        if not self._machines.places:
+        if not self._machines.routes:
             return False  # the survivors were lost since the last status
         world = self._world
         uses_archive = world.plan.uses_archive or self._lacks_copies
         opens = uses_archive and world.scenario.archive and world.stores.bucket is not self._refused_bucket
         open_archive = (lambda cluster: world.stores.archive_of(bytes.fromhex(cluster))) if opens else None
-        work = Recovery(self._machines.places, lost, only, open_archive)
+        work = Recovery(self._machines.routes, lost, only, open_archive)
         try:
             plan = await work.plan(skip_unreadable=skip)
         except ForeignArchive as error:
@@ -341,7 +341,7 @@ class DisasterOperator:
         avoided: the nodes that the operator cannot reach.
         """
         places = [
-            each for node, each in zip(self._machines.existing, self._machines.places, strict=True) if node.name not in avoided
+            each for node, each in zip(self._machines.existing, self._machines.routes, strict=True) if node.name not in avoided
         ]
         world, (shard, index, offset) = self._world, map(int, place)
         self._types(f"moot shards isolate {shard} {index} {offset}")
@@ -386,10 +386,10 @@ class DisasterOperator:
     async def _restore_code(self) -> bool:
         self._types("moot space restore-code")
         with self._world.safety_copies.restoring_code():
-            return bool(await restore_bundles(self._machines.places, self._bundles))
+            return bool(await restore_bundles(self._machines.routes, self._bundles))
 
     async def _release(self) -> bool:
-        await ask_one(self._source.choice(self._machines.places), "ReleaseAlarms", per_second=1_000)
+        await ask_one(self._source.choice(self._machines.routes), "ReleaseAlarms", per_second=1_000)
         return True
 
     async def add_node(self) -> bool:
@@ -405,7 +405,7 @@ class DisasterOperator:
             return False
         if await self.add_node():
             return True
-        place = self._source.choice(self._machines.places)
+        place = self._source.choice(self._machines.routes)
         await ask_one(place, "ChangeStanding", node_id=name, standing="NODE_STANDING_DECOMMISSIONING")
         return False
 

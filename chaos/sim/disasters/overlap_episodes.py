@@ -465,7 +465,7 @@ async def _plan_beside_abandoned_child(stage: EpisodeContext, *, has_quorum: boo
 
 async def _recover_without(stage: EpisodeContext, *lost: NodeId) -> None:
     """Recover the shards although a lost node still has its disk, which the simulated operator never does."""
-    work = Recovery(stage.world.machines.places, frozenset(lost), frozenset(), None)
+    work = Recovery(stage.world.machines.routes, frozenset(lost), frozenset(), None)
     await stage.dry_run(*lost, only=frozenset())  # waits until those nodes count as down
     await work.carry_out(await work.plan(), REASON, lambda step: None)
 

@@ -91,7 +91,7 @@ async def blocked_on_both_survivors(stage: EpisodeContext) -> None:
         await _truncate_beyond(stage, shard, lagging, stage.key_in(shard))
         await stage.halt(shard)
     stage.destroy(N3)
-    await _check_names_second(Recovery(stage.world.machines.places, frozenset({N2, N3})).plan())
+    await _check_names_second(Recovery(stage.world.machines.routes, frozenset({N2, N3})).plan())
 
 
 async def stopped_with_another_shard(stage: EpisodeContext) -> None:

@@ -147,7 +147,7 @@ async def split_before_record(stage: EpisodeContext) -> None:
     with patch.object(Recovery, "_run_rounds", lambda work, plan, reason: _recover_unrecorded(work, plan)):
         await stage.try_recovery(only=[SYSTEM_SHARD])
     with suppress(InvalidSplit):
-        if await stage.traffic.split(world.machines.places[0], PARENT, MIDDLE // 2) == child:
+        if await stage.traffic.split(world.machines.routes[0], PARENT, MIDDLE // 2) == child:
             raise Violation("losses", f"a split reuses the ID of shard {child}")
     await stage.try_recovery(only=[SYSTEM_SHARD])
 

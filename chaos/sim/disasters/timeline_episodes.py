@@ -346,7 +346,7 @@ async def _abandon_fast_timeline(stage: EpisodeContext) -> None:
     await _leave_one_voter(stage, shards)
     await _write_without(stage, N2)
     stage.destroy(N3)
-    with patch.object(type(world.machines.places[0].access), "wall_ms", lambda _: world.true_wall_ms + FAST_MS):
+    with patch.object(type(world.machines.routes[0].access), "wall_ms", lambda _: world.true_wall_ms + FAST_MS):
         command = world.loop.begin(stage.try_recovery(N3))
         await until(lambda: {shard for shard, _ in world.growth.forked}.issuperset(shards))
         archive = world.stores.archive_of(world.machines.cluster)

@@ -196,7 +196,7 @@ class Traffic:
         await self.read(self._source.choice(KEYS))
 
     async def _change(self) -> None:
-        source, places = self._source, self._world.machines.places
+        source, places = self._source, self._world.machines.routes
         if not places or not self.changes or self._world.now_ms >= self.changes_until_ms:
             return
         if source.random() < 0.15:

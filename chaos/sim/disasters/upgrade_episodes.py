@@ -104,7 +104,7 @@ async def isolation_at_repeated_fork(stage: EpisodeContext) -> None:
     await stage.ship()
     stage.stall_uploads(*world.names, prefix=BASES)
     stage.ignore_invitations(N1, FIRST)
-    freeze = partial(ask_one, world.machines.places[0], "FreezePlacement")
+    freeze = partial(ask_one, world.machines.routes[0], "FreezePlacement")
     await freeze(frozen=True)  # a new member that has not halted would block the isolation
     stage.destroy(N3)
     with _unnumbered_timelines():

@@ -53,7 +53,7 @@ class HaltingNode(SimulatedNode):
         if self.up:
             self.core.context.containment.reporter = self
 
-    def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
+    def report_halt(self, shard: ShardId, cause: str, error: Exception | None) -> None:
         """See `cluster.node.core.containment.Reporter`. An unplanned exception fails the run."""
         if isinstance(error, PlannedError):
             self.world.note("contained", self.name, f"shard {shard}")
@@ -105,7 +105,7 @@ class HaltingNode(SimulatedNode):
         elif not failure.traceback.startswith("NotDelivered: "):  # after data loss, a message's outcome may be unknown
             super()._handler_failed(failure)
 
-    def suspected(self, shard: int, index: int) -> int | None:
+    def suspected_offset(self, shard: int, index: int) -> int | None:
         endings = self.world.endings[self.name]
         return next((at[2] for at, count in endings.items() if at[:2] == (shard, index) and count >= ENDINGS_TO_SUSPECT), None)
 

@@ -49,19 +49,19 @@ def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = Fa
 
     Example: moot backup list s3://backups/moot
     """
-    place = ArchiveLocation(store, machine, key_file)
+    location = ArchiveLocation(store, machine, key_file)
     with progress("reading", None) as advance:
-        rows = [_row(cluster, *_plan_restore(place.archive(cluster, advance))) for cluster in place.clusters]
+        rows = [_row(cluster, *_plan_restore(location.archive(cluster, advance))) for cluster in location.clusters]
     if_json({"clusters": rows})
     if not rows:
         say(f"no cluster has an archive in {store}")
     else:
-        shown = table("=cluster", "=from (UTC)", "=to (UTC)", ">shards", "can be restored")
+        grid = table("=cluster", "=from (UTC)", "=to (UTC)", ">shards", "can be restored")
         for row in rows:
             can = _yes(row["restorable"])
             oldest, newest = [moment(row[name], seconds=True) for name in ("oldest_ms", "newest_ms")]
-            shown.add(row["cluster"], oldest, newest, row["shards"], can)
-        out.print(shown)
+            grid.add(row["cluster"], oldest, newest, row["shards"], can)
+        out.print(grid)
         for row in rows:
             _say_wrong(row)
             say_cut(row, f"{row['cluster']}: ")
@@ -78,10 +78,10 @@ def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machin
     """
     from cluster.node.restore.verify import verify_with_plan
 
-    place = ArchiveLocation(store, machine, key_file)
-    cluster = place.choose_cluster(cluster)
+    location = ArchiveLocation(store, machine, key_file)
+    cluster = location.choose_cluster(cluster)
     with progress("reading", None) as advance:
-        catalog, plan = verify_with_plan(place.archive(cluster, advance))
+        catalog, plan = verify_with_plan(location.archive(cluster, advance))
     row = _row(cluster, catalog, plan) | {"files": catalog.files, "file_bytes": catalog.file_bytes}
     row["files_unarchived"] = catalog.files_unarchived
     sound = not row["problems"] and not row["missing"]
@@ -159,11 +159,11 @@ def restore(
     check_node(node_id)
     at_ms = moment_ms(at) if at else math.inf
     check_empty(directory)
-    place = ArchiveLocation(store, machine, key_file)
-    cluster = place.choose_cluster(cluster)
+    location = ArchiveLocation(store, machine, key_file)
+    cluster = location.choose_cluster(cluster)
     with progress("reading", None) as advance:
         try:
-            archive = place.archive(cluster, advance)
+            archive = location.archive(cluster, advance)
             plan = plan_restore(
                 archive, at_ms, latest=latest, before_gaps=before_gaps, skip_unreadable=skip_unreadable, read_files=dry_run
             )
@@ -192,9 +192,9 @@ def restore(
     say_unreadable_logs(row["problems"], warn)
     say_unarchived(plan.catalog.files_unarchived, warn)
     say_cut(row, show=warn)
-    number = place.record_restore(cluster)
+    number = location.record_restore(cluster)
     os.umask(ONLY_OWNER)  # RocksDB creates its files with the umask
-    written = write_directory(directory, NodeId(node_id), place.archive(cluster), plan, number)
+    written = write_directory(directory, NodeId(node_id), location.archive(cluster), plan, number)
     with claim_directory(directory), progress("restoring", len(plan.objects)) as advance, closing(written):
         for _ in written:
             advance()

@@ -76,12 +76,12 @@ def cut_fields(plan: Plan | None) -> dict[str, Any]:
 
 def say_shards(rows: list[dict[str, Any]]) -> None:
     """Print `shard_rows` as a table, to stderr with --json."""
-    shown = table(">shard", "=hashes", "base", ">last entry", "=last command (UTC)")
+    grid = table(">shard", "=hashes", "base", ">last entry", "=last command (UTC)")
     for row in rows:
         hashes = "system" if row["shard"] == SYSTEM_SHARD else f"{row['start']:08x}-{row['end'] - 1:08x}"
         last = moment(row["last_ms"], seconds=True) if row["last_ms"] else "none"
-        shown.add(row["shard"], hashes, row["base"] or "none: the whole log", row["last_entry"], last)
-    (err if wants_json() else out).print(shown)
+        grid.add(row["shard"], hashes, row["base"] or "none: the whole log", row["last_entry"], last)
+    (err if wants_json() else out).print(grid)
     warn("a shard that ends early was idle, or loses the later commands that it had not archived", "")
 
 

@@ -143,12 +143,13 @@ def _show_send(found: dict[str, Any]) -> None:
     with_etcd = any("etcd" in level for level in found["levels"])
     with_tls = any("session_tls" in level for level in found["levels"])
     columns = (">in flight", "by", ">acked/s", ">p50 ms", ">p99 ms", ">CPU us/msg", ">client", ">nodes")
-    shown = table(*columns, *((">x etcd",) if with_etcd else ()), *((">x plain",) if with_tls else ()))
+    grid = table(*columns, *((">x etcd",) if with_etcd else ()), *((">x plain",) if with_tls else ()))
+
     for level in found["levels"]:
         for name in [name for name in WAYS if name in level]:
             values = level[name]
             ratio, cpu_ratio = (values.get(which) for which in ("ratio", "cpu_ratio"))
-            shown.add(
+            grid.add(
                 level["in_flight"],
                 name.replace("_", " "),
                 f"{values['acked_per_s']:,}",
@@ -158,7 +159,8 @@ def _show_send(found: dict[str, Any]) -> None:
                 *(("" if ratio is None else styled(f"{ratio:.2f}", "green" if ratio >= 1 else "yellow"),) if with_etcd else ()),
                 *(("" if cpu_ratio is None else f"{cpu_ratio:.2f}",) if with_tls else ()),
             )
-    out.print(shown)
+    out.print(grid)
+
     etcd = f", etcd {found['etcd_version']}" if with_etcd else ""
     say(
         f"\n{counted(found['nodes'], 'node')}, fsync on, {found['payload_bytes']} B to "
@@ -205,15 +207,15 @@ def flood(
     from chaos.bench.flood import bench_flood
 
     found = run_benchmark(bench_flood, folder, others=others, seconds=seconds, repeat=repeat, limit=limit)
-    kept = found["kept_percent"]
-    shown = table("other principals", ">acked/s", ">retained", ">flood rate")
-    shown.add("alone", f"{found['others_per_s']['alone']:,}", "", "")
+    kept_percent = found["kept_percent"]
+    grid = table("other principals", ">acked/s", ">retained", ">flood rate")
+    grid.add("alone", f"{found['others_per_s']['alone']:,}", "", "")
     for name, text in (("limited", "during a flood"), ("unlimited", "during a flood without limits")):
-        rates = f"{found['others_per_s'][name]:,}", f"{kept[name]} %", f"{found['flood_per_s'][name]:,}/s"
-        shown.add(text, *rates)
-    out.print(shown)
+        rates = f"{found['others_per_s'][name]:,}", f"{kept_percent[name]} %", f"{found['flood_per_s'][name]:,}/s"
+        grid.add(text, *rates)
+    out.print(grid)
     say(f"\nprincipal_operations_per_second = {found['limit']}")
-    return Exit.DONE if kept["limited"] >= 50 else Exit.NO
+    return Exit.DONE if kept_percent["limited"] >= 50 else Exit.NO
 
 
 @command
@@ -264,11 +266,11 @@ def runaways(
     if not (chosen := [cell for cell in chosen if not cell.trigger.secure]):
         raise WrongUsage("none of these combinations can be measured")
     found = run_benchmark(bench_runaways, folder, cells=chosen, seconds=seconds)
-    shown = table("trigger", "language", ">runs", ">budget ms", ">budgets spent", ">budgets waited")
+    grid = table("trigger", "language", ">runs", ">budget ms", ">budgets spent", ">budgets waited")
     for row in found["runaways"]:
         budgets = f"{row['spent_budgets']:.1f}", f"{row['wait_budgets']:.2f}"
-        shown.add(row["place"], row["language"], str(row["runs"]), f"{row['budget_ms']:,}", *budgets)
-    out.print(shown)
+        grid.add(row["place"], row["language"], str(row["runs"]), f"{row['budget_ms']:,}", *budgets)
+    out.print(grid)
     say(f"\nlongest wait of a neighbour: {found['longest_wait_budgets']:.2f} budgets")
     return Exit.DONE if found["longest_wait_budgets"] <= WAIT_BUDGETS_MAX else Exit.NO
 
@@ -277,10 +279,10 @@ def _unmetered_runaways(folder: Path | None, count: int) -> Exit:
     from chaos.bench.unmetered_runaways import bench_unmetered_runaways
 
     found = run_benchmark(bench_unmetered_runaways, folder, count=count)
-    shown = table("runaway", "in", "ended", ">the neighbour waited")
+    grid = table("runaway", "in", "ended", ">the neighbour waited")
     for row in found["runaways"]:
-        shown.add(row["name"], row["place"], row["ended"], f"{row['wait_ms']:,} ms")
-    out.print(shown)
+        grid.add(row["name"], row["place"], row["ended"], f"{row['wait_ms']:,} ms")
+    out.print(grid)
     say(f"\nlongest wait of the neighbour: {found['longest_wait_ms']:,} ms")
     return Exit.DONE if found["longest_wait_ms"] <= 2_000 else Exit.NO
 
@@ -306,11 +308,11 @@ def strangers(
 
     found = run_benchmark(bench_strangers, folder, connections=connections, seconds=seconds)
     kinds = found["kinds"]
-    shown = table("left unfinished", ">begun", ">node grew by MiB", ">visits", ">longest ms", ">unanswered", "first unanswered")
+    grid = table("left unfinished", ">begun", ">node grew by MiB", ">visits", ">longest ms", ">unanswered", "first unanswered")
     for name, row in kinds.items():
         figures = (f"{row[each]:,}" for each in ("begun", "mib", "visits", "longest_ms", "unanswered"))
-        shown.add(name, *figures, row["first_unanswered"])
-    out.print(shown)
+        grid.add(name, *figures, row["first_unanswered"])
+    out.print(grid)
     is_fine = all(row["mib"] <= GROWTH_MIB_MAX and not row["unanswered"] for row in kinds.values())
     return Exit.DONE if is_fine else Exit.NO
 
@@ -427,12 +429,12 @@ def failover(
         why = f"--against must be etcd, and --kinds must be among {', '.join(KINDS)}"
         raise WrongUsage(why)
     found = run_benchmark(bench_failover, folder, kills=kills, kinds=wanted, etcd=against == "etcd", seed=seed)
-    shown = table("the leader", "of", ">median ms", ">longest ms", ">shortest ms")
+    grid = table("the leader", "of", ">median ms", ">longest ms", ">shortest ms")
     for kind, systems in found["kinds"].items():
         for name in [name for name in ("moot", "etcd") if name in systems]:
             values = systems[name]
-            shown.add(kind, name, *(f"{values[which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
-    out.print(shown)
+            grid.add(kind, name, *(f"{values[which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
+    out.print(grid)
 
 
 @command
@@ -456,10 +458,10 @@ def gossip(
     if against not in ("", "serf"):
         raise WrongUsage(f"--against must be serf, not {against!r}")
     found = run_benchmark(bench_gossip, folder, rounds=rounds, serf=against == "serf", seed=seed)
-    shown = table("detected by both peers", ">median ms", ">longest ms", ">shortest ms")
+    grid = table("detected by both peers", ">median ms", ">longest ms", ">shortest ms")
     for name in [name for name in ("moot", "serf") if name in found]:
-        shown.add(name, *(f"{found[name][which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
-    out.print(shown)
+        grid.add(name, *(f"{found[name][which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
+    out.print(grid)
 
 
 @command
@@ -483,12 +485,12 @@ def idle(
     from chaos.bench.idle import bench_idle
 
     found = run_benchmark(bench_idle, folder, groups=groups, nodes=nodes, seconds=seconds, wakes=wakes)
-    shown = table("node", ">replicas", ">CPU % of a core", ">with few groups", ">bytes/group", ">memory MiB")
+    grid = table("node", ">replicas", ">CPU % of a core", ">with few groups", ">bytes/group", ">memory MiB")
     for name, percent in found["cpu_percent"].items():
         few, memory = found["cpu_percent_baseline"][name], found["rss_bytes"][name] / (1 << 20)
         replicas, size = f"{found['replicas'][name]:,}", f"{found['bytes_per_group'][name]:,}"
-        shown.add(name, replicas, f"{percent:.2f}", f"{few:.2f}", size, f"{memory:.0f}")
-    out.print(shown)
+        grid.add(name, replicas, f"{percent:.2f}", f"{few:.2f}", size, f"{memory:.0f}")
+    out.print(grid)
     say(f"{found['start_s']:8.1f} s from start until every gateway answered")
     say(f"{found['leaders_s']:8.1f} s until every node knew a leader of each of {counted(groups, 'group')}")
     if found["first_use_ms"]:
@@ -514,15 +516,15 @@ def aggregate(
     from chaos.bench.aggregate import bench_aggregate
 
     found = run_benchmark(bench_aggregate, folder, documents=documents, shards=shards, seconds=seconds)
-    shown = table("an aggregate", ">ms")
-    for name, what in (
+    grid = table("an aggregate", ">ms")
+    for name, label in (
         ("first_ms", "the first time: all documents are counted"),
         ("p50_ms", "later, while documents change: median"),
         ("p99_ms", "99 %"),
         ("longest_ms", "longest, with a shard split and a node killed"),
     ):
-        shown.add(what, f"{found[name]:,.1f}")
-    out.print(shown)
+        grid.add(label, f"{found[name]:,.1f}")
+    out.print(grid)
     say(f"matches the result of reading {counted(documents, 'document')} individually", "dim")
 
 
@@ -550,11 +552,11 @@ def query(
     found = run_benchmark(
         bench_query, folder, pages=pages, watches=watches, nodes=nodes, pause_s=pause, seconds=seconds, repeat=repeat
     )
-    shown = table(f"{pages:,} pages watch", ">median ms", ">99 % ms", ">CPU ms of all nodes for a change")
-    for what in ("list", "document"):
-        times = (f"{found[what][name]:,.1f}" for name in ("p50_ms", "p99_ms", "node_cpu_ms"))
-        shown.add(f"a {what}", *times)
-    out.print(shown)
+    grid = table(f"{pages:,} pages watch", ">median ms", ">99 % ms", ">CPU ms of all nodes for a change")
+    for subject in ("list", "document"):
+        times = (f"{found[subject][name]:,.1f}" for name in ("p50_ms", "p99_ms", "node_cpu_ms"))
+        grid.add(f"a {subject}", *times)
+    out.print(grid)
     say(f"{found['cpu_ratio']:8.2f} times the CPU time of a document")
     say(f"{found['batch_cpu_ratio']:8.2f} times the CPU time for a batch of writes while the list is watched")
 
@@ -630,12 +632,12 @@ _GROWTH_ROWS: Final = {
 def _show_grow(found: dict[str, Any]) -> None:
     from chaos.bench.grow import mean_of
 
-    shown = table("documents", *(f">{step['documents']:,}" for step in found["steps"]), ">ratio")
+    grid = table("documents", *(f">{step['documents']:,}" for step in found["steps"]), ">ratio")
     for name, (text, factor, decimals) in _GROWTH_ROWS.items():
         values = [mean_of(step[name]) * factor for step in found["steps"]]
         ratio = found["ratio"][name]
-        shown.add(text, *(f"{value:,.{decimals}f}" for value in values), "" if ratio is None else f"{ratio:.2f}")
-    out.print(shown)
+        grid.add(text, *(f"{value:,.{decimals}f}" for value in values), "" if ratio is None else f"{ratio:.2f}")
+    out.print(grid)
     say(
         f"\n{counted(found['nodes'], 'node')}, {counted(found['shards'], 'shard')}; "
         f"{counted(found['active'], 'document')} in use, one message in flight to each; "
@@ -661,11 +663,11 @@ def links(
     from chaos.bench.links import bench_links
 
     found = run_benchmark(bench_links, folder, chain=chain, seconds=seconds)
-    shown = table("documents", ">writes", ">p50 ms", ">p99 ms", ">CPU us/update")
+    grid = table("documents", ">writes", ">p50 ms", ">p99 ms", ">CPU us/update")
     for name, where in (("one_node", "at one node"), ("two_nodes", "at two nodes in turn")):
         row = found[name]
-        shown.add(where, f"{row['writes']:,}", row["p50_ms"], row["p99_ms"], row["cpu_us_per_update"])
-    out.print(shown)
+        grid.add(where, f"{row['writes']:,}", row["p50_ms"], row["p99_ms"], row["cpu_us_per_update"])
+    out.print(grid)
     then = "then quiesces" if found["ring_silent"] else "does not quiesce"
     say(f"in a ring one write causes {counted(found['ring_updates'], 'command')}, and it {then}")
     return Exit.DONE if found["ring_silent"] else Exit.NO
@@ -691,7 +693,7 @@ def services(
 
     wanted = positive_numbers("--levels", levels)
     found = run_benchmark(bench_services, folder, levels=wanted, seconds=seconds, repeat=repeat)
-    shown = table("the services", ">in flight", ">requests/s", ">p50 ms", ">p99 ms", ">CPU us/request", ">lines of code")
+    grid = table("the services", ">in flight", ">requests/s", ">p50 ms", ">p99 ms", ">CPU us/request", ">lines of code")
     for level in found["levels"]:
         for name, text in FORMS.items():
             row = level[name]
@@ -701,8 +703,8 @@ def services(
                 f"{row['p99_ms']:.1f}",
                 f"{row['cpu_us_per_request_all']:,}",
             )
-            shown.add(text, level["in_flight"], *figures, found["lines"]["grpc" if name == "grpc" else "documents"])
-    out.print(shown)
+            grid.add(text, level["in_flight"], *figures, found["lines"]["grpc" if name == "grpc" else "documents"])
+    out.print(grid)
 
 
 @command
@@ -739,11 +741,11 @@ def crowd(
 
     users, rounds = users or 2_000, max(2, rounds or 5)
     found = run_benchmark(bench_crowd, folder, users=users, rounds=rounds)
-    lost = sum(found[way]["unanswered"] for way in WAYS)
+    lost = sum(found[variant]["unanswered"] for variant in WAYS)
     columns = (">sockets", ">ready s", ">kB", ">CPU ms", ">of nodes", ">CPU µs/message", ">of nodes", ">longest s", ">lost")
-    shown = table(f"{users:,} users", *columns)
-    for way, text in WAYS.items():
-        row = found[way]
+    grid = table(f"{users:,} users", *columns)
+    for variant, text in WAYS.items():
+        row = found[variant]
         names = (
             "sockets",
             "ready_s",
@@ -755,8 +757,8 @@ def crowd(
             "longest_s",
             "unanswered",
         )
-        shown.add(text, *(f"{row[name]:,}" for name in names))
-    out.print(shown)
+        grid.add(text, *(f"{row[name]:,}" for name in names))
+    out.print(grid)
     return Exit.NO if lost else Exit.DONE
 
 
@@ -777,13 +779,13 @@ def _overload(users: int, rounds: int, folder: Path | None) -> Exit:
         ">unknown",
         ">longest s",
     )
-    shown = table("round", *columns, ">normal after s")
+    grid = table("round", *columns, ">normal after s")
     for number, each in enumerate(found, 1):
         crowd, normal_s = each["crowd"], each["normal_s"]
         figures = (f"{each['usual']['good_per_s']:.0f}", f"{crowd['per_s']:.0f}", f"{crowd['good_per_s']:.0f}")
         counts = (f"{100 * each['kept']:.0f} %", f"{crowd['overloaded']:,}", f"{crowd['outcome_unknown']:,}")
         times = (f"{crowd['longest_s']:.1f}", "never" if normal_s is None else f"{normal_s:.1f}")
-        shown.add(
+        grid.add(
             str(number),
             f"{each['at_once_s']:.1f} s",
             f"{each['at_once_refused']:,}",
@@ -792,7 +794,7 @@ def _overload(users: int, rounds: int, folder: Path | None) -> Exit:
             *counts,
             *times,
         )
-    out.print(shown)
+    out.print(grid)
     return Exit.NO if lost else Exit.DONE
 
 
@@ -842,13 +844,13 @@ def http(
     from chaos.bench.http import WAYS, bench_http
 
     found = run_benchmark(bench_http, folder, levels=wanted, seconds=seconds, repeat=repeat)
-    shown = table(">in flight", "by", ">answered/s", ">CPU us of the node", ">x gRPC")
+    grid = table(">in flight", "by", ">answered/s", ">CPU us of the node", ">x gRPC")
     for level in found["levels"]:
-        for way, name in WAYS.items():
-            figures = level[way]
+        for variant, name in WAYS.items():
+            figures = level[variant]
             ratio = f"{figures['ratio']:.2f}" if "ratio" in figures else ""
-            shown.add(f"{level['in_flight']}", name, f"{figures['per_s']:,}", f"{figures['cpu_us']:,}", ratio)
-    out.print(shown)
+            grid.add(f"{level['in_flight']}", name, f"{figures['per_s']:,}", f"{figures['cpu_us']:,}", ratio)
+    out.print(grid)
 
 
 @command
@@ -867,12 +869,12 @@ def views(
 
     found = bench_views(_tell, commands=commands)
     _report(found)
-    shown = table("case", ">size", ">viewers", ">command us", ">deltas us", ">us/viewer", ">delta bytes", ">x small")
+    grid = table("case", ">size", ">viewers", ">command us", ">deltas us", ">us/viewer", ">delta bytes", ">x small")
     for case in found["cases"]:
         for which in ("small", "large"):
             values = case[which]
             ratio = f"{case['ratio']['command']:.2f}, {case['ratio']['deltas']:.2f}" if which == "large" else ""
-            shown.add(
+            grid.add(
                 case["case"],
                 f"{values['size']:,}",
                 f"{values['viewers']:,}",
@@ -882,7 +884,7 @@ def views(
                 f"{values['delta_bytes']:,}",
                 ratio,
             )
-    out.print(shown)
+    out.print(grid)
 
 
 @command
@@ -907,10 +909,10 @@ def steps(
         raise WrongUsage(f"no benchmark operation has {only!r} in its name")
     found = bench_steps(_tell, steps=budget, only=only)
     _report(found)
-    shown = table("operation", ">seconds")
+    grid = table("operation", ">seconds")
     for row in found["operations"]:
-        shown.add(row["operation"], f"{row['seconds']:.2f}")
-    out.print(shown)
+        grid.add(row["operation"], f"{row['seconds']:.2f}")
+    out.print(grid)
 
 
 @command
@@ -928,13 +930,13 @@ def wasm(commands: Annotated[int, typer.Option("--commands", help="Number of com
 
     found = bench_wasm(_tell, commands=commands)
     _report(found)
-    shown = table(
+    grid = table(
         "counter in", ">module KB", ">compile ms", ">native KB", ">call us", ">command us", ">steps", ">100 operations us"
     )
     for lang, row in found["languages"].items():
         cells = (f"{row[name] / factor:,.0f}" if name in row else "" for name, factor in _WASM_COLUMNS.items())
-        shown.add(lang, *cells)
-    out.print(shown)
+        grid.add(lang, *cells)
+    out.print(grid)
     for lang, install in found["missing"].items():
         say(f"no compiler for {lang} is installed: {install}", "dim")
 

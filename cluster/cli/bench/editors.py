@@ -49,10 +49,10 @@ def editors(
         raise WrongUsage(f"--systems must be among {', '.join(SYSTEMS)}", state="nothing was started")
     installed = (programs or default_folder()).absolute()
     found = run_benchmark(bench_editors, folder, programs=installed, systems=names, workload=workload, rounds=rounds)
-    shown = table(*HEADS)
+    grid = table(*HEADS)
     for row in cells(found):
-        shown.add(*row)
-    out.print(shown)
+        grid.add(*row)
+    out.print(grid)
     for warning in found["warnings"]:
         say(warning)
     say(f"medians and ranges; rounds: {rounds}, rooms: {rooms}, keystrokes/s: {rooms * rate}, cores: {found['cores']}", "dim")

@@ -29,10 +29,10 @@ def failures(
     from chaos.bench.failures import WARM_UP_ROUNDS, bench_failures
 
     found = run_benchmark(bench_failures, folder, failures=count, nodes=nodes)
-    shown = table("server", ">MiB after warm-up", ">MiB at the end", ">full collections")
+    grid = table("server", ">MiB after warm-up", ">MiB at the end", ">full collections")
     for row in found["servers"]:
-        shown.add(row["server"], *map(str, (row["mib"][WARM_UP_ROUNDS - 1], row["mib"][-1], row["full_collections"])))
-    out.print(shown)
+        grid.add(row["server"], *map(str, (row["mib"][WARM_UP_ROUNDS - 1], row["mib"][-1], row["full_collections"])))
+    out.print(grid)
     say(f"{count:,} failures, of which {found['transient_errors']:,} ended in a transient error instead", "dim")
     for problem in found["problems"]:
         say(problem, "red")

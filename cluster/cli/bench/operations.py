@@ -28,9 +28,9 @@ def operations(
     from chaos.bench.pauses.operations import bench_operations
 
     found = run_benchmark(bench_operations, folder, documents=documents)
-    shown = table("step", ">seconds", ">longest turn, CPU ms")
+    grid = table("step", ">seconds", ">longest turn, CPU ms")
     for step in found["steps"]:
-        shown.add(step["step"], f"{step['seconds']:,.1f}", f"{step['longest_turn_ms']:,.1f}")
-    out.print(shown)
+        grid.add(step["step"], f"{step['seconds']:,.1f}", f"{step['longest_turn_ms']:,.1f}")
+    out.print(grid)
     say("")
     say(f"{counted(documents, 'document')}, {counted(found['cores'], 'core')} {found['machine']}", "dim")

@@ -53,10 +53,10 @@ def pauses(
 
 
 def _show(found: dict[str, Any]) -> None:
-    shown = table("workload", ">size", *COLUMNS.values())
+    grid = table("workload", ">size", *COLUMNS.values())
     for run in found["runs"]:
-        shown.add(run["workload"], f"{run['size']:,}", *(f"{run[name]:,.1f}" if name in run else "" for name in COLUMNS))
-    out.print(shown)
+        grid.add(run["workload"], f"{run['size']:,}", *(f"{run[name]:,.1f}" if name in run else "" for name in COLUMNS))
+    out.print(grid)
     say("")
     for run in found["runs"]:
         if "restart_s" in run:

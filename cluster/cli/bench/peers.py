@@ -55,7 +55,7 @@ def peers(
     from chaos.bench.peers.summary import HEADS, cells, markdown, sentences
 
     wanted = tuple(dict.fromkeys(ways.split(","))) if ways else WAYS
-    if unknown := [way for way in wanted if way not in WAYS]:
+    if unknown := [variant for variant in wanted if variant not in WAYS]:
         raise WrongUsage(f"--ways must be among {', '.join(WAYS)}, not {unknown[0]!r}", state="nothing was started")
     try:
         parsed = [Level.parse(each) for each in dict.fromkeys(levels.split(","))]
@@ -66,10 +66,10 @@ def peers(
     if as_markdown:
         say(markdown(found))
     elif not as_json:
-        shown = table(*HEADS)
+        grid = table(*HEADS)
         for row in cells(found):
-            shown.add(*row)
-        out.print(shown)
+            grid.add(*row)
+        out.print(grid)
         for each in sentences(found):
             say(each)
         versions = ", ".join(dict.fromkeys(system["version"] for system in found["systems"].values()))

@@ -88,10 +88,10 @@ def _show(found: dict[str, Any]) -> None:
     from chaos.bench.rooms.summary import PEAK_HEADS, RATE_HEADS, SUSTAINED_HEADS, peak_cells, rate_cells, sustained_cells
 
     for heads, cells in ((SUSTAINED_HEADS, sustained_cells), (PEAK_HEADS, peak_cells), (RATE_HEADS, rate_cells)):
-        shown = table(*heads)
+        grid = table(*heads)
         for row in cells(found):
-            shown.add(*row)
-        out.print(shown)
+            grid.add(*row)
+        out.print(grid)
         say("")
     for warning in found["warnings"]:
         say(warning)

@@ -70,17 +70,17 @@ def scale(
         from chaos.bench.scale.counts import bench_scale
 
         clusters = run_benchmark(bench_scale, folder, sizes=wanted, shards_per_node=shards_per_node)["clusters"]
-        shown = table("nodes", *[f">{size}" for size in wanted])
+        grid = table("nodes", *[f">{size}" for size in wanted])
         for key, label in COUNTS.items():
-            shown.add(label, *[_number(each[key]) for each in clusters])
+            grid.add(label, *[_number(each[key]) for each in clusters])
     else:
         from chaos.bench.scale.live import bench_scale_live
 
         found = run_benchmark(bench_scale_live, folder, nodes=live, shards_per_node=shards_per_node, seconds=seconds)
-        shown = table(f"per idle node, of {live}", ">mean", ">highest")
+        grid = table(f"per idle node, of {live}", ">mean", ">highest")
         for key, label in USAGE.items():
-            shown.add(label, _number(found[key]["mean"]), _number(found[key]["max"]))
-    out.print(shown)
+            grid.add(label, _number(found[key]["mean"]), _number(found[key]["max"]))
+    out.print(grid)
 
 
 def _number(value: float) -> str:

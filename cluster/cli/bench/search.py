@@ -42,7 +42,7 @@ def search(
     for run in run_benchmark(bench_search, folder, sizes=documents or SIZES, plan=Plan(nodes, shards, searches, rounds))[
         "runs"
     ]:
-        shown = table(f"{run['documents']:,} notes", ">Moot", ">SQLite")
+        grid = table(f"{run['documents']:,} notes", ">Moot", ">SQLite")
         for name in filter(run["moot"].__contains__, LABELS):
-            shown.add(LABELS[name], *(f"{each[name]:,.2f}" if name in each else "" for each in (run["moot"], run["sqlite"])))
-        out.print(shown)
+            grid.add(LABELS[name], *(f"{each[name]:,.2f}" if name in each else "" for each in (run["moot"], run["sqlite"])))
+        out.print(grid)

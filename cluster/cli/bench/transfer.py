@@ -29,9 +29,9 @@ def transfer(
     from chaos.bench.transfer import bench_transfer
 
     found = run_benchmark(bench_transfer, folder, documents=documents, nodes=nodes)
-    shown = table(">documents", "step", ">documents/s", ">CPU us/document", ">command peak MiB", ">node peak MiB")
+    grid = table(">documents", "step", ">documents/s", ">CPU us/document", ">command peak MiB", ">node peak MiB")
     for row in found["steps"]:
         rates = (f"{row[name]:,}" for name in ("per_second", "cpu_us", "command_mib", "node_mib"))
-        shown.add(f"{row['documents']:,}", row["step"], *rates)
-    out.print(shown)
+        grid.add(f"{row['documents']:,}", row["step"], *rates)
+    out.print(grid)
     say(f"all documents compare equal; two clusters of {counted(nodes, 'node')}, {counted(found['cores'], 'core')}", "dim")

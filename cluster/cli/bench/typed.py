@@ -32,7 +32,7 @@ def typed(
     rows = [(f"CPU us/write, {each['in_flight']} in flight", each, "cpu_us") for each in found["writes"]]
     rows += [(f"write {rank} ms beside the watchers", found["neighbor"], f"{rank}_ms") for rank in ("p50", "p99")]
     rows.append(("updates/s to all watchers", found["neighbor"], "updates_per_s"))
-    shown = table("measurement", ">generic", ">typed", ">ratio")
+    grid = table("measurement", ">generic", ">typed", ">ratio")
     for title, figures, name in rows:
-        shown.add(title, *(f"{figures[column][name]:,.2f}" for column in ("generic", "typed", "ratio")))
-    out.print(shown)
+        grid.add(title, *(f"{figures[column][name]:,.2f}" for column in ("generic", "typed", "ratio")))
+    out.print(grid)

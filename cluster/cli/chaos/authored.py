@@ -25,10 +25,10 @@ SHRINK_RUNS: Final = 80
 HASH_SEED: Final = "PYTHONHASHSEED"
 
 
-def run_test(place: str, seeds: range, jobs: int) -> Exit:
+def run_test(test_path: str, seeds: range, jobs: int) -> Exit:
     """Run a test with the given seeds and print the outcomes. Raises WrongUsage if the test does not exist."""
     _fix_hashes()
-    declaration = load_chaos_test(place)
+    declaration = load_chaos_test(test_path)
     from chaos.sim.authored_seeds import draw_test
     from chaos.sim.batch import sweep
 
@@ -36,59 +36,59 @@ def run_test(place: str, seeds: range, jobs: int) -> Exit:
 
         def report_outcome(outcome: Outcome) -> None:
             if outcome.failed:
-                tell_failure(outcome, _again(place, outcome.seed))
+                tell_failure(outcome, _again(test_path, outcome.seed))
             advance()
 
-        totals = sweep(seeds, min(jobs, len(seeds)), report_outcome, partial(draw_test, place))
+        totals = sweep(seeds, min(jobs, len(seeds)), report_outcome, partial(draw_test, test_path))
     if wants_json():
-        failures = [_row(place, outcome) for outcome in totals.failures]
-        print_json({"test": place, "seeds": totals.seeds, "first": seeds[0], "failures": failures})
+        failures = [_row(test_path, outcome) for outcome in totals.failures]
+        print_json({"test": test_path, "seeds": totals.seeds, "first": seeds[0], "failures": failures})
     else:
         first = {outcome.checker: outcome for outcome in reversed(totals.failures)}
         for outcome in list(first.values())[:SHOWN]:
-            _show_shrunk(place, outcome)
+            _show_shrunk(test_path, outcome)
         _show_totals(declaration, totals)
         failed = len(totals.failures)
         say(f"\n{failed} of {counted(totals.seeds, 'seed')} failed", "red" if failed else "green")
     return Exit.NO if totals.failures else Exit.DONE
 
 
-def tell_failure(outcome: Outcome, again: str) -> None:
+def tell_failure(outcome: Outcome, replay_command: str) -> None:
     """Report a failed seed immediately, because the other seeds and shrinking are slow.
 
-    `again` is the command to reproduce it.
+    `replay_command` is the command to reproduce it.
     """
     if wants_json():
         return
-    what = outcome.violation.partition("\n")[0]
-    err.print(f"seed {outcome.seed} FAILED  {outcome.checker}: {what}\nagain    {again}", soft_wrap=True)
+    summary = outcome.violation.partition("\n")[0]
+    err.print(f"seed {outcome.seed} FAILED  {outcome.checker}: {summary}\nagain    {replay_command}", soft_wrap=True)
 
 
-def run_again(place: str, seed: int, only: str, *, debug: bool) -> Exit:
+def run_again(test_path: str, seed: int, only: str, *, debug: bool) -> Exit:
     """Run one seed, restricted to the parts in `only`. With `debug`, open the debugger at the failing check."""
     _fix_hashes()
     only_text()
-    load_chaos_test(place)
+    load_chaos_test(test_path)
     from chaos.authored.report import failure_text
     from chaos.checkers.violation import Violation
     from chaos.sim import authored_parts as parts
     from chaos.sim.authored_seeds import draw_test, failure_of
     from chaos.sim.run import run
 
-    scenario = draw_test(place, seed)
+    scenario = draw_test(test_path, seed)
     if only:
         try:
             scenario = parts.only(scenario, set(only.split(",")))
         except ValueError as error:
-            raise WrongUsage(str(error), next_step=f"{_again(place, seed)} prints the parts that it needs") from None
+            raise WrongUsage(str(error), next_step=f"{_again(test_path, seed)} prints the parts that it needs") from None
     broken: list[Violation] = []
     outcome = run(scenario, detailed=True, on_violation=broken.append)
     if not outcome.failed:
         out.print("\n".join(outcome.story), soft_wrap=True)
         say(f"seed {seed} passed", "green")
         return Exit.DONE
-    again = _again(place, seed) + (f" --only {only}" if only else "")
-    out.print(failure_text(failure_of(outcome), again, whole=True), soft_wrap=True)
+    replay_command = _again(test_path, seed) + (f" --only {only}" if only else "")
+    out.print(failure_text(failure_of(outcome), replay_command, whole=True), soft_wrap=True)
     if debug and broken:
         import pdb
 
@@ -103,27 +103,27 @@ def _fix_hashes() -> None:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 
 
-def load_chaos_test(place: str) -> Declaration:
+def load_chaos_test(test_path: str) -> Declaration:
     """Load the test at `FILE::CLASS`. Raises WrongUsage if it does not exist or its document cannot be deployed."""
     from chaos.authored.code import versions_of
     from chaos.authored.loading import NoSuchTest, load_test
 
     try:
-        declaration = load_test(place)
+        declaration = load_test(test_path)
         versions_of(declaration)
     except (NoSuchTest, TypeError, ClusterError) as error:
         raise WrongUsage(str(error), next_step="see docs/authoring/chaos.md") from None
     return declaration
 
 
-def _show_shrunk(place: str, outcome: Outcome) -> None:
+def _show_shrunk(test_path: str, outcome: Outcome) -> None:
     """Shrink a failing run and print the result."""
     from chaos.authored.report import failure_text
     from chaos.sim import authored_parts as parts
     from chaos.sim.authored_seeds import draw_test, failure_of
     from chaos.sim.shrink import Shrinker
 
-    drawn = draw_test(place, outcome.seed)
+    drawn = draw_test(test_path, outcome.seed)
     err.print(f"shrinking seed {outcome.seed}: rerunning it with fewer faults and steps")
     with progress("runs", SHRINK_RUNS) as advance:
         small = Shrinker(drawn, SHRINK_RUNS, lambda _: advance()).shrink()
@@ -134,8 +134,8 @@ def _show_shrunk(place: str, outcome: Outcome) -> None:
         f"shrunk from {counted(len(drawn.faults), 'fault')} and {counted(len(drawn.authored.steps), 'step')} "
         f"to {faults} and {steps}, in {counted(small.runs, 'run')}"
     )
-    again = f"{_again(place, outcome.seed)} --only {','.join(parts.names_of(small.scenario, drawn))}"
-    out.print(failure_text(failure_of(small.outcome), again, shrunk), soft_wrap=True)
+    replay_command = f"{_again(test_path, outcome.seed)} --only {','.join(parts.names_of(small.scenario, drawn))}"
+    out.print(failure_text(failure_of(small.outcome), replay_command, shrunk), soft_wrap=True)
     say("debug    the same with --pdb: stops where the check fails\n")
 
 
@@ -151,12 +151,12 @@ def show_outcomes(declaration: Declaration, ended: Mapping[tuple[str, str], int]
     ends: dict[str, dict[str, int]] = defaultdict(dict)
     for (channel, outcome), count in ended.items():
         ends[channel][outcome] = count
-    shown = table("message", ">done", ">no answer", "refused")
+    grid = table("message", ">done", ">no answer", "refused")
     for channel, counts in sorted(ends.items()):
         refused = sorted((-count, name) for name, count in counts.items() if name not in (DONE, UNKNOWN))
         refusals = ", ".join(f"{-count:,} {name}" for count, name in refused)
-        shown.add(channel, f"{counts.get(DONE, 0):,}", f"{counts.get(UNKNOWN, 0):,}", refusals)
-    out.print(shown)
+        grid.add(channel, f"{counts.get(DONE, 0):,}", f"{counts.get(UNKNOWN, 0):,}", refusals)
+    out.print(grid)
     reached = ChaosCoverage()
     reached.messages = {name for name, counts in ends.items() if counts.get(DONE)}
     reached.labels = set(labels)
@@ -176,10 +176,10 @@ def _show_totals(declaration: Declaration, totals: Totals) -> None:
     show_outcomes(declaration, ended, {mark.removeprefix(REACHED) for mark in marks if mark.startswith(REACHED)})
 
 
-def _row(place: str, outcome: Outcome) -> dict[str, object]:
-    replay = _again(place, outcome.seed)
+def _row(test_path: str, outcome: Outcome) -> dict[str, object]:
+    replay = _again(test_path, outcome.seed)
     return {"seed": outcome.seed, "check": outcome.checker, "what": outcome.violation, "replay": replay}
 
 
-def _again(place: str, seed: int) -> str:
-    return f"moot chaos sim {place} --seed {seed}"
+def _again(test_path: str, seed: int) -> str:
+    return f"moot chaos sim {test_path} --seed {seed}"

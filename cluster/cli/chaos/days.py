@@ -128,12 +128,12 @@ def _show_soak(report: dict[str, Any]) -> None:
 
 
 def _show(rows: list[dict[str, Any]]) -> None:
-    shown = table("story", ">runs", ">alone", ">with faults", "")
+    grid = table("story", ">runs", ">alone", ">with faults", "")
     for row in rows:
         failed = len(row["failures"])
         verdict = styled(f"{failed} failed", "red") if failed else styled("nothing lost", "green")
-        shown.add(row["story"], row["runs"], _cell(row["alone"]), _cell(row["beside_faults"]), verdict)
-    out.print(shown)
+        grid.add(row["story"], row["runs"], _cell(row["alone"]), _cell(row["beside_faults"]), verdict)
+    out.print(grid)
     say("write unavailability: median, maximum; fraction of 100 ms windows with an acknowledged write", "dim")
     for row in rows:
         say(f"{row['story']}: {row['what']}", "dim")

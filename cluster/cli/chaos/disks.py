@@ -40,10 +40,10 @@ def disks(
 
 
 def _show(report: dict[str, Any]) -> None:
-    shown = table("writes resumed", ">times", ">median", ">at worst")
-    for what, found in report["writes_after_room_s"].items():
-        shown.add(what, found["times"], f"{found['median']:.1f} s", f"{found['max']:.1f} s")
-    out.print(shown)
+    grid = table("writes resumed", ">times", ">median", ">at worst")
+    for label, found in report["writes_after_room_s"].items():
+        grid.add(label, found["times"], f"{found['median']:.1f} s", f"{found['max']:.1f} s")
+    out.print(grid)
     again = ", ".join(f"{node} {counted(count, 'time')}" for node, count in report["begun_again"].items())
     say(
         f"{counted(report['acknowledged'], 'message')} acknowledged, {counted(len(report['lost']), 'document')} wrong; "

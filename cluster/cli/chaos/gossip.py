@@ -105,8 +105,8 @@ def gossip(
 
 
 def _show(found: dict[str, Any], rows: tuple[tuple[str, str, str], ...]) -> None:
-    shown = table("", ">", "", ">target")
-    for what, key, unit in rows:
+    grid = table("", ">", "", ">target")
+    for label, key, unit in rows:
         value = found[key]
         if value is None:
             continue
@@ -114,5 +114,5 @@ def _show(found: dict[str, Any], rows: tuple[tuple[str, str, str], ...]) -> None
         met_by = found.get("met", {}).get(met)
         style = "" if met_by is None else "green" if met_by else "red"
         wanted = f"{found['targets'][target]:g}" if target and "targets" in found else ""
-        shown.add(what, styled(f"{value:,}", style), unit, wanted)
-    out.print(shown)
+        grid.add(label, styled(f"{value:,}", style), unit, wanted)
+    out.print(grid)

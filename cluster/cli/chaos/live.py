@@ -15,7 +15,7 @@ import typer
 from cluster.cli.chaos.authored import load_chaos_test, show_outcomes
 from cluster.cli.cluster_calls import run
 from cluster.cli.output import command, named_file, note, only_text, out, print_json, progress, say, wants_json
-from cluster.cli.target_cluster import way_to
+from cluster.cli.target_cluster import resolve_cluster
 from cluster.cli.target_options import Target, global_target
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.humanize import counted
@@ -77,11 +77,11 @@ def live(
     context = context or global_target().context
     if context and declaration.later:
         raise WrongUsage("a test that upgrades its document must start its own cluster", next_step="omit --context")
-    there = way_to(Target(context=context)) if context else None
+    cluster = resolve_cluster(Target(context=context)) if context else None
     if schedule is not None:
-        planned = _read(schedule, _nodes_of(there) if there is not None else ())
-    elif there is not None:
-        planned = _draw_for(there, seed, seconds or SECONDS)
+        planned = _read(schedule, _nodes_of(cluster) if cluster is not None else ())
+    elif cluster is not None:
+        planned = _draw_for(cluster, seed, seconds or SECONDS)
     else:
         planned = draw(seed, seconds or SECONDS)
     if write is not None:
@@ -92,7 +92,7 @@ def live(
         return Exit.DONE
     if report is not None and not report.absolute().parent.is_dir():
         raise WrongUsage(f"cannot write {report}: no such directory", state="nothing was started")
-    record = _run(test, declaration, planned, seed, context, there)
+    record = _run(test, declaration, planned, seed, context, cluster)
     if report is not None:
         from chaos.live.authored.report import page
 
@@ -102,8 +102,8 @@ def live(
 
         print_json(msgspec.to_builtins(record))
     else:
-        given = ("--seconds", f"{planned.seconds:g}") if schedule is None else ("--schedule", str(schedule))
-        _show(record, declaration, _command(test, *given, "--seed", str(seed), context=context))
+        options = ("--seconds", f"{planned.seconds:g}") if schedule is None else ("--schedule", str(schedule))
+        _show(record, declaration, _command(test, *options, "--seed", str(seed), context=context))
         if report is not None:
             say(f"report   {report}")
     return Exit.NO if record.violations else Exit.DONE
@@ -131,40 +131,40 @@ def _write(path: Path, text: str) -> None:
         path.write_text(text, encoding="utf-8")
 
 
-def _nodes_of(there: NamedCluster) -> Sequence[str]:
+def _nodes_of(cluster: NamedCluster) -> Sequence[str]:
     """Return the node names of a running cluster. Raises ClusterError."""
     from chaos.live.authored.running_cluster import RunningCluster
 
-    return run(RunningCluster.reach(there)).nodes
+    return run(RunningCluster.reach(cluster)).nodes
 
 
-def _draw_for(there: NamedCluster, seed: int, seconds: float) -> Schedule:
+def _draw_for(cluster: NamedCluster, seed: int, seconds: float) -> Schedule:
     """Generate a schedule with only the faults that all nodes allow. Raises InvalidRequest if they allow none."""
     from chaos.live.authored.running_cluster import RunningCluster
     from chaos.live.authored.schedule import draw
 
     async def ask() -> Schedule:
-        tested = await RunningCluster.reach(there)
+        tested = await RunningCluster.reach(cluster)
         return draw(seed, seconds, await tested.allowed(), nodes=tested.nodes, together=False)
 
     return run(ask())
 
 
 def _run(
-    test: str, declaration: Declaration, schedule: Schedule, seed: int, context: str, there: NamedCluster | None
+    test: str, declaration: Declaration, schedule: Schedule, seed: int, context: str, cluster: NamedCluster | None
 ) -> LiveRecord:
-    """Run the test on the cluster `there`, or on a new one if that is None. Raises CommandFailed and ClusterError."""
+    """Run the test on the cluster `cluster`, or on a new one if that is None. Raises CommandFailed and ClusterError."""
     from chaos.checkers.violation import Violation
     from chaos.live.authored.guard import guarded
     from chaos.live.authored.run import run_live, run_there
     from chaos.live.processes import NotReached
 
-    if there is None:
+    if cluster is None:
         note(f"starting {counted(schedule.nodes, 'node')} ...")
     with progress("seconds", math.ceil(schedule.seconds)) as advance:
         try:
-            if there is not None:
-                return run(run_there(test, declaration, schedule, seed, context, there, advance))
+            if cluster is not None:
+                return run(run_there(test, declaration, schedule, seed, context, cluster, advance))
             with guarded() as folder:
                 return run(run_live(test, declaration, schedule, seed, folder, advance))
         except NotReached as error:
@@ -173,14 +173,14 @@ def _run(
             raise CommandFailed(str(broken), state="nothing was started") from broken
 
 
-def _show(record: LiveRecord, declaration: Declaration, again: str) -> None:
+def _show(record: LiveRecord, declaration: Declaration, replay_command: str) -> None:
     from chaos.authored.coverage import labels_of
     from chaos.authored.report import Failure, failure_text, state_line
 
     for broken in record.violations:
         state = state_line(broken.position, broken.state) if broken.state is not None else ""
         failure = Failure(record.seed or 0, broken.check, broken.what, state, broken.before)
-        out.print(failure_text(failure, again), soft_wrap=True)
+        out.print(failure_text(failure, replay_command), soft_wrap=True)
         out.print()
     reached = labels_of(declaration.cls) - set(record.missed)
     show_outcomes(declaration, Counter((call.channel, call.outcome) for call in record.calls), reached)

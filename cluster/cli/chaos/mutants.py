@@ -66,8 +66,8 @@ def mutants(
         if results is not None:
             results.add(one)
         behind = sum(name in known for name in names)
-        how = f"{one.name}: {_how_caught(one)}, {one.seconds:.0f} s, {len(names) - behind} left"
-        err.print(how, soft_wrap=True)
+        summary = f"{one.name}: {_how_caught(one)}, {one.seconds:.0f} s, {len(names) - behind} left"
+        err.print(summary, soft_wrap=True)
 
     try:
         hunt_all(left, jobs, first, seeds_max, tell)
@@ -95,36 +95,36 @@ def _results(output: Path | None, resume: Path | None, conditions: SeedRange) ->
     try:
         if resume is not None:
             results, found = Results.resume(resume, conditions)
-            return results, {one.name: one for one in found}
+            return results, {result.name: result for result in found}
         return (Results.begin(output, conditions) if output is not None else None), {}
     except (OSError, ValueError) as error:
         raise WrongUsage(str(error), next_step="start a new file with --output FILE") from None
 
 
-def _how_caught(one: MutantResult) -> str:
-    if not one.caught:
-        return f"missed by {counted(one.seeds, 'seed')}"
-    others = f" (other checkers failed in {', '.join(map(str, one.stumbled))})" if one.stumbled else ""
-    return f"caught by {one.checker} after {counted(one.seeds, 'seed')}{others}, the last {one.seed}"
+def _how_caught(result: MutantResult) -> str:
+    if not result.caught:
+        return f"missed by {counted(result.seeds, 'seed')}"
+    others = f" (other checkers failed in {', '.join(map(str, result.stumbled))})" if result.stumbled else ""
+    return f"caught by {result.checker} after {counted(result.seeds, 'seed')}{others}, the last {result.seed}"
 
 
 def _show_mutants(found: list[MutantResult], seconds: float) -> None:
     from chaos.mutants.runner import MUTANTS
 
-    shown = table("mutant", "caught by", ">seeds", ">seconds", "story")
-    for one in found:
-        by = styled(one.checker, "green") if one.caught else styled("missed", "red")
-        shown.add(one.name, by, one.seeds, f"{one.seconds:.1f}", one.story)
-    out.print(shown)
-    caught = [one for one in found if one.caught]
-    counts = sorted(one.seeds for one in caught)
+    grid = table("mutant", "caught by", ">seeds", ">seconds", "story")
+    for result in found:
+        by = styled(result.checker, "green") if result.caught else styled("missed", "red")
+        grid.add(result.name, by, result.seeds, f"{result.seconds:.1f}", result.story)
+    out.print(grid)
+    caught = [result for result in found if result.caught]
+    counts = sorted(result.seeds for result in caught)
     style = "green" if len(caught) == len(found) else "red"
     say(styled(f"\n{len(caught)} of {counted(len(found), 'mutant')}", f"bold {style}") + f" caught in {seconds:.0f} s")
     if counts:
-        slowest = max(caught, key=lambda one: one.seeds)
+        slowest = max(caught, key=lambda result: result.seeds)
         say(f"seeds needed: median {counts[len(counts) // 2]}, at most {slowest.seeds} ({slowest.name})", "dim")
-    for one in found:
-        if one.sick:
-            say(styled(f"seed {one.sick[0]} fails without a mutant:", "red") + f" {one.sickness}")
-            for seed in one.sick:
-                say(f"  {MUTANTS[one.name].replay_command(seed)}")
+    for result in found:
+        if result.sick:
+            say(styled(f"seed {result.sick[0]} fails without a mutant:", "red") + f" {result.sickness}")
+            for seed in result.sick:
+                say(f"  {MUTANTS[result.name].replay_command(seed)}")

@@ -51,19 +51,19 @@ def privacy(
 
     def tell(failure: Failure) -> None:
         only = ["--case", str(failure.case)] if typescript is None else ["--typescript", str(typescript), *["--quick"] * quick]
-        again = shlex.join(["moot", "chaos", "privacy", "--seed", str(seed), *only])
-        err.print(f"{failure}\n  {again}", soft_wrap=True, markup=False)
+        replay_command = shlex.join(["moot", "chaos", "privacy", "--seed", str(seed), *only])
+        err.print(f"{failure}\n  {replay_command}", soft_wrap=True, markup=False)
 
     matrix, unreached = Matrix(seed, tell), []
     if cells := matching(case):
         matrix.run_revocations(cells)
     elif case:
         try:
-            one = Case.parse(case)
+            parsed_case = Case.parse(case)
         except ValueError as error:
             raise WrongUsage(str(error), next_step="moot chaos privacy --quick") from None
-        err.print(source_of(one.shape), soft_wrap=True, markup=False)
-        matrix.run_class(one.shape, [one])
+        err.print(source_of(parsed_case.shape), soft_wrap=True, markup=False)
+        matrix.run_class(parsed_case.shape, [parsed_case])
     elif typescript is not None:
         with tempfile.TemporaryDirectory(prefix="moot-privacy-", dir=typescript) as project:
             matrix.run_typescript(Path(project), every_episode=not quick)

@@ -166,12 +166,12 @@ def _suite(episode: str, **flags: bool) -> Suite:
     from chaos.sim.batch import ORDINARY, ROUTINES, SCRIPTED, SUITES
 
     # An episode is a disaster, so it may come with --disasters.
-    given = [f"--{name}" for name, is_set in flags.items() if is_set and not (episode and name == "disasters")]
-    given += ["--episode"] if episode else []
-    if len(given) > 1:
-        raise WrongUsage(f"{given[0]} cannot be combined with {given[1]}", next_step="omit one of the options")
+    options = [f"--{name}" for name, is_set in flags.items() if is_set and not (episode and name == "disasters")]
+    options += ["--episode"] if episode else []
+    if len(options) > 1:
+        raise WrongUsage(f"{options[0]} cannot be combined with {options[1]}", next_step="omit one of the options")
     if not episode:
-        return SUITES[given[0]] if given else ORDINARY
+        return SUITES[options[0]] if options else ORDINARY
     episodes = SCRIPTED | ROUTINES
     if episode not in episodes:
         raise WrongUsage(f"there is no episode {episode!r}", next_step=f"choose one of {', '.join(sorted(episodes))}")
@@ -195,10 +195,10 @@ def _one(seed: int, suite: Suite) -> Exit:
 
 
 def _show_coverage(found: dict[str, Any]) -> None:
-    shown = table("met", ">times", ">seeds")
-    for mark, met in found["marks"].items():
-        shown.add(mark.replace("_", " "), f"{met['count']:,}", met["seeds"])
-    out.print(shown)
+    grid = table("met", ">times", ">seeds")
+    for mark, counts in found["marks"].items():
+        grid.add(mark.replace("_", " "), f"{counts['count']:,}", counts["seeds"])
+    out.print(grid)
     if found["marks_unmet"]:
         say(f"\nnever met: {', '.join(mark.replace('_', ' ') for mark in found['marks_unmet'])}", "yellow")
     say("")

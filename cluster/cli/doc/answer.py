@@ -36,12 +36,12 @@ def answer(
     """
     target = document_of(document)
     try:
-        given = json.loads(value)
+        parsed_value = json.loads(value)
     except ValueError as error:
         raise WrongUsage(
             f"the answer is not JSON: {error}", state="nothing was sent", next_step="""quote a JSON string: '"yes"'"""
         ) from None
-    asked = cluster.call(lambda client: _answer_ask(client, target, given), who)
+    asked = cluster.call(lambda client: _answer_ask(client, target, parsed_value), who)
     if_json({"document": str(target), "ask": asked.id, "request": asked.request})
     say(f"answered {json.dumps(asked.request, ensure_ascii=False)}")
 

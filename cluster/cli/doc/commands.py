@@ -34,30 +34,34 @@ _CURLY_QUOTES: Final = frozenset("\u201c\u201d\u201e\u00ab\u00bb")
 
 def _payload(text: str) -> bytes:
     """Read the parameters. Raises CommandFailed unless they are a JSON object; the cluster validates the rest."""
-    what, file = "the parameters are", text[1:] if text.startswith("@") else ""
+    subject, file = "the parameters are", text[1:] if text.startswith("@") else ""
     if text == "-":
         raw = sys.stdin.buffer.read()
     elif file:
-        what = f"{file} is"
+        subject = f"{file} is"
         with named_file("read", file, "nothing was sent"):
             raw = Path(file).read_bytes()
     else:
         raw = text.encode("utf-8", "surrogateescape")
+
     try:
         written = text_of(raw)
     except UnicodeDecodeError as error:
         raise WrongUsage(
-            f"{what} not valid UTF-8 at byte {error.start}", state="nothing was sent", next_step="save the file as UTF-8"
+            f"{subject} not valid UTF-8 at byte {error.start}", state="nothing was sent", next_step="save the file as UTF-8"
         ) from None
+
     try:
         decoded = json_of(written)
     except (ValueError, RecursionError) as error:
         next_step = "correct the file" if file else """quote them for the shell: '{"text": "hello"}'"""
         if not _CURLY_QUOTES.isdisjoint(written):
             next_step = "replace the curly quotes with straight quotes"
-        raise WrongUsage(f"{what} not JSON: {error}", state="nothing was sent", next_step=next_step) from None
+        raise WrongUsage(f"{subject} not JSON: {error}", state="nothing was sent", next_step=next_step) from None
     if not isinstance(decoded, dict):
-        raise WrongUsage(f"{what} not a JSON object", state="nothing was sent", next_step="""for example '{"text": "hello"}'""")
+        raise WrongUsage(
+            f"{subject} not a JSON object", state="nothing was sent", next_step="""for example '{"text": "hello"}'"""
+        )
     return written.encode()
 
 
@@ -69,13 +73,12 @@ def position_of(text: str) -> Position:
     return Position(int(epoch), int(index))
 
 
-def place(position: Position) -> dict[str, int]:
-    """Format a position for --json."""
+def position_json(position: Position) -> dict[str, int]:
     return {"epoch": position.epoch, "index": position.index}
 
 
 def _show_answer(document: DocumentId, answer: Answer, done: str) -> None:
-    if_json({"document": str(document), "position": place(answer.position), "answer": answer.value})
+    if_json({"document": str(document), "position": position_json(answer.position), "answer": answer.value})
     out.print(f"{done} at {answer.position}", style="dim" if answer.value is not None else "")
     if answer.value is not None:
         show_json(answer.value)
@@ -158,7 +161,7 @@ def read(
     consistency = Consistency.AT_LEAST if at_least else Consistency.ANY if stale else Consistency.LINEARIZABLE
     position = position_of(at_least) if at_least else None
     answer = cluster.call(lambda client: client.read(target.space, target.key, consistency=consistency, at_least=position), who)
-    if_json({"document": str(target), "position": place(answer.position), "view": answer.value})
+    if_json({"document": str(target), "position": position_json(answer.position), "view": answer.value})
     say(f"{target} at {answer.position}", "dim")
     show_json(answer.value)
 
@@ -182,8 +185,8 @@ def blob(
     found = cluster.call(lambda client: client.blob(target.space, target.key, hash), who)
     with named_file("write", output):
         output.write_bytes(found.data)
-    shown = {"hash": found.hash, "size": found.size, "media_type": found.media_type, "output": str(output)}
-    if_json({"document": str(target), **shown})
+    summary = {"hash": found.hash, "size": found.size, "media_type": found.media_type, "output": str(output)}
+    if_json({"document": str(target), **summary})
     say(f"{output}: {counted(found.size, 'byte')} of {found.media_type}")
 
 
@@ -212,15 +215,15 @@ def watch(
     after = position_of(resume_after) if resume_after else None
 
     async def follow() -> None:
-        shown, last = 0, after
+        printed, last = 0, after
         async with cluster.client(who) as client, client.watch(target.space, target.key, resume_after=after) as changes:
             async for change in changes:
                 if change.position == last and not (change.reset or change.patch or change.events):
                     continue  # the watch only moved to another node
                 last = change.position
                 _show_change(change, wants_json())
-                shown += 1
-                if shown == count:
+                printed += 1
+                if printed == count:
                     return
 
     run(follow())
@@ -231,7 +234,7 @@ def _show_change(change: Change, as_json: bool) -> None:
         step: dict[str, Any] = {"view": change.view} if change.patch is None else {"patch": change.patch}
         if change.events:
             step["events"] = [{"name": each.name, "value": each.value} for each in change.events]
-        print_line({"position": place(change.position), "reset": change.reset, **step})
+        print_line({"position": position_json(change.position), "reset": change.reset, **step})
         return
     label = Text(f"{change.position!s:<10}", style="bold cyan")
     if change.patch is None:
@@ -290,15 +293,15 @@ def list_(
 
     rows = cluster.call(list_rows, who)
     more, rows = bool(limit) and len(rows) > limit, rows[:limit] if limit else rows
-    if_json({"documents": [{"document": f"{space}/{key}", "position": place(at)} for key, at in rows], "more": more})
+    if_json({"documents": [{"document": f"{space}/{key}", "position": position_json(at)} for key, at in rows], "more": more})
     if not rows:
         which = f" whose keys begin with {prefix}" if prefix else ""
         say(f"there are no documents in {space}{which}", hint="moot space list")
         return
-    shown = table("document", ">position")
+    grid = table("document", ">position")
     for key, position in rows:
-        shown.add(f"{space}/{key}", position)
-    out.print(shown)
+        grid.add(f"{space}/{key}", position)
+    out.print(grid)
     if more:
         say("and more; --limit 0 lists all, --prefix narrows", "dim")
 
@@ -316,5 +319,5 @@ def delete(cluster: Cluster, document: Address, who: AsPrincipal = "") -> None:
     """
     target = document_of(document)
     position = cluster.call(lambda client: client.delete(target.space, target.key), who)
-    if_json({"document": str(target), "position": place(position), "deleted": True})
+    if_json({"document": str(target), "position": position_json(position), "deleted": True})
     say(f"{target} deleted at {position}")

@@ -30,13 +30,13 @@ def divergences(cluster: Cluster) -> Exit:
     if not rows:
         say("the nodes that responded have no record of a divergence")
     else:
-        shown = table("document", "since command", "handler", "differs", "first field", "sides", "")
+        grid = table("document", "since command", "handler", "differs", "first field", "sides", "")
         for row in rows:
             sides = " | ".join(",".join(side["nodes"]) for side in row["sides"])
             since = row["position"] if row["raft_index"] else "older than the retained log"
             remedy = styled(row["remedy"], _COLORS.get(row["remedy"], "red"))
-            shown.add(row["document"], since, row["channel"], ", ".join(row["differs"]), row["field"], sides, remedy)
-        out.print(shown)
+            grid.add(row["document"], since, row["channel"], ", ".join(row["differs"]), row["field"], sides, remedy)
+        out.print(grid)
         for row in rows:
             if row["misled"]:
                 say(
@@ -50,7 +50,7 @@ def divergences(cluster: Cluster) -> Exit:
 
 async def _rows(cluster: Cluster) -> list[dict[str, Any]]:
     answers = await cluster.ask_all("ListDivergences")
-    heard = [answer for answer in answers.values() if not isinstance(answer, ClusterError)]
-    if not heard:
+    responses = [answer for answer in answers.values() if not isinstance(answer, ClusterError)]
+    if not responses:
         raise Unreachable()
-    return merged_reports(report for answer in heard for report in answer.divergences)
+    return merged_reports(report for answer in responses for report in answer.divergences)

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
-from cluster.cli.doc.commands import Address, place
+from cluster.cli.doc.commands import Address, position_json
 from cluster.cli.output import changing, if_json, say
 from cluster.foundation.humanize import day, moment
 from cluster.ids import Position
@@ -39,12 +39,14 @@ def erase(
     target = document_of(document)
     named = {"space": target.space, "key": target.key}
     answer = cluster.ask("EraseDocument", who, document=named, reason=reason, history=history)
+
     position = Position(answer.position.epoch, answer.position.index)
     disks, archive = day(answer.disks_clear_ms), day(answer.archive_clear_ms)
     clear = {"disks_clear": disks, "archive_clear": archive, "archive_keeps": answer.archive_keeps}
     clear["archive_keeps_versions"] = answer.archive_keeps_versions
     clear["key_clear"] = day(answer.key_clear_ms)
-    if_json({"document": str(target), "position": place(position), "history": history, **clear})
+    if_json({"document": str(target), "position": position_json(position), "history": history, **clear})
+
     later = ", or later if the document was offloaded there"  # a pack is deleted only when none of its documents is needed
     say(f"{f'the past of {target}' if history else target} is erased at {position}")
     if answer.key_clear_ms:

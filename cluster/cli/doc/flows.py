@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, run
-from cluster.cli.doc.commands import Address, place
+from cluster.cli.doc.commands import Address, position_json
 from cluster.cli.output import command, if_json, out, say, table
 from cluster.documents.handlers.flows.status import FlowStatus, flows_in
 from cluster.foundation.command_errors import Exit
@@ -40,19 +40,19 @@ def flows(
     target = document_of(document)
     if stop:
         position = _stop_flow(cluster, target, stop, reason, who)
-        if_json({"document": str(target), "stopped": stop, "position": place(position)})
+        if_json({"document": str(target), "stopped": stop, "position": position_json(position)})
         say(f"{stop} ended at {position}", hint=f"moot doc log {target} --from {position.index}")
         return Exit.DONE
-    found = run(_flows_of(cluster.places, target))
+    found = run(_flows_of(cluster.routes, target))
     if_json({"document": str(target), "flows": [_row(each) for each in found]})
     if not found:
         say(f"{target} has no waiting flows", "dim")
     else:
-        shown = table("id", "at", "since", "waits for", "until", ">failures")
+        grid = table("id", "at", "since", "waits for", "until", ">failures")
         for each in found:
             until = "" if each.due is None else f"{each.due:%F %T}"
-            shown.add(each.id, each.at, f"{each.since:%F %T}", ", ".join(each.waits_for), until, str(each.failures or ""))
-        out.print(shown)
+            grid.add(each.id, each.at, f"{each.since:%F %T}", ", ".join(each.waits_for), until, str(each.failures or ""))
+        out.print(grid)
     return Exit.NO if any(each.failures for each in found) else Exit.DONE
 
 
@@ -60,9 +60,9 @@ def _row(each: FlowStatus) -> dict[str, Any]:
     return asdict(each) | {"since": each.since.isoformat(), "due": None if each.due is None else each.due.isoformat()}
 
 
-async def _flows_of(places: Sequence[NodeRoute], document: DocumentId) -> list[FlowStatus]:
+async def _flows_of(routes: Sequence[NodeRoute], document: DocumentId) -> list[FlowStatus]:
     """Fetch the flows of a document. Raises UnknownDocument."""
-    ask = await holder_of(places, document)
+    ask = await holder_of(routes, document)
     record = await current_record(ask, document)
     return flows_in(record.state)
 

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.cluster_calls import Cluster, document_of
-from cluster.cli.doc.commands import place
+from cluster.cli.doc.commands import position_json
 from cluster.cli.doc.history import Source, reading, state_of, write_export
 from cluster.cli.doc.time_travel import Epoch, Viewer, principal_named
 from cluster.cli.output import changing, if_json, say
@@ -54,20 +54,22 @@ def fork(
         position, _ = position_at(exported, index, epoch)
         forked = cut(exported, position)
         forked, left_out = (forked, []) if who is None else seen_by(forked, who)
+
     result: dict[str, Any]
     if target is not None:
         with reading():
             snapshot = snapshot_at(forked)._replace(seen_by=viewer or "")
-        made = cluster.call(lambda client: Restorer(client.admin).create(target, snapshot)).position
-        assert made is not None, "a real run has a position"
-        result = {"to": str(target), "made": place(made)}
-        text = f"{target} begins at {made} as {forked['document']} was"
+        created = cluster.call(lambda client: Restorer(client.admin).create(target, snapshot)).position
+        assert created is not None, "a real run has a position"
+        result = {"to": str(target), "made": position_json(created)}
+        text = f"{target} begins at {created} as {forked['document']} was"
     else:
         assert output is not None, "there is --output or --to"
         write_export(forked, output)
         count = len(forked["commands"])
         result = {"file": str(output), "commands": count}
         text = f"{counted(count, 'command') if who is None else f'what {who} saw'} of {forked['document']} written to {output}"
+
     result = {"document": forked["document"], "position": forked["position"]} | result
     if who is not None:
         result |= {"as": viewer, "left_out": left_out}

@@ -12,7 +12,7 @@ import typer
 from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster, document_of, run
-from cluster.cli.doc.commands import Address, place
+from cluster.cli.doc.commands import Address, position_json
 from cluster.cli.output import (
     command,
     err,
@@ -77,17 +77,17 @@ def inspect(cluster: Cluster, document: Address) -> Exit:
     Example: moot doc inspect chat/lobby
     """
     target = document_of(document)
-    rows, errors = run(_inspect_replicas(cluster.places, target))
+    rows, errors = run(_inspect_replicas(cluster.routes, target))
     by_position: dict[str, set[str]] = {}
     for row in rows:
         by_position.setdefault(row["position"], set()).add(row["record_hash"])
     equal = all(len(hashes) == 1 for hashes in by_position.values())
     if_json({"document": str(target), "equal": equal, "replicas": rows, "errors": errors})
-    shown = table("node", ">position", "checkpoint", "chain", ">state bytes", ">sessions", "code", "")
+    grid = table("node", ">position", "checkpoint", "chain", ">state bytes", ">sessions", "code", "")
     for row in rows:
         notes = ", ".join(name for name in ("deleted", "frozen", "unsaved") if row[name])
-        shown.add(*_replica_cells(row), notes)
-    out.print(shown)
+        grid.add(*_replica_cells(row), notes)
+    out.print(grid)
     for node, text in errors.items():
         out.print(Text(f"cannot query {node}: {text}", style="yellow"))
     if not equal:
@@ -108,8 +108,8 @@ def _replica_cells(row: dict[str, Any]) -> list[object]:
 async def _inspect_replicas(addresses: list[NodeRoute], target: DocumentId) -> tuple[list[dict[str, Any]], dict[str, str]]:
     """Return a row for each replica that responded, and the error for each one that did not."""
     named = {"space": target.space, "key": target.key}
-    places, holders = await holders_of(addresses, target)
-    answers = await ask_all({node: places[node] for node in holders}, "InspectDocument", document=named)
+    routes, holders = await holders_of(addresses, target)
+    answers = await ask_all({node: routes[node] for node in holders}, "InspectDocument", document=named)
     failed = {node: answer for node, answer in answers.items() if isinstance(answer, ClusterError)}
     if len(failed) == len(answers):
         refusal = next((error for error in failed.values() if isinstance(error, REFUSALS)), None)
@@ -148,13 +148,13 @@ def log(
         return Exit.DONE
 
     if epoch:
-        listing = run(list_commands(cluster.places, target, epoch, first, limit, last))
+        listing = run(list_commands(cluster.routes, target, epoch, first, limit, last))
     else:
-        listing = run(list_across_restores(cluster.places, target, first, limit, last))
+        listing = run(list_across_restores(cluster.routes, target, first, limit, last))
     answer, rows = listing.answer, listing.rows
     if wants_json():
-        gaps = [{"first": place(gap.first), "last": place(gap.last)} for gap in listing.gaps]
-        head = {"document": str(target), "position": place(listing.position), "earliest": answer.earliest_index}
+        gaps = [{"first": position_json(gap.first), "last": position_json(gap.last)} for gap in listing.gaps]
+        head = {"document": str(target), "position": position_json(listing.position), "earliest": answer.earliest_index}
         print_json(head | {"commands": rows, "gaps": gaps})
     else:
         _print_commands(listing, epoch)
@@ -166,9 +166,9 @@ def log(
 
 
 def _print_commands(listing: Listing, epoch: int) -> None:
-    shown = table(">position", "=time (UTC)", "=who", "what", "ended", "answer")
+    grid = table(">position", "=time (UTC)", "=who", "what", "ended", "answer")
     for row in listing.rows:
-        shown.add(
+        grid.add(
             str(position_of(row)),
             moment(row["time_ms"], seconds=True),
             row["sender"],
@@ -176,7 +176,7 @@ def _print_commands(listing: Listing, epoch: int) -> None:
             styled(row["code"], "green" if row["code"] == "OK" else "yellow"),
             one_line(shorten(row["answer"], 40)),
         )
-    out.print(shown)
+    out.print(grid)
     answer, current = listing.answer, listing.position
     if listing.is_truncated and position_of(listing.rows[0]).epoch == answer.epochs[0] and not answer.archive_trouble:
         say("nothing older is kept", "dim")
@@ -186,7 +186,7 @@ def _print_commands(listing: Listing, epoch: int) -> None:
 
 
 def _export(target: DocumentId, path: Path, cluster: Cluster) -> None:
-    exported = run(exported_history(cluster.places, target, BEGINNING, warn))
+    exported = run(exported_history(cluster.routes, target, BEGINNING, warn))
     if not can_start(exported):
         warn(f"the start of the history of {target} is missing, so the file cannot be replayed")
     write_export(exported, path)
@@ -228,7 +228,7 @@ def history_of(
     document = _named_document(source)
 
     async def fetch() -> dict[str, Any]:
-        return (await best_export(await gateways(cluster.places), document, back_to, until)).unwrap(warn)
+        return (await best_export(await gateways(cluster.routes), document, back_to, until)).unwrap(warn)
 
     return run(fetch())
 
@@ -238,7 +238,7 @@ def state_of(source: str, cluster: Cluster, epoch: int = 0, index: int = 0) -> d
     if Path(source).is_file():
         return _from_file(source, (epoch, index))
     document = _named_document(source)
-    return run(exported_state(cluster.places, document, (epoch, index), warn))
+    return run(exported_state(cluster.routes, document, (epoch, index), warn))
 
 
 def _from_file(source: str, until: tuple[int, int]) -> dict[str, Any]:
@@ -273,6 +273,7 @@ def replay(cluster: Cluster, source: Source) -> Exit:
     exported = history_of(source, cluster)
     with reading(), progress("replaying", len(exported["commands"])) as count:
         verdict = replay_export(exported, count)
+
     differences = [
         {"position": each.position, "what": each.what, "logged": each.logged, "replayed": each.replayed}
         for each in verdict.differences
@@ -292,13 +293,14 @@ def replay(cluster: Cluster, source: Source) -> Exit:
             "state_bytes": verdict.state_bytes,
         }
     )
+
     mark = styled("equal", "bold green") if verdict.equal else styled("differs", "bold red")
     say(mark + f"  {verdict.document}: {counted(verdict.commands, 'command')} run again; chain {verdict.chain}")
     if differences:
-        shown = table(">position", "what", "logged", "replayed")
+        grid = table(">position", "what", "logged", "replayed")
         for row in differences[:SHOWN_MAX]:
-            shown.add(row["position"], row["what"], *shortened_apart(row["logged"], row["replayed"], 50))
-        out.print(shown)
+            grid.add(row["position"], row["what"], *shortened_apart(row["logged"], row["replayed"], 50))
+        out.print(grid)
     if len(verdict.failures) > SHOWN_MAX:
         say(f"the last {SHOWN_MAX} of {len(verdict.failures)} failures; all: --json", "dim")
     for each in verdict.failures[-SHOWN_MAX:]:

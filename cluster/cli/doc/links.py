@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from cluster.cli.cluster_calls import Cluster, document_of, run
-from cluster.cli.doc.commands import Address, place
+from cluster.cli.doc.commands import Address, position_json
 from cluster.cli.output import command, if_json, out, say, shorten, table
 from cluster.foundation.command_errors import Exit
 from cluster.tools.admin.links import LinkStatus, links_of
@@ -24,19 +24,19 @@ def links(cluster: Cluster, document: Address) -> Exit:
     Example: moot doc links chat/lobby
     """
     target = document_of(document)
-    found, failures = run(links_of(cluster.places, target))
+    found, failures = run(links_of(cluster.routes, target))
     if_json({"document": str(target), "links": [_row(each) for each in found], "failures": failures})
     if not found and not failures:
         say(f"{target} links to nothing", "dim")
     else:
         for failure in failures:
             say(failure, "red")
-        shown = table("document", "export", "value", ">of position", "")
+        grid = table("document", "export", "value", ">of position", "")
         for each in found:
             value = "nothing" if each.held is None else shorten(each.held)
-            shown.add(str(each.source), each.export, value, str(each.position or ""), each.why)
+            grid.add(str(each.source), each.export, value, str(each.position or ""), each.why)
         if found:
-            out.print(shown)
+            out.print(grid)
     return Exit.NO if failures or any(each.why for each in found) else Exit.DONE
 
 
@@ -45,6 +45,6 @@ def _row(each: LinkStatus) -> dict[str, Any]:
         "source": str(each.source),
         "export": each.export,
         "value": each.held,
-        "position": None if each.position is None else place(each.position),
+        "position": None if each.position is None else position_json(each.position),
         "why": each.why,
     }

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, run
-from cluster.cli.doc.commands import Address, place, position_of
+from cluster.cli.doc.commands import Address, position_json, position_of
 from cluster.cli.doc.fork import snapshot_at
 from cluster.cli.doc.history import Source, reading, state_of, warn
 from cluster.cli.doc.time_travel import show_patch
@@ -75,8 +75,8 @@ def repair(
     Example: moot doc repair chat/lobby --patch '[{"op": "replace", "path": "/title", "value": "tea"}]' --reason "typo, #12"
     """
     if len([each for each in (patch, like, back_to) if each]) > 1:
-        what = "--patch, --like and --back-to are mutually exclusive"
-        raise WrongUsage(what, state="nothing was sent", next_step="pass only one of them")
+        message = "--patch, --like and --back-to are mutually exclusive"
+        raise WrongUsage(message, state="nothing was sent", next_step="pass only one of them")
     operations = _operations(patch or "[]")
     if not reason.strip():
         raise WrongUsage("a repair requires a reason", state="nothing was sent", next_step="--reason TEXT")
@@ -94,7 +94,7 @@ def repair(
             restorer = Restorer(client.admin, reason, thaw, dry_run)
             if isinstance(model, DocumentId):
                 return await restorer.replace(target, await current_snapshot(client.admin, model), expected)
-            exported = await exported_state(cluster.places, target, (model.epoch, model.index), warn)
+            exported = await exported_state(cluster.routes, target, (model.epoch, model.index), warn)
             with reading():
                 snapshot = snapshot_at(exported, model.index, model.epoch)
             return await (restorer.replace(target, snapshot, expected) if expected else restorer.put_back(target, snapshot))
@@ -109,27 +109,27 @@ def repair(
             _say_tried(str(target), position, operations)
             return
     else:
-        order = {"reason": reason, "thaw": thaw, "expected": place(expected) if expected is not None else None}
+        order = {"reason": reason, "thaw": thaw, "expected": position_json(expected) if expected is not None else None}
         answer = cluster.ask("RepairDocument", who, document=target._asdict(), patch=json.dumps(operations).encode(), **order)
         position = Position(answer.position.epoch, answer.position.index)
-    if_json({"document": str(target), "position": place(position), "operations": len(operations), "thawed": thaw})
+    if_json({"document": str(target), "position": position_json(position), "operations": len(operations), "thawed": thaw})
     say(f"{target} repaired at {position}", hint=f"moot doc log {target} --from {position.index}")
 
 
-def _operations(given: str) -> Patch:
+def _operations(argument: str) -> Patch:
     """Read the patch from a file or from the argument itself. Raises CommandFailed."""
-    written = given.lstrip().startswith("[")
-    what = f"{'the patch' if written else given} is not a JSON array of operations"
+    written = argument.lstrip().startswith("[")
+    message = f"{'the patch' if written else argument} is not a JSON array of operations"
     try:
-        operations = json_of(given if written else Path(given).read_bytes())
+        operations = json_of(argument if written else Path(argument).read_bytes())
         if isinstance(operations, list):
             return operations
     except OSError as error:
-        what = f"cannot read {given}: {error.strerror}"
+        message = f"cannot read {argument}: {error.strerror}"
     except (ValueError, RecursionError) as error:
-        what += f": {error}"
+        message += f": {error}"
     raise WrongUsage(
-        what,
+        message,
         state="nothing was sent",
         next_step="""for example --patch '[{"op": "replace", "path": "/title", "value": "tea"}]', or a file with that""",
     )
@@ -143,7 +143,7 @@ def _try_repair(source: str, order: dict[str, Any], who: str, cluster: Cluster) 
 
 
 def _say_tried(document: str, position: Position, changes: Patch) -> None:
-    if_json({"document": document, "position": place(position), "dry_run": True, "patch": changes})
+    if_json({"document": document, "position": position_json(position), "dry_run": True, "patch": changes})
     say(f"{document} at {position} would change in {counted(len(changes), 'place')}; nothing was changed", "dim")
     show_patch(changes)
 
@@ -169,7 +169,9 @@ def thaw(
     """
     target = document_of(document)
     position, lost, unasked = run(_thaw_document(target, node, reason, who, cluster))
-    if_json({"document": document, "position": place(position), "from": node, "replaced": lost, "unasked": sorted(unasked)})
+    if_json(
+        {"document": document, "position": position_json(position), "from": node, "replaced": lost, "unasked": sorted(unasked)}
+    )
     say(f"{document} continues at {position} with the state from {node}; replaced: {', '.join(lost) or 'nothing'}")
     for name, why in unasked.items():
         say(f"cannot query the replica on {name}: {why}", "yellow")
@@ -183,24 +185,24 @@ async def _thaw_document(
     Returns the new position, the nodes whose replica differed, and the error for each node that could not be queried.
     """
     named = {"space": target.space, "key": target.key}
-    places = await gateways(cluster.places)
+    routes = await gateways(cluster.routes)
     async with cluster.client(who) as client:
         where: Any = await client.admin("Where", document=named)
         found: dict[str, Any] = {}
         unasked: dict[str, str] = {}
         for holder in {replica.node_id: None for replica in where.shard.replicas}:
             try:
-                asked = ask_one(places[holder], "InspectDocument", document=named, with_record=holder == node)
-                found[holder] = await asked
+                inspection = ask_one(routes[holder], "InspectDocument", document=named, with_record=holder == node)
+                found[holder] = await inspection
             except ClusterError as error:
                 unasked[holder] = error.message
 
         if node not in found:
-            held = ", ".join(replica.node_id for replica in where.shard.replicas)
+            holders = ", ".join(replica.node_id for replica in where.shard.replicas)
             raise CommandFailed(
                 f"{node} does not answer: {unasked[node]}" if node in unasked else f"{node} has no replica of {target}",
                 state="nothing changed",
-                next_step=f"choose one of {held}",
+                next_step=f"choose one of {holders}",
                 code=Exit.UNREACHABLE if node in unasked else Exit.USAGE,
                 reason="NO_REPLICA",
             )

@@ -12,7 +12,7 @@ import typer
 from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster
-from cluster.cli.doc.commands import place
+from cluster.cli.doc.commands import position_json
 from cluster.cli.doc.history import Source, history_of, reading, state_of
 from cluster.cli.output import command, if_json, one_line, out, print_json, say, shorten, show_json, table, wants_json
 from cluster.errors import InvalidName
@@ -62,7 +62,7 @@ def show(
     with reading():
         position, instance = at(exported, index, epoch)
         value = shown(instance, who)
-    if_json({"document": exported["document"], "position": place(position), "as": viewer, "value": value})
+    if_json({"document": exported["document"], "position": position_json(position), "as": viewer, "value": value})
     say(f"{exported['document']} at {position}, {f'as {viewer} saw it' if viewer else 'its whole state'}", "dim")
     show_json(value)
 
@@ -86,7 +86,15 @@ def diff(
     exported = history_of(source, cluster, (epoch, first), (epoch, last))
     with reading():
         before, after, patch = difference(exported, first, last, who, epoch)
-    if_json({"document": exported["document"], "from": place(before), "to": place(after), "as": viewer, "patch": patch})
+    if_json(
+        {
+            "document": exported["document"],
+            "from": position_json(before),
+            "to": position_json(after),
+            "as": viewer,
+            "patch": patch,
+        }
+    )
     say(f"{exported['document']} from {before} to {after}: {counted(len(patch), 'change')}", "dim")
     show_patch(patch)
 
@@ -135,7 +143,7 @@ def _cause_row(cause: Cause) -> dict[str, Any]:
     row = cause.row
     values = {"before": cause.before, "after": cause.after}
     return {
-        "position": place(cause.position),
+        "position": position_json(cause.position),
         "kind": row["kind"],
         "sender": row["sender"],
         "channel": row["channel"],
@@ -210,17 +218,19 @@ def _audit_row(document: str, found: Audit) -> dict[str, Any]:
     return {
         "document": document,
         "who": found.who,
-        "changed": place(found.changed),
+        "changed": position_json(found.changed),
         "was": json.loads(found.was),
         "became": json.loads(found.became),
         "hidden": found.hidden,
         "positions": found.viewed,
         "unmatched": found.unmatched,
         "differing": found.differing,
-        "first": place(found.first) if found.first is not None else None,
+        "first": position_json(found.first) if found.first is not None else None,
         "seen": found.seen,
         "views": found.views,
-        "repairs": [{"position": place(each.position), "sender": each.sender, "reason": each.reason} for each in found.repairs],
+        "repairs": [
+            {"position": position_json(each.position), "sender": each.sender, "reason": each.reason} for each in found.repairs
+        ],
     }
 
 

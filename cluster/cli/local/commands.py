@@ -153,7 +153,7 @@ def _tell_ready(local: LocalCluster, started: list[str], deployed: list[str], pa
     if wants_json():
         print_line({**_describe_cluster(local), "started": started, "deployed": deployed, "healthy": True})
     else:
-        _print_places(local, deployed, page)
+        _print_nodes(local, deployed, page)
 
 
 def _open_or_create(folder: Path, nodes: int | None, shards: int | None, secure: bool, near: int) -> LocalCluster:
@@ -194,7 +194,7 @@ def _on_own_ports(local: LocalCluster, *nodes: LocalNode) -> Iterator[None]:
 async def _ready(local: LocalCluster, timeout_s: float) -> list[str]:
     access = access_to_local(local)
     with _on_own_ports(local, *local.servers):
-        await wait_healthy(access.places, timeout_s, dead=lambda: describe_exit(local))
+        await wait_healthy(access.routes, timeout_s, dead=lambda: describe_exit(local))
         for router in local.routers:
             await wait_for_router(local, router, timeout_s)
     async with open_client(access) as client:
@@ -221,8 +221,8 @@ async def _write_context(local: LocalCluster, client: Client) -> None:
     except ContextInvalid:
         pass
     await client.admin("AddAuthority", name=Principal.parse(who).authority, reason="moot up --secure")
-    made: Any = await client.admin("CreateToken", principal=who, duration_ms=CONTEXT_VALID_S * 1000)
-    Context(addresses, made.authority, made.token).save(local.context_path)
+    response: Any = await client.admin("CreateToken", principal=who, duration_ms=CONTEXT_VALID_S * 1000)
+    Context(addresses, response.authority, response.token).save(local.context_path)
 
 
 def _pages(local: LocalCluster, node: LocalNode) -> str:
@@ -253,18 +253,20 @@ def _describe_cluster(local: LocalCluster) -> dict[str, Any]:
     }
 
 
-def _print_places(local: LocalCluster, deployed: list[str], page: str) -> None:
-    shown = table("node", "gateway", *(("http",) if local.secure else ()), "pid", "log")
+def _print_nodes(local: LocalCluster, deployed: list[str], page: str) -> None:
+    grid = table("node", "gateway", *(("http",) if local.secure else ()), "pid", "log")
     for node in local.servers:
         http = (node.url or "off",) if local.secure else ()  # in a plain cluster, the gateway port also serves HTTP
-        shown.add(node.node_id, node.address, *http, node.pid, _short(local.log_path(node)))
-    out.print(shown)
+        grid.add(node.node_id, node.address, *http, node.pid, _short(local.log_path(node)))
+    out.print(grid)
+
     elsewhere = f"export MOOT_CLUSTER={_short(local.folder)} lets commands find it"
     say(f"\ndata     {_short(local.folder)}", hint=elsewhere if local.folder != DEFAULT_FOLDER.absolute() else "")
     if deployed:
         say(f"spaces   {', '.join(deployed)} deployed")
     say(f'apps     connect(context="{_short(local.context_path)}")')
     say(f"look     {page or 'moot dashboard'}")
+
     if is_project(Path()):
         say("project  moot deploy", hint="builds and deploys this directory")
     say("try      moot doc create text/notes; moot doc watch text/notes\n         moot kill n1; moot status", "dim")
@@ -273,8 +275,8 @@ def _print_places(local: LocalCluster, deployed: list[str], page: str) -> None:
 
 
 def _short(path: Path) -> str:
-    here = Path.cwd()
-    return str(path.relative_to(here)) if path.is_relative_to(here) else str(path)
+    cwd = Path.cwd()
+    return str(path.relative_to(cwd)) if path.is_relative_to(cwd) else str(path)
 
 
 async def _show(local: LocalCluster, page: LocalDashboard | None) -> None:
@@ -283,11 +285,13 @@ async def _show(local: LocalCluster, page: LocalDashboard | None) -> None:
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
+
     if wants_json():
         supervisor = supervise_nodes(local, lambda node: print_line({"restarted": node.node_id}))
         async with supervisor, project_workers(local, lambda line: print_line({"worker": line})):
             await stop.wait()
         return
+
     access = access_to_local(local)
     offered = page.serve_on_demand() if page is not None else contextlib.nullcontext()
     supervisor = supervise_nodes(
@@ -297,8 +301,8 @@ async def _show(local: LocalCluster, page: LocalDashboard | None) -> None:
         with Live(console=out, auto_refresh=False, transient=True) as live:
             while not stop.is_set():
                 local.refresh()
-                places = [access.at(address) for address in local.addresses]
-                live.update(overview(await overview_data(places, local), hint="Ctrl-C stops all nodes"), refresh=True)
+                routes = [access.at(address) for address in local.addresses]
+                live.update(overview(await overview_data(routes, local), hint="Ctrl-C stops all nodes"), refresh=True)
                 await _pause(stop)
 
 
@@ -360,10 +364,10 @@ def pause(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
     return _report(local, node, "paused", local.pause(node), f"moot restart {node.node_id} resumes it")
 
 
-def _report(local: LocalCluster, node: LocalNode, what: str, done: bool, hint: str) -> Exit:
-    if_json({"node_id": node.node_id, what: done, "state": local.state(node)})
+def _report(local: LocalCluster, node: LocalNode, action: str, done: bool, hint: str) -> Exit:
+    if_json({"node_id": node.node_id, action: done, "state": local.state(node)})
     if done:
-        say(f"{node.node_id} {what}", hint=hint)
+        say(f"{node.node_id} {action}", hint=hint)
     else:
         say(f"{node.node_id} was not running")
     return Exit.DONE if done else Exit.NO

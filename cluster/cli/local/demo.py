@@ -122,13 +122,13 @@ class PlainProgress:
     def phase(self, text: str) -> None:
         self._say(text)
 
-    def acknowledged(self, count: int) -> None:
+    def on_acknowledged(self, count: int) -> None:
         return
 
-    def killed(self, node: str, message: int) -> None:
+    def on_killed(self, node: str, message: int) -> None:
         self._say(f"killed {node}, the leader, after message {message}")
 
-    def repaired(self, node: str, unavailable_ms: float) -> None:
+    def on_repaired(self, node: str, unavailable_ms: float) -> None:
         self._say(f"{node} is back; the longest pause without an acknowledgement was {unavailable_ms:.0f} ms")
 
 
@@ -146,8 +146,8 @@ class _Bar(ProgressColumn):
         text = Text("━" * done, style="green")
         text.append("━" * (width - done), style="grey23")
         for message in task.fields["kills"]:
-            place = min(width - 1, int(width * message / total))
-            text = Text.assemble(text[:place], ("✗", "bold red"), text[place + 1 :])
+            column = min(width - 1, int(width * message / total))
+            text = Text.assemble(text[:column], ("✗", "bold red"), text[column + 1 :])
         return text
 
 
@@ -176,21 +176,21 @@ class TerminalProgress:
     def phase(self, text: str) -> None:
         self._progress.update(self._task, description=text)
 
-    def acknowledged(self, count: int) -> None:
+    def on_acknowledged(self, count: int) -> None:
         self._progress.update(self._task, completed=count)
 
-    def killed(self, node: str, message: int) -> None:
+    def on_killed(self, node: str, message: int) -> None:
         self._kills.append(message)
         self._progress.print(styled("✗", "bold red") + f" {node} led the document and was killed after message {message:,}")
 
-    def repaired(self, node: str, unavailable_ms: float) -> None:
+    def on_repaired(self, node: str, unavailable_ms: float) -> None:
         self._progress.print(styled("✓", "green") + f" {node} is back; writing had paused for {unavailable_ms:.0f} ms")
 
 
 def _report(values: dict[str, Any]) -> None:
     after = values["after_restart"]
     out.print()
-    shown = table("", "on every node", "after killing all nodes")
+    grid = table("", "on every node", "after killing all nodes")
     for name, text in (
         ("lost", "messages lost"),
         ("duplicated", "messages duplicated"),
@@ -198,10 +198,11 @@ def _report(values: dict[str, Any]) -> None:
         ("text_matches", "text as typed"),
         ("hashes_equal", "checkpoints identical on all replicas"),
     ):
-        shown.add(text, _cell(values[name]), _cell(after[name]))
-    shown.add("watcher's text as typed", _cell(values["watcher_matches"]), "")
-    shown.add("watcher's view replaced", _cell(values["watcher_resets"]), "")
-    out.print(shown)
+        grid.add(text, _cell(values[name]), _cell(after[name]))
+    grid.add("watcher's text as typed", _cell(values["watcher_matches"]), "")
+    grid.add("watcher's view replaced", _cell(values["watcher_resets"]), "")
+    out.print(grid)
+
     say(
         f"\n{counted(values['messages'], 'message')} in {values['seconds'] - values['held_s']:.1f} s "
         f"({values['messages_per_s']:,}/s), {counted(values['kills'], 'leader')} killed, pauses: {_pauses(values)}; "
@@ -212,14 +213,14 @@ def _report(values: dict[str, Any]) -> None:
 
 def _report_together(values: dict[str, Any]) -> None:
     out.print()
-    shown = table("", "")
+    grid = table("", "")
     for name, text in (
         ("texts_equal", "same text for both authors and on every node"),
         ("characters_match", "every character that was typed and not deleted is there once"),
         ("hashes_equal", "checkpoints identical on all replicas"),
     ):
-        shown.add(text, _cell(values[name]))
-    out.print(shown)
+        grid.add(text, _cell(values[name]))
+    out.print(grid)
     say(
         f"\n{counted(values['strokes'], 'stroke')} by {counted(values['authors'], 'author')} in "
         f"{counted(values['messages'], 'message')} and {values['seconds']:.1f} s ({values['strokes_per_s']:,}/s), "

@@ -27,14 +27,14 @@ def distrust(cluster: Cluster, node: NodeName, reason: Reason) -> Exit:
 
     Example: moot node distrust n3 --reason "stolen from the car"
     """
-    answer = run(ask_first(cluster.places, "DistrustNode", but_not=node, node_id=node, reason=reason))
+    answer = run(ask_first(cluster.routes, "DistrustNode", but_not=node, node_id=node, reason=reason))
     cluster.forget([node])
     lacking = list(answer.nodes_lacking)
     if_json({"node": node, **row_of(answer)})
     say(f"{node} is fenced, and the secrets are replaced; {NEW_FILES}" if answer.changed else f"{node} is already fenced")
     say_lacking(lacking)
-    shown = table("at", "by", "what", "why", title="Do you recognize all of these changes?")
+    grid = table("at", "by", "what", "why", title="Do you recognize all of these changes?")
     for each in answer.recent:
-        shown.add(moment(each.at_ms), each.by, each.what, each.reason)
-    out.print(shown)
+        grid.add(moment(each.at_ms), each.by, each.what, each.reason)
+    out.print(grid)
     return Exit.NO if lacking else Exit.DONE

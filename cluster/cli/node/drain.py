@@ -76,25 +76,25 @@ async def _others_first(addresses: list[NodeRoute], subject: NodeTarget) -> list
         answers = await first_answers([*(await gateways(addresses)).values()])
     except ClusterError:
         return addresses  # the next call will report the error
-    names = {place: status.node_id for place, status in answers.items() if not isinstance(status, ClusterError)}
-    return sorted(names, key=lambda place: names[place] in own) or addresses
+    names = {route: status.node_id for route, status in answers.items() if not isinstance(status, ClusterError)}
+    return sorted(names, key=lambda route: names[route] in own) or addresses
 
 
 def _show_blockers(row: dict[str, Any]) -> None:
-    shown = table(">shard", "would be missing", "why")
+    grid = table(">shard", "would be missing", "why")
     for each in row["blockers"]:
-        shown.add(each["shard"], each["lacks"], each["why"])
-    out.print(shown)
+        grid.add(each["shard"], each["lacks"], each["why"])
+    out.print(grid)
 
 
-def report_refusal(subject: NodeTarget, row: dict[str, Any], what: str) -> Exit:
+def report_refusal(subject: NodeTarget, row: dict[str, Any], action: str) -> Exit:
     """Print why a node cannot be drained, stopped or removed. Raises CommandFailed unless --json is set."""
     if wants_json():
         print_json({**row, "done": False})
         return Exit.REFUSED
     _show_blockers(row)
     raise Refused(
-        f"{subject} cannot {what}: blocked by {numbers([each['shard'] for each in row['blockers']])}",
+        f"{subject} cannot {action}: blocked by {numbers([each['shard'] for each in row['blockers']])}",
         next_step="add a node (moot node start --join), start what is down, or undo the drain of another node",
         reason="BLOCKED",
     )
@@ -170,7 +170,7 @@ def drain(
 
     Example: moot node drain n2 && ssh n2 reboot
     """
-    addresses, subject = cluster.places, NodeTarget(node, host)
+    addresses, subject = cluster.routes, NodeTarget(node, host)
     wanted = admin_pb2.NODE_STANDING_ACTIVE if undo else admin_pb2.NODE_STANDING_DRAINING
     if undo and run(_ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED))["standing"] == "decommissioning":
         raise Refused(
@@ -178,20 +178,22 @@ def drain(
             next_step=f"to keep it: moot node decommission {subject.argument} --cancel",
             reason="DECOMMISSIONING",
         )
+
     row = run(_ask(addresses, subject, wanted))
     if row["blockers"]:
         return report_refusal(subject, row, "be drained")
     if not undo:
         row |= run(until_left(addresses, subject, "shards_led", timeout)) | {"changed": row["changed"]}
     row.setdefault("done", True)
+
     if_json(row)
     if undo:
         say(f"{subject} is active: it may lead and get replicas")
     elif row["standing"] in ("decommissioning", "removed") and not host:
         say(_summary(subject, row, dry_run=False, cancel=False))
     elif row["done"]:
-        kept = counted(len(row["shards_held"]), "replica")
-        say(f"{subject} is drained: it leads no shard and keeps {kept}; --undo reverts this")
+        replicas = counted(len(row["shards_held"]), "replica")
+        say(f"{subject} is drained: it leads no shard and keeps {replicas}; --undo reverts this")
     return Exit.DONE if row["done"] else Exit.NO
 
 
@@ -220,7 +222,7 @@ def decommission(
 
     Example: moot node decommission n2 --dry-run
     """
-    addresses, subject = cluster.places, NodeTarget(node, host)
+    addresses, subject = cluster.routes, NodeTarget(node, host)
     wanted = admin_pb2.NODE_STANDING_DECOMMISSIONING
     if status or cancel:
         wanted = admin_pb2.NODE_STANDING_ACTIVE if cancel else admin_pb2.NODE_STANDING_UNSPECIFIED
@@ -242,16 +244,16 @@ def decommission(
 
 
 def _summary(subject: NodeTarget, row: dict[str, Any], *, dry_run: bool, cancel: bool) -> str:
-    held = len(row["shards_held"])
+    replica_count = len(row["shards_held"])
     if row["standing"] == "removed":
         return f"{subject} is permanently removed from the cluster"
     if dry_run:
-        return f"no blockers: {counted(held, 'replica')} would move from {subject} to other nodes"
+        return f"no blockers: {counted(replica_count, 'replica')} would move from {subject} to other nodes"
     if cancel:
         return f"{subject} stays: it may lead and get replicas"
     if row["standing"] == "decommissioning":
-        if not held and (retired := _retired_text(subject, row.get("retired_copies", []))):
+        if not replica_count and (retired := _retired_text(subject, row.get("retired_copies", []))):
             return retired
-        left = counted(held, "shard is", "shards are")
+        left = counted(replica_count, "shard is", "shards are")
         return f"{subject} is leaving: {left} left on it; moot shards why shows what they are waiting for"
-    return f"{subject} is {row['standing']} and holds {counted(held, 'replica')}"
+    return f"{subject} is {row['standing']} and holds {counted(replica_count, 'replica')}"

@@ -26,8 +26,8 @@ STDERR: Final = 2
 """With --json, the child command writes to this descriptor, because stdout is reserved for the JSON result."""
 
 
-def _wrong(what: str, next_step: str) -> CommandFailed:
-    return WrongUsage(what, state="nothing changed", next_step=next_step)
+def _wrong(message: str, next_step: str) -> CommandFailed:
+    return WrongUsage(message, state="nothing changed", next_step=next_step)
 
 
 @changing("moot nodes")
@@ -76,11 +76,13 @@ def maintenance(
         raise _wrong("a command cannot be combined with --end or --dry-run", "omit one of them")
     if work and shutil.which(work[0]) is None:
         raise _wrong(f"command not found: {work[0]!r}", "write it after --, as you would type it")
-    addresses, subject = cluster.places, NodeTarget(node, host)
+
+    addresses, subject = cluster.routes, NodeTarget(node, host)
     answer = run(ask_until_answered(addresses, "SetMaintenance", duration_ms=lasts_ms, dry_run=dry_run, **subject.fields))
     row: dict[str, Any] = subject.row | row_of(answer)
     if row["blockers"]:
         return report_refusal(subject, row, "be stopped")
+
     row["done"] = True
     if not end and not dry_run:
         left = run(until_left(addresses, subject, "shards_led", timeout))
@@ -88,6 +90,7 @@ def maintenance(
         if work and row["done"]:
             _do(work, subject, addresses, row["maintenance"]["until_ms"])
             row["maintenance"] = None
+
     if_json(row)
     if row["done"]:
         say(_summary(subject, row, dry_run=dry_run))

@@ -113,11 +113,11 @@ def _write_all(folder: Path, files: dict[str, bytes]) -> None:
             (folder / path).parent.mkdir(parents=True, exist_ok=True)
             (folder / path).write_bytes(content)
     except OSError:
-        for made in {folder / path.partition("/")[0] for path in files}:
-            if made.is_dir():
-                shutil.rmtree(made)
+        for created_path in {folder / path.partition("/")[0] for path in files}:
+            if created_path.is_dir():
+                shutil.rmtree(created_path)
             else:
-                made.unlink(missing_ok=True)
+                created_path.unlink(missing_ok=True)
         raise
 
 
@@ -132,5 +132,5 @@ def _check(name: str, template: Template) -> None:
         raise _usage_error(f"the template {template} already has a class {cls}", "choose another name")
 
 
-def _usage_error(what: str, next_step: str) -> CommandFailed:
-    return WrongUsage(what, state="nothing was changed", next_step=next_step)
+def _usage_error(message: str, next_step: str) -> CommandFailed:
+    return WrongUsage(message, state="nothing was changed", next_step=next_step)

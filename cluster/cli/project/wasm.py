@@ -75,7 +75,7 @@ def module_of(manifest: Path) -> Path:
 
 
 def _manifest(folder: Path) -> Path:
-    if not any(place.is_file() for place in (folder, *(folder / name for name in (MANIFEST, "pyproject.toml", PACKAGE_JSON)))):
+    if not any(path.is_file() for path in (folder, *(folder / name for name in (MANIFEST, "pyproject.toml", PACKAGE_JSON)))):
         check_file_names(folder)
         raise WrongUsage(f"there is no {folder / MANIFEST}", next_step="create a document: moot new NAME --lang c")
     found = document_path(folder)

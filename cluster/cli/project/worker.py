@@ -320,6 +320,6 @@ async def _access(access: NamedCluster, principal: str) -> dict[str, Any]:
 
 async def _subject(token: Any) -> str:
     """Return the principal of a token, or "" if the token does not name one."""
-    given = token() if callable(token) else token
-    claims = claims_of(await given if isinstance(given, Awaitable) else given)
+    token_text = token() if callable(token) else token
+    claims = claims_of(await token_text if isinstance(token_text, Awaitable) else token_text)
     return f"{claims.sub}@{claims.authority}" if claims.sub and claims.authority else ""

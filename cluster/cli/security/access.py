@@ -108,33 +108,37 @@ def list_(cluster: Cluster) -> None:
             "invitations": rows_of(answer.invitations),
         }
     )
+
     if not answer.authorities:
         say("there are no authorities yet; add one: moot authority add staff --cluster")
     else:
-        shown = table("authority", "=since", "added by", "token issuer", "for", "spaces")
+        grid = table("authority", "=since", "added by", "token issuer", "for", "spaces")
         for each in answer.authorities:
             signed = each.issuer or ("none" if each.anonymous else "the cluster")
             spaces = ", ".join(each.spaces) or ("none" if each.anonymous else "all")
-            shown.add(each.name, moment(each.since_ms), each.by, signed, each.audience, spaces)
-        out.print(shown)
+            grid.add(each.name, moment(each.since_ms), each.by, signed, each.audience, spaces)
+        out.print(grid)
+
     if selecting := [each for each in answer.authorities if each.email_if or each.groups]:
-        shown = table("authority", "email if", "groups claim", "groups")
+        grid = table("authority", "email if", "groups claim", "groups")
         for each in selecting:
-            shown.add(each.name, ", ".join(each.email_if), each.groups_claim, ", ".join(each.groups))
+            grid.add(each.name, ", ".join(each.email_if), each.groups_claim, ", ".join(each.groups))
         out.print()
-        out.print(shown)
+        out.print(grid)
+
     if answer.grants:
-        shown = table("user", "role")
+        grid = table("user", "role")
         for each in sorted(answer.grants, key=lambda each: each.principal):
-            shown.add(each.principal, role_text(each))
+            grid.add(each.principal, role_text(each))
         out.print()
-        out.print(shown)
+        out.print(grid)
+
     if answer.invitations:
-        shown = table("unused invitation by", "=until")
+        grid = table("unused invitation by", "=until")
         for each in answer.invitations:
-            shown.add(each.by, moment(each.expires_at_ms))
+            grid.add(each.by, moment(each.expires_at_ms))
         out.print()
-        out.print(shown)
+        out.print(grid)
 
 
 def _authority_row(authority: Any) -> dict[str, Any]:
@@ -160,9 +164,9 @@ def changes(cluster: Cluster) -> None:
     found = cluster.ask("ListAccess").changes
     if_json({"changes": rows_of(found)})
     if found:
-        shown = table("=at", "by", "what", "why")
+        grid = table("=at", "by", "what", "why")
         for each in found:
-            shown.add(moment(each.at_ms), each.by, each.what, each.reason)
-        out.print(shown)
+            grid.add(moment(each.at_ms), each.by, each.what, each.reason)
+        out.print(grid)
     else:
         say("no access changes are recorded")

@@ -89,8 +89,8 @@ def status(
 
     Example: moot secrets status --data-dir /var/lib/moot/n1
     """
-    given = data_dir or global_target().node_data or None
-    folder = SecretsDirectory(Path(load(config, os.environ, {"data_dir": given, "node_id": ANY_NODE}).data_dir))
+    directory = data_dir or global_target().node_data or None
+    folder = SecretsDirectory(Path(load(config, os.environ, {"data_dir": directory, "node_id": ANY_NODE}).data_dir))
     try:
         secrets = folder.load()
         key = folder.node_key() if secrets is not None and (folder.path / NODE_KEY_FILE).exists() else None
@@ -98,6 +98,7 @@ def status(
         raise WrongUsage(
             f"cannot read {error.filename}: {error.strerror}", next_step="run this as the user that the node runs as"
         ) from None
+
     known = {
         "secrets": secrets.fingerprint if secrets is not None else None,
         "number": secrets.number if secrets is not None else None,
@@ -105,6 +106,7 @@ def status(
         "node_key": key_fingerprint(key).hex() if key is not None else None,
     }
     if_json(known)
+
     if secrets is None:
         data = folder.path.parent
         known_node = (data / CLUSTER_FILE).exists()
@@ -141,7 +143,7 @@ def rotate(
 
     Example: moot secrets rotate --reason "as every year"
     """
-    answer = run(ask_first(cluster.places, "RotateSecrets", reason=reason, stolen=stolen))
+    answer = run(ask_first(cluster.routes, "RotateSecrets", reason=reason, stolen=stolen))
     lacking = list(answer.nodes_lacking)
     if_json(row_of(answer))
     until = answer.clients_until_ms

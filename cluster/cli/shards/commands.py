@@ -18,7 +18,7 @@ from cluster.foundation.humanize import numbers
 from cluster.tools.admin import isolation
 from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.gateways import gateways
-from cluster.tools.rpc.leader import Lost, ShardLeader, lost_quorums, way_out
+from cluster.tools.rpc.leader import Lost, ShardLeader, lost_quorums, recovery_advice
 from cluster.tools.rpc.rows import row_of, value_of
 from cluster.tools.status.status import overview_data
 
@@ -48,16 +48,16 @@ def list_(
     Example: moot shards list
     """
     if halted:
-        return _list_halted(cluster.places)
+        return _list_halted(cluster.routes)
     rows, version = run(_best_rows(cluster))
-    stopped = [] if all(row["leader"] for row in rows) else run(lost_quorums(cluster.places))
+    stopped = [] if all(row["leader"] for row in rows) else run(lost_quorums(cluster.routes))
     if_json({"shards": rows, "shard_map_version": version, "without_quorum": stopped})
-    shown = table(">shard", "hashes", "leader", ">term", "replicas", ">committed", ">applied")
+    grid = table(">shard", "hashes", "leader", ">term", "replicas", ">committed", ">applied")
     for row in rows:
         leader = styled(row["leader"], "bold") if row["leader"] else styled("none", "red")
         span = "system shard" if row["shard"] == 0 else f"{row['hash_begin']:08x}-{row['hash_end'] - 1:08x}"
-        shown.add(row["shard"], span, leader, row["term"], replicas_cell(row), row["commit_index"], row["applied_index"])
-    out.print(shown)
+        grid.add(row["shard"], span, leader, row["term"], replicas_cell(row), row["commit_index"], row["applied_index"])
+    out.print(grid)
     for row in rows:
         if row["split"]:
             say(f"\n{describe_split(row['shard'], row['split'])}", "yellow")
@@ -102,10 +102,10 @@ def _list_halted(addresses: list[NodeRoute]) -> Exit:
     if not rows:
         say("no shard is halted on the nodes that answered")
     else:
-        shown = table(">shard", "node", ">entry", ">offset", "document", "cause")
+        grid = table(">shard", "node", ">entry", ">offset", "document", "cause")
         for row in rows:
-            shown.add(row["shard"], row["node_id"], row["raft_index"], row["offset"], row["document"], row["cause"])
-        out.print(shown)
+            grid.add(row["shard"], row["node_id"], row["raft_index"], row["offset"], row["document"], row["cause"])
+        out.print(grid)
     return Exit.NO if rows else Exit.DONE
 
 
@@ -116,7 +116,7 @@ def tell_lost_quorums(lost: Sequence[Lost]) -> None:
         by_missing.setdefault(tuple(each["missing"]), []).append(each["shard"])
     for missing, shards in by_missing.items():
         say(f"\n{numbers(shards)}: no majority of the voters is alive, {', '.join(missing)} missing", "red")
-        say(way_out(missing))
+        say(recovery_advice(missing))
 
 
 # show
@@ -140,10 +140,10 @@ def show(cluster: Cluster, shard: ShardNumber) -> Exit:
 
 async def _configuration(cluster: Cluster, shard: int) -> dict[str, Any]:
     answers = await cluster.ask_all("GetShardConfiguration", shard_id=shard)
-    held = [answer for answer in answers.values() if not isinstance(answer, ClusterError)]
-    if not held:
+    responses = [answer for answer in answers.values() if not isinstance(answer, ClusterError)]
+    if not responses:
         raise next((error for error in answers.values() if error.reason == "UNKNOWN_SHARD"), next(iter(answers.values())))
-    return row_of(max(held, key=lambda each: (each.leader == each.node_id, each.term, each.configuration_index)))
+    return row_of(max(responses, key=lambda each: (each.leader == each.node_id, each.term, each.configuration_index)))
 
 
 def _print_configuration(row: dict[str, Any]) -> None:
@@ -151,29 +151,31 @@ def _print_configuration(row: dict[str, Any]) -> None:
     owns = f", owns {row['hash_begin']:08x}-{row['hash_end'] - 1:08x}" if row["hash_end"] else ""
     log = f"log to {row['last_index']}, committed to {row['commit_index']}"
     say(Text.assemble(f"shard {row['shard']}{owns}, ", leader), hint=f"{log}\n")
-    shown = table("node", "state", "role", ">replica", ">match index", ">lag")
+    grid = table("node", "state", "role", ">replica", ">match index", ">lag")
     for member in row["members"]:
         role = member["role"] + (", outgoing" if member["outgoing"] else "")
         name = styled(member["node_id"] or "?", "bold")
-        shown.add(name, state(member["state"]), role, member["replica_id"], member["match_index"], member["lag_entries"])
-    out.print(shown)
-    for line in _what_is_under_way(row):
+        grid.add(name, state(member["state"]), role, member["replica_id"], member["match_index"], member["lag_entries"])
+    out.print(grid)
+    for line in _progress_notes(row):
         say(f"\n{line}", "yellow")
 
 
-def _what_is_under_way(row: dict[str, Any]) -> list[str]:
+def _progress_notes(row: dict[str, Any]) -> list[str]:
     notes = []
     learners = [member["node_id"] for member in row["members"] if member["role"] == "learner" and not member["outgoing"]]
     if row["joint"]:
         notes.append("voters are being replaced (joint consensus); the leader completes this automatically")
     elif not row["committed"]:
         notes.append(f"the configuration of entry {row['configuration_index']} is not committed yet")
+
     voter = next((member["node_id"] for member in row["members"] if member["role"] != "learner"), "NODE")
     notes += [
         f"{learner} is a learner: a move is incomplete. Repeat `moot shards move` to finish it, or undo it with: moot"
         f" shards move {row['shard']} --from {learner} --to {voter}"
         for learner in learners
     ]
+
     if row["split"]:
         notes.append(describe_split(row["shard"], row["split"]))
     if row["transferring_to"]:
@@ -203,7 +205,7 @@ def transfer(
 
     Example: moot shards transfer 3 --to n2
     """
-    addresses = cluster.places
+    addresses = cluster.routes
     successor = cluster.node_id(to) if to else ""
     done = run(_transfer(addresses, shard, successor, timeout))
     if_json({"shard": shard, **row_of(done)})
@@ -251,8 +253,8 @@ def isolate(
 
     Example: moot shards isolate 3 1042 0 --reason "regular expression never terminates"
     """
-    done = run(isolation.isolate(cluster.places, shard, index, offset, reason, unsafe=unsafe))
-    place = {"shard": shard, "raft_index": index, "offset": offset, "document": done.document}
-    if_json({**place, "isolated": True, "asked": done.node, "epoch": done.epoch or None})
+    done = run(isolation.isolate(cluster.routes, shard, index, offset, reason, unsafe=unsafe))
+    location = {"shard": shard, "raft_index": index, "offset": offset, "document": done.document}
+    if_json({**location, "isolated": True, "asked": done.node, "epoch": done.epoch or None})
     frozen = f"{done.document or 'its document'} is frozen" + (f" in epoch {done.epoch}" if done.epoch else "")
     say(f"isolated command {offset} of entry {index} of shard {shard}; {frozen}, and other documents continue")

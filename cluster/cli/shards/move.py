@@ -125,7 +125,7 @@ def move(
 
     Example: moot shards move 3 --from n1 --to n4
     """
-    addresses = cluster.places
+    addresses = cluster.routes
     leaving, joining = (cluster.node_id(name) for name in (leaving, joining))
     if leaving == joining:
         raise WrongUsage(
@@ -137,7 +137,7 @@ def move(
     try:
         run(_drive_with_progress(addresses, progress, timeout, force))
     except KeyboardInterrupt:
-        note(f"\nstopped waiting; {_half_way(progress)}")
+        note(f"\nstopped waiting; {_resume_advice(progress)}")
         raise
     if_json(_row(progress))
     if not progress.changed and not progress.stage_ms:
@@ -159,7 +159,7 @@ def _row(progress: Progress) -> dict[str, Any]:
     }
 
 
-def _half_way(progress: Progress) -> str:
+def _resume_advice(progress: Progress) -> str:
     return f"moot shards show {progress.shard} shows the progress; repeat the command to resume"
 
 
@@ -180,7 +180,7 @@ async def _drive_with_progress(addresses: list[NodeRoute], progress: Progress, t
 
 
 async def _drive(
-    addresses: list[NodeRoute], progress: Progress, timeout_s: float, force: bool, tell: Callable[[str], None]
+    addresses: list[NodeRoute], progress: Progress, timeout_s: float, force: bool, report: Callable[[str], None]
 ) -> None:
     """Request steps from the leader until the move is complete.
 
@@ -193,9 +193,9 @@ async def _drive(
         pause_ms = TROUBLE_PAUSE_MS
         if answer is None:
             progress.waiting_for = leader.trouble
-            tell("")
+            report("")
         else:
-            tell(progress.record_response(answer))
+            report(progress.record_response(answer))
             pause_ms = min(max(answer.retry_after_ms, POLL_MS_MIN), POLL_MS_MAX)
         if progress.done:
             return
@@ -204,7 +204,7 @@ async def _drive(
                 f"shard {progress.shard}: not moved from {progress.leaving} to {progress.joining} within {timeout_s:g} s; "
                 f"{progress.sentence()}",
                 state="the shard keeps serving, and the move can be resumed",
-                next_step=_half_way(progress),
+                next_step=_resume_advice(progress),
                 reason="NOT_DONE",
             )
         await asyncio.sleep(pause_ms / 1000)

@@ -70,7 +70,7 @@ def why(cluster: Cluster, shard: OptionalShard = None) -> Exit:
     if_json(row)
     _print(row, shard)
     if not wants_json() and any(each["state"] == "unknown" for each in row["shards"]):
-        tell_lost_quorums([each for each in run(lost_quorums(cluster.places)) if shard in (None, each["shard"])])
+        tell_lost_quorums([each for each in run(lost_quorums(cluster.routes)) if shard in (None, each["shard"])])
     troubled = any(each["state"] != "busy" for each in row["shards"])
     return Exit.NO if troubled or (shard is None and not row["settled"]) else Exit.DONE
 
@@ -82,14 +82,14 @@ def _print(row: dict[str, Any], shard: int | None) -> None:
         if shard is None and not row["standstill"] and not row["settled"]:
             say("replicas are unevenly spread, and will be rebalanced once the set of nodes is stable")
         elif not row["standstill"]:
-            what = "every replica is" if shard is None else f"every replica of shard {shard} is"
-            say(f"{what} where it should be", hint=f"{row['controller']} decides")
+            subject = "every replica is" if shard is None else f"every replica of shard {shard} is"
+            say(f"{subject} where it should be", hint=f"{row['controller']} decides")
     else:
-        shown = table(">shard", "", "why", ">for", ">lag")
+        grid = table(">shard", "", "why", ">for", ">lag")
         for each in row["shards"]:
             since = None if each["moving_ms"] is None else duration(each["moving_ms"])
-            shown.add(each["shard"], state(each["state"]), each["why"], since, each["lag_entries"])
-        out.print(shown)
+            grid.add(each["shard"], state(each["state"]), each["why"], since, each["lag_entries"])
+        out.print(grid)
         line = summary(row)
         if line:
             say(f"\n{line}", hint=f"{row['controller']} decides")
@@ -130,8 +130,8 @@ def _set(shard: int | None, frozen: bool, cluster: Cluster) -> None:
     fields: dict[str, Any] = {} if shard is None else {"shard_id": shard}
     answer = cluster.ask("FreezePlacement", frozen=frozen, **fields)
     if_json(row_of(answer))
-    what = "every shard" if shard is None else f"shard {shard}"
-    say(f"{what} {'is frozen' if frozen else 'can move automatically'}{'' if answer.changed else ', as before'}")
+    subject = "every shard" if shard is None else f"shard {shard}"
+    say(f"{subject} {'is frozen' if frozen else 'can move automatically'}{'' if answer.changed else ', as before'}")
     if not frozen and (answer.frozen or answer.frozen_shards):
         rest = "everything" if answer.frozen else numbers(answer.frozen_shards)
         say(f"still frozen: {rest}", "yellow")

@@ -88,30 +88,30 @@ def give_up(
 
     Example: moot shards retired give-up 2 --node n1
     """
-    node, place = _locate(cluster, node)
+    node, route = _locate(cluster, node)
     if not yes:
-        _confirm(node, place, shard)
-    rows = _change(node, place, "GiveUpRetiredCopies", shard_id=shard)
+        _confirm(node, route, shard)
+    rows = _change(node, route, "GiveUpRetiredCopies", shard_id=shard)
     if_json({"given_up": rows})
     say(f"{node} has deleted {counted(len(rows), 'retired copy', 'retired copies')} of shard {shard}")
 
 
 def _locate(cluster: Cluster, name: str) -> tuple[str, NodeRoute]:
     """Return a node's ID and the route to it. Raises ClusterError."""
-    node, places = cluster.node_id(name), run(gateways(cluster.places))
-    if node not in places:
-        raise UnknownNode(f"there is no node {node!r}; there are {', '.join(sorted(places))}")
-    return node, places[node]
+    node, routes = cluster.node_id(name), run(gateways(cluster.routes))
+    if node not in routes:
+        raise UnknownNode(f"there is no node {node!r}; there are {', '.join(sorted(routes))}")
+    return node, routes[node]
 
 
-def _change(node: str, place: NodeRoute, method: str, **fields: Any) -> list[Row]:
-    answer = run(ask_one(place, method, timeout_s=CHANGE_TIMEOUT_S, node_id=node, **fields))
+def _change(node: str, route: NodeRoute, method: str, **fields: Any) -> list[Row]:
+    answer = run(ask_one(route, method, timeout_s=CHANGE_TIMEOUT_S, node_id=node, **fields))
     return [{"node_id": node, **row} for row in rows_of(answer.copies)]
 
 
-def _confirm(node: str, place: NodeRoute, shard: int) -> None:
+def _confirm(node: str, route: NodeRoute, shard: int) -> None:
     """Show the copies, and ask for consent. Raises CommandFailed and ClusterError."""
-    rows = [row for row in retired_rows([run(ask_one(place, "GetStatus"))]) if row["shard"] == shard]
+    rows = [row for row in retired_rows([run(ask_one(route, "GetStatus"))]) if row["shard"] == shard]
     if not rows:
         raise InvalidRequest(f"{node} has no retired copy of shard {shard}")
     warning = f"this permanently deletes data of shard {shard} that may exist only on {node}"
@@ -124,8 +124,8 @@ def _confirm(node: str, place: NodeRoute, shard: int) -> None:
 
 
 def _show(rows: Sequence[Row]) -> None:
-    shown = table("node", ">shard", ">last entry", "state", "=earliest expiry (UTC)", "retired because")
+    grid = table("node", ">shard", ">last entry", "state", "=earliest expiry (UTC)", "retired because")
     for row in rows:
         state = styled("uncovered", "yellow") if row["uncovered"] else "waiting"
-        shown.add(row["node_id"], row["shard"], row["last_index"], state, moment(row["expires_ms"] or 0), row["why"])
-    out.print(shown)
+        grid.add(row["node_id"], row["shard"], row["last_index"], state, moment(row["expires_ms"] or 0), row["why"])
+    out.print(grid)

@@ -115,7 +115,7 @@ def split(
     if at_key:
         document = document_of(at_key)
         watched.at = key_hash(document.space, document.key)
-    addresses = cluster.places
+    addresses = cluster.routes
     try:
         run(_drive(addresses, watched, timeout, dry_run=dry_run, wait=wait))
     except KeyboardInterrupt:
@@ -135,8 +135,8 @@ def _hash_of(text: str) -> int:
     return at
 
 
-def _usage_error(what: str) -> CommandFailed:
-    return WrongUsage(what, state="nothing was sent", next_step="moot shards list shows hashes")
+def _usage_error(message: str) -> CommandFailed:
+    return WrongUsage(message, state="nothing was sent", next_step="moot shards list shows hashes")
 
 
 async def _drive(addresses: list[NodeRoute], watched: SplitProgress, timeout_s: float, *, dry_run: bool, wait: bool) -> None:
@@ -147,15 +147,17 @@ async def _drive(addresses: list[NodeRoute], watched: SplitProgress, timeout_s: 
     Raises ClusterError if the split is rejected, and CommandFailed on a timeout or if there is no leader.
     """
     deadline = watched.began + timeout_s
-    places = await gateways(addresses)
+    routes = await gateways(addresses)
     for needed in (watched.shard, SYSTEM_SHARD):  # the leader of shard 0 stores the plan
-        await check_quorum(needed, list(places.values()))
-    leader = ShardLeader(watched.shard, places, deadline)
+        await check_quorum(needed, list(routes.values()))
+
+    leader = ShardLeader(watched.shard, routes, deadline)
     if watched.at is None or dry_run:
         found = await leader.ask("SplitShard", dry_run=True, **({} if watched.at is None else {"at": watched.at}))
         watched.at, watched.content = found.at, found.content if found.HasField("content") else None
         if dry_run:
             watched.answer = found
+
     while not dry_run:
         answer = await leader.attempt("SplitShard", at=watched.at)
         if answer is None:
@@ -175,8 +177,8 @@ async def _drive(addresses: list[NodeRoute], watched: SplitProgress, timeout_s: 
 
 
 def _goes_on(watched: SplitProgress) -> str:
-    again = f"moot shards split {watched.shard}" + (f" --at {watched.at:08x}" if watched.at is not None else "")
-    return f"moot shards show {watched.shard} shows the progress; {again} resumes waiting"
+    command = f"moot shards split {watched.shard}" + (f" --at {watched.at:08x}" if watched.at is not None else "")
+    return f"moot shards show {watched.shard} shows the progress; {command} resumes waiting"
 
 
 def _row(watched: SplitProgress) -> dict[str, Any]:

@@ -52,9 +52,9 @@ def time(
 
 async def _ask(cluster: Cluster, speed: int | None) -> tuple[list[str], dict[str, Any]]:
     """Return the nodes that did not apply the speed, and the resulting state of document time."""
-    places = await gateways(cluster.places)
-    taken = await ask_all(places, "SetDocumentSpeed", speed_percent=speed) if speed is not None else {}
-    answers = [each for each in (await ask_all(places, "GetStatus")).values() if not isinstance(each, ClusterError)]
+    routes = await gateways(cluster.routes)
+    taken = await ask_all(routes, "SetDocumentSpeed", speed_percent=speed) if speed is not None else {}
+    answers = [each for each in (await ask_all(routes, "GetStatus")).values() if not isinstance(each, ClusterError)]
     if not answers:
         raise Unreachable()
     return sorted(node for node, answer in taken.items() if isinstance(answer, ClusterError)), documents_time(answers)

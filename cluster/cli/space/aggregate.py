@@ -57,11 +57,11 @@ def _show_counted(found: Counted, print_as: Callable[[Any], None], name: str, wa
     if wants_json():
         print_as({"space": name, "aggregate": wanted, **msgspec.structs.asdict(found)})
         return
-    shown = table("measure", "of", ">value")
+    grid = table("measure", "of", ">value")
     for measure, value in found.value.items():
-        for place, (of, each) in enumerate(_rows(value)):
-            shown.add(styled("" if place else measure, "bold"), of, each)
-    out.print(shown)
+        for index, (of, each) in enumerate(_rows(value)):
+            grid.add(styled("" if index else measure, "bold"), of, each)
+    out.print(grid)
     if found.documents:  # an index with `of` hides the number
         say(f"{counted(found.documents, 'document')} counted", "dim")
     _say_what_lacks(found)
@@ -105,16 +105,16 @@ def find(
     Example: moot space find auctions Market.listed closed=false --limit 20
     """
     checked_space(name)
-    given = dict(_field_and_value(each) for each in where or ())
+    filters = dict(_field_and_value(each) for each in where or ())
 
     page: dict[str, Any] = {"start": start, "stop": stop, "limit": limit, "reverse": reverse, "after": after}
 
     async def ask() -> None:
         async with cluster.client(who) as client:
             if not watch:
-                _show_found(await client.find(name, index, given, **page), print_json, name, index)
+                _show_found(await client.find(name, index, filters, **page), print_json, name, index)
                 return
-            async with client.query(name, index, given, **page) as changes:
+            async with client.query(name, index, filters, **page) as changes:
                 async for change in changes:
                     _show_found(Found(**change.view), print_line, name, index)
 
@@ -128,10 +128,10 @@ def _show_found(found: Found, print_as: Callable[[Any], None], name: str, index:
         return
     values = [row["value"] if isinstance(row["value"], dict) else {"value": row["value"]} for row in found.rows]
     fields = list(dict.fromkeys(field for value in values for field in value))
-    shown = table("document", *fields)
+    grid = table("document", *fields)
     for row, value in zip(found.rows, values, strict=True):
-        shown.add(styled(row["document"], "bold"), *(_text(value.get(field)) for field in fields))
-    out.print(shown)
+        grid.add(styled(row["document"], "bold"), *(_text(value.get(field)) for field in fields))
+    out.print(grid)
     say(f"{counted(len(found.rows), 'document')}{found.next and f'; there are more: --after {found.next}'}", "dim")
     _say_what_lacks(found)
 

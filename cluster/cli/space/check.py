@@ -73,7 +73,7 @@ def compare_code(name: str, agreed: NegotiatedCode, sample: int, cluster: Cluste
         histories = []
         for document in [DocumentId(name, key) for key in chosen]:
             try:
-                histories.append(await exported_history(cluster.places, document))
+                histories.append(await exported_history(cluster.routes, document))
             except HistoryGap as gap:
                 gapped[str(document)] = gap.message
         return programs, histories
@@ -85,7 +85,7 @@ def compare_code(name: str, agreed: NegotiatedCode, sample: int, cluster: Cluste
     messages = None if programs is None else broken_messages(name, programs)
     found, skipped = _shadow_histories(histories, bundle)
     skipped |= gapped
-    differs = bool(links or messages) or any(one.counts for one in found)
+    differs = bool(links or messages) or any(result.counts for result in found)
     dropped = list(judged.fields_dropped)
     report = {
         "space": name,
@@ -98,7 +98,7 @@ def compare_code(name: str, agreed: NegotiatedCode, sample: int, cluster: Cluste
         "links_broken": None if links is None else [asdict(each) for each in links],
         "messages_broken": None if messages is None else [asdict(each) for each in messages],
         "viewers_chosen": [asdict(each) for each in viewers],
-        "documents": [_row(one) for one in found],
+        "documents": [_row(result) for result in found],
         "not_compared": skipped,
     }
     print_differences(found, skipped, dropped)
@@ -195,8 +195,8 @@ def _pasts(exported: dict[str, Any]) -> list[PastCommand]:
         return pasts
     time_ms = pasts[0].now_ms if pasts else 0
     order = msgspec.json.encode(ThawOrder("", "", record.epoch, body))
-    place = (record.epoch, record.index, "OK", record.code_hash)
-    return [PastCommand("thaw", "", order, Principal.parse(TIME_PRINCIPAL), time_ms, NO_SEED, *place), *pasts]
+    outcome = (record.epoch, record.index, "OK", record.code_hash)
+    return [PastCommand("thaw", "", order, Principal.parse(TIME_PRINCIPAL), time_ms, NO_SEED, *outcome), *pasts]
 
 
 def _past(row: dict[str, Any]) -> PastCommand:
@@ -217,17 +217,17 @@ def _past(row: dict[str, Any]) -> PastCommand:
     )
 
 
-def _row(one: ShadowResult) -> dict[str, Any]:
+def _row(result: ShadowResult) -> dict[str, Any]:
     return {
-        "document": one.document,
-        "commands": one.commands,
-        "counts": one.counts,
+        "document": result.document,
+        "commands": result.commands,
+        "counts": result.counts,
         "differences": [
             {"position": each.position, "what": each.what, "where": each.where, "before": each.before, "after": each.after}
             | ({"why": each.why} if each.why else {})
-            for each in one.differences
+            for each in result.differences
         ],
-        "steps": {channel: {"before": now, "after": then} for channel, (now, then) in one.steps.items()},
+        "steps": {channel: {"before": now, "after": then} for channel, (now, then) in result.steps.items()},
     }
 
 
@@ -238,27 +238,29 @@ def print_differences(found: list[ShadowResult], skipped: dict[str, str], droppe
     dropped: the fields that documents would lose.
     """
     if found:
-        shown = table("document", ">commands", *(f">{what}" for what in DIFFERENCE_KINDS))
-        for one in found:
-            counts = [one.counts[what] for what in DIFFERENCE_KINDS]
+        grid = table("document", ">commands", *(f">{kind}" for kind in DIFFERENCE_KINDS))
+        for result in found:
+            counts = [result.counts[kind] for kind in DIFFERENCE_KINDS]
             cells = [styled(str(count), "bold red") if count else "" for count in counts]
-            shown.add(styled(one.document, "bold"), one.commands, *cells)
-        out.print(shown)
-    total = sum(one.counts.total() for one in found)
-    differences = telling([each for one in found for each in one.differences], SHOWN_MAX)
+            grid.add(styled(result.document, "bold"), result.commands, *cells)
+        out.print(grid)
+
+    total = sum(result.counts.total() for result in found)
+    differences = telling([each for result in found for each in result.differences], SHOWN_MAX)
     if differences:
         _print_rows([each for each in differences if each.what != "effect"])
         effects = [each for each in differences if each.what == "effect"]
         _print_rows(
             effects, "Side effects that the same commands would have had with the new code. Deploying it does not change them:"
         )
-        for why, places in _reasons(differences).items():
-            out.print(Text(f"\n{', '.join(places)}:", style="bold"))
+        for why, locations in _reasons(differences).items():
+            out.print(Text(f"\n{', '.join(locations)}:", style="bold"))
             out.print(Text(why), soft_wrap=True)
     if total > len(differences):
-        kept_all = total == sum(len(one.differences) for one in found)
+        kept_all = total == sum(len(result.differences) for result in found)
         has = "them all" if kept_all else f"{DIFFERENCES_MAX} of each document"
         say(f"and {total - len(differences)} more: --json has {has}", "dim")
+
     for document, why in skipped.items():
         out.print(Text(f"{document} was not compared: {why}", style="yellow"))
     if dropped:

@@ -42,9 +42,9 @@ def list_(cluster: Cluster) -> None:
     if not rows:
         say("no space is deployed", hint="moot space deploy NAME FILE")
         return
-    shown = table("space", "code", ">version", "deployed by", "=at (UTC)", ">bytes")
+    grid = table("space", "code", ">version", "deployed by", "=at (UTC)", ">bytes")
     for row in rows:
-        shown.add(
+        grid.add(
             styled(row["space"], "bold"),
             row["code_hash"][:12],
             row["version"],
@@ -52,7 +52,7 @@ def list_(cluster: Cluster) -> None:
             moment(row["deployed_at_ms"]),
             row["bundle_bytes"],
         )
-    out.print(shown)
+    out.print(grid)
 
 
 @command
@@ -73,16 +73,19 @@ def show(cluster: Cluster, name: SpaceName) -> None:
     versions = [_version_row(each, counts) for each in reversed(answer.timeline)][::-1]
     row = {**row_of(answer.space), "schema": schema, "versions": versions, "failed_upgrades": failed}
     if_json(row)
-    what = f"version {row['version']}, code {row['code_hash'][:12]}, {counted(row['bundle_bytes'], 'byte')}"
-    say(styled(name, "bold") + f"  {what}")
+
+    heading = f"version {row['version']}, code {row['code_hash'][:12]}, {counted(row['bundle_bytes'], 'byte')}"
+    say(styled(name, "bold") + f"  {heading}")
     _print_versions(name, versions, failed)
     if schema.get("description"):
         out.print(Text(schema["description"], style="dim"))
-    shown = table("channel", "parameters", "answer")
+
+    grid = table("channel", "parameters", "answer")
     for channel, description in {"(create)": schema.get("construct", {}), **schema.get("channels", {})}.items():
-        shown.add(styled(channel, "bold"), _parameters(description), _type(description.get("result", {})))
+        grid.add(styled(channel, "bold"), _parameters(description), _type(description.get("result", {})))
     out.print()
-    out.print(shown)
+    out.print(grid)
+
     fields = {**schema.get("fields", {}), **schema.get("views", {})}
     if fields:
         seen = table("viewers see", "type", "who")
@@ -97,6 +100,7 @@ def show(cluster: Cluster, name: SpaceName) -> None:
             records.add(styled(record, "bold"), _members(description))
         out.print()
         out.print(records)
+
     for aggregate, measures in schema.get("aggregates", {}).items():
         say(f"\naggregate {aggregate}: {', '.join(measures)}", hint=f"moot space aggregate {name} {aggregate}")
     for index, ordered_by in schema.get("indexes", {}).items():
@@ -142,15 +146,15 @@ def _version_row(deployment: Any, counts: dict[str, int]) -> dict[str, Any]:
 
 
 def _print_versions(name: str, versions: list[dict[str, Any]], failed: list[dict[str, Any]]) -> None:
-    shown = table(">version", "code", "for", "=at (UTC)", ">documents in memory", "")
+    grid = table(">version", "code", "for", "=at (UTC)", ">documents in memory", "")
     for row in versions:
         note = "withdrawn" if row["withdrawn"] else ""
-        shown.add(
+        grid.add(
             row["version"], row["code_hash"][:12], row["plan"], moment(row["deployed_at_ms"]), row["documents_in_memory"], note
         )
-    out.print(shown)
-    for one in failed:
-        out.print(Text(f"{one['document']} kept its code {one['code_hash'][:12]}: its upgrade failed", style="yellow"))
+    out.print(grid)
+    for failure in failed:
+        out.print(Text(f"{failure['document']} kept its code {failure['code_hash'][:12]}: its upgrade failed", style="yellow"))
     if failed:
         say(f"why      moot space errors {name}; again: moot space retry {name}", "dim")
 
@@ -214,8 +218,8 @@ def errors(
     if not rows:
         say(f"no node knows the error id {error_id}" if error_id else "nothing has failed since the nodes were started")
     for row in rows:
-        what = f"{row['document']} at {row['position']}, {row['channel'] or 'create'} by {row['sender']}"
-        print_failure(row["error_id"], row["time_ms"], what, row["traceback"])
+        heading = f"{row['document']} at {row['position']}, {row['channel'] or 'create'} by {row['sender']}"
+        print_failure(row["error_id"], row["time_ms"], heading, row["traceback"])
     if len(rows) < limit:
         say(f"earlier failures: moot doc replay {name}/KEY", "dim")
     return Exit.NO if error_id and not rows else Exit.DONE

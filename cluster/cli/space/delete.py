@@ -36,6 +36,7 @@ def delete(
     checked_space(name)
     if not yes and cluster.ask("DeleteSpace", space=name, check_only=True).changed:
         _confirm(name)
+
     answer = cluster.ask("DeleteSpace", space=name)
     changed, until_s = answer.changed, time.monotonic() + wait
     if answer.waiting_for and wait:
@@ -43,9 +44,10 @@ def delete(
     while answer.waiting_for and time.monotonic() < until_s:
         time.sleep(POLL_S)
         answer = cluster.ask("DeleteSpace", space=name)
+
     archive = day(answer.archive_clear_ms)
-    kept = {"archive_clear": archive, "archive_keeps": answer.archive_keeps}
-    if_json({"space": name, "changed": changed, "done": not answer.waiting_for, **kept})
+    retention = {"archive_clear": archive, "archive_keeps": answer.archive_keeps}
+    if_json({"space": name, "changed": changed, "done": not answer.waiting_for, **retention})
     if answer.waiting_for:
         say(f"space {name} is deleted, but {answer.waiting_for}; the cluster finishes in the background", "yellow")
     else:

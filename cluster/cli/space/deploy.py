@@ -120,6 +120,7 @@ def deploy(
     files = read_bundle(file)
     about_keys = check_keys(document_path(file), files.semantics, SETTINGS)
     say_warnings(about_keys)
+
     was = ".was()" if is_typescript(file) else "was="
     order: dict[str, Any] = {"space": name, "force": force}
     with classes_as_typed(file):
@@ -130,14 +131,15 @@ def deploy(
         bundle, judged, warnings = agreed.bundle, agreed.dry_run, [*agreed.warnings(), *omission_warnings(file, files)]
         say_warnings(warnings)
         answer = call_deploy(cluster, **order, bundle=bundle, drop_fields=may_drop(judged, drop_fields, force, was))
+
     row = {**row_of(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}
     urls = [url for host in hosts or () for url in urls_of(cluster, host.lower())]
     if wants_json():
         print_json({**row, "edition": agreed.edition, "warnings": [*about_keys, *judged.warnings, *warnings], "urls": urls})
         return Exit.DONE
     if answer.changed:
-        whom = "" if not chosen else f" for {plan}"
-        say(styled(name, "bold") + f" runs {code_hash(bundle).hex()[:12]} now{whom} (deployment {row['deployments']})")
+        audience = "" if not chosen else f" for {plan}"
+        say(styled(name, "bold") + f" runs {code_hash(bundle).hex()[:12]} now{audience} (deployment {row['deployments']})")
         if files.manifest and not is_typescript(file):
             say("new documents wait until most nodes have compiled it", "dim")
         say_dropped(row["fields_dropped"])

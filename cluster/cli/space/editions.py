@@ -72,13 +72,13 @@ def check(
 def effects(bundle: Bundle, program: DocumentProgram, target: int) -> dict[str, list[str]]:
     """Return the effects of pinning a later edition, under the keys of `HEADINGS`."""
     changes = [change for change in CHANGES if change.since <= target and not change.applies_to(bundle)]
-    changed = sorted((place, change.since, change.what) for change in changes for place in change.affected_lines(program))
+    changed = sorted((location, change.since, change.what) for change in changes for location in change.affected_lines(program))
     try:
         rejected, remaining = [], choose(bundle.pinned(target), load).program.declaration.exposures
     except InvalidBundle as error:
         rejected, remaining = error.message.splitlines(), program.declaration.exposures
     return {
         "rejected": rejected,
-        "changed": [f"{file}:{line}: from {EDITIONS[since]} on, {what}" for (file, line), since, what in changed],
+        "changed": [f"{file}:{line}: from {EDITIONS[since]} on, {description}" for (file, line), since, description in changed],
         "fixed": [each for each in program.declaration.exposures if each not in remaining],
     }

@@ -32,20 +32,20 @@ def explain(
     if code and code not in EXPLANATIONS:
         raise WrongUsage(f"unknown finding code {code!r}", next_step="moot space explain lists all codes")
     only_typescript = is_typescript(Path()) and (not code or code in IN_TYPESCRIPT)
-    known = IN_TYPESCRIPT if only_typescript else EXPLANATIONS
+    explanations = IN_TYPESCRIPT if only_typescript else EXPLANATIONS
     if wants_json():
-        print_json(asdict(known[code]) if code else {"codes": [asdict(each) for each in known.values()]})
+        print_json(asdict(explanations[code]) if code else {"codes": [asdict(each) for each in explanations.values()]})
     elif code:
-        _print_one(known[code], str if only_typescript else whole)
+        _print_one(explanations[code], str if only_typescript else whole)
         if code in IN_TYPESCRIPT and not only_typescript:
             say("\nIn TypeScript:\n", "bold")
             _print_one(IN_TYPESCRIPT[code], str)
     else:
-        for title, group in ({"TypeScript": tuple(known.values())} if only_typescript else GROUPS).items():
-            shown = table("=code", "refused", "instead", title=title)
+        for title, group in ({"TypeScript": tuple(explanations.values())} if only_typescript else GROUPS).items():
+            grid = table("=code", "refused", "instead", title=title)
             for each in group:
-                shown.add(styled(each.code, "bold"), each.refused, each.instead)
-            out.print(shown)
+                grid.add(styled(each.code, "bold"), each.refused, each.instead)
+            out.print(grid)
             out.print()
     return Exit.DONE
 

@@ -36,14 +36,14 @@ def feed(
     checked_space(name)
 
     async def follow() -> None:
-        shown, last = 0, after
+        printed, last = 0, after
         async with cluster.client(who) as client:
             async for change in client.feed(name, aggregate, after=after):
                 line = {"document": change.document, "value": change.value}
                 print_line(line if change.after == last else {**line, "after": change.after})
                 last = change.after
-                shown += 1
-                if shown == count:
+                printed += 1
+                if printed == count:
                     return
 
     run(follow())

@@ -87,7 +87,7 @@ async def _fork_space(access: NamedCluster, cluster: Cluster, name: str, to: str
     left_out: dict[str, str] = {}
     async with open_client(access) as past, cluster.client() as present:
         codes = await _create_target_space(past, present, name, to)
-        there = {key async for key, _ in present.list(to, page_size=PAGE)}
+        existing = {key async for key, _ in present.list(to, page_size=PAGE)}
         keys = [key async for key, _ in past.list(name, page_size=PAGE)]
 
         async def copy(key: str) -> None:
@@ -96,10 +96,10 @@ async def _fork_space(access: NamedCluster, cluster: Cluster, name: str, to: str
                 left_out[key] = why
             advance()
 
-        lacking = [key for key in keys if key not in there]
-        with progress("copying", len(lacking)) as advance:
-            for first in range(0, len(lacking), AT_ONCE):
-                await asyncio.gather(*map(copy, lacking[first : first + AT_ONCE]))
+        missing = [key for key in keys if key not in existing]
+        with progress("copying", len(missing)) as advance:
+            for first in range(0, len(missing), AT_ONCE):
+                await asyncio.gather(*map(copy, missing[first : first + AT_ONCE]))
     return len(keys), left_out
 
 
@@ -141,13 +141,13 @@ async def _create_target_space(past: Client, present: Client, name: str, to: str
 
 def in_use(standing: list[Any]) -> dict[bytes, Any]:
     """Return the deployments that documents upgrade to on their next use, by code hash."""
-    newest = max([place for place, each in enumerate(standing) if plan_text(each.plan) == "all"], default=0)
+    newest = max([index for index, each in enumerate(standing) if plan_text(each.plan) == "all"], default=0)
     return {each.code_hash: each for each in standing[newest:]}
 
 
-def standing_in(shown: Any) -> list[Any]:
+def standing_in(response: Any) -> list[Any]:
     """The deployments of a space that were not rolled back."""
-    return [each for each in shown.timeline if not each.withdrawn]
+    return [each for each in response.timeline if not each.withdrawn]
 
 
 # -- documents ---------------------------------------------------------------------------------------------------------------

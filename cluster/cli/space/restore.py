@@ -91,7 +91,7 @@ def restore(
             documents = set(named)
             for each in () if named else filter(None, (client, past)):
                 documents |= {DocumentId(name, key) async for key, _ in each.list(name, prefix=prefix, page_size=PAGE)}
-            source = partial(_from_node, past.admin) if past else partial(_from_history, client.admin, cluster.places, at_ms)
+            source = partial(_from_node, past.admin) if past else partial(_from_history, client.admin, cluster.routes, at_ms)
             remaining = sorted(each for each in documents if str(each) not in results.done)
             await Restorer(client.admin, reason, thaw, dry_run).put_back_all(remaining, source, results.add)
 
@@ -147,25 +147,25 @@ class _Results:
                 file.write(text)
 
 
-async def _from_history(admin: Admin, places: Sequence[NodeRoute], at_ms: float, document: DocumentId) -> Snapshot | Result:
+async def _from_history(admin: Admin, routes: Sequence[NodeRoute], at_ms: float, document: DocumentId) -> Snapshot | Result:
     backoff = Backoff()
     while True:
         try:
-            position = await position_at_time(places, document, at_ms)
+            position = await position_at_time(routes, document, at_ms)
             if position is None:
                 return _ABSENT
             with suppress(UnknownDocument):
                 if (current := await current_snapshot(admin, document)).position == position:
                     return current  # most documents need no replay
-            return await _replay_to(places, document, position)
+            return await _replay_to(routes, document, position)
         except UnknownDocument:
             return _ABSENT
         except (RetryableError, OutcomeUnknown) as error:
             await backoff.wait(error)
 
 
-async def _replay_to(places: Sequence[NodeRoute], document: DocumentId, position: Position) -> Snapshot | Result:
-    exported = await exported_state(places, document, (position.epoch, position.index), warn)
+async def _replay_to(routes: Sequence[NodeRoute], document: DocumentId, position: Position) -> Snapshot | Result:
+    exported = await exported_state(routes, document, (position.epoch, position.index), warn)
     try:
         return snapshot_at(exported, position.index, position.epoch)
     except UnknownDocument as error:

@@ -37,6 +37,6 @@ def restore_code(cluster: Cluster, file: CodePath) -> None:
         for format in range(FORMAT_MIN, FORMAT + 1)
         for pin in (None, format)
     )
-    restored = [each.hex() for each in run(restore_bundles(cluster.places, candidates))]
+    restored = [each.hex() for each in run(restore_bundles(cluster.routes, candidates))]
     if_json({"restored": restored})
     say(f"restored {', '.join(each[:12] for each in restored)}" if restored else "no code is lost", hint="moot status")

@@ -65,7 +65,7 @@ async def _restore_documents(name: str, who: str, cluster: Cluster) -> tuple[int
     """Return the number of documents that changed, and why each skipped one was skipped."""
     left_out: dict[str, str] = {}
     changed: set[str] = set()
-    places = await gateways(cluster.places)
+    routes = await gateways(cluster.routes)
     async with cluster.client(who) as client:
         codes = in_use(standing_in(await call_with_retries(client, "GetSpace", space=name)))
         loader = BundleLoader()
@@ -76,7 +76,7 @@ async def _restore_documents(name: str, who: str, cluster: Cluster) -> tuple[int
 
         async def restore(key: str) -> None:
             try:
-                count, why = await _restored_one(client, places, DocumentId(name, key), programs, codes)
+                count, why = await _restored_one(client, routes, DocumentId(name, key), programs, codes)
             except ClusterError as error:
                 count, why = 0, error.message
             if count:
@@ -93,7 +93,7 @@ async def _restore_documents(name: str, who: str, cluster: Cluster) -> tuple[int
 
 async def _restored_one(
     client: Client,
-    places: Mapping[str, NodeRoute],
+    routes: Mapping[str, NodeRoute],
     document: DocumentId,
     programs: dict[str, Program],
     codes: Mapping[bytes, Any],
@@ -107,7 +107,7 @@ async def _restored_one(
             return 0, "it has older code, because it is frozen or its upgrade failed"
         if record.epoch == 1 and not record.upgraded_index:
             return 0, ""  # the document was never upgraded
-        exported = (await best_export(places, document, BEGINNING)).unwrap()
+        exported = (await best_export(routes, document, BEGINNING)).unwrap()
         found = regained(exported, programs[record.code_hash.hex()], record.state, programs)
         expected = {"epoch": record.epoch, "index": record.index}
         try:

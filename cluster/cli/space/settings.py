@@ -35,46 +35,48 @@ def settings(
     Example: moot space settings chat --set steps_max=100000 --set history_days=30
     """
     checked_space(name)
-    given = _parse_settings(changes or [], reset or [])
+    new_values = _parse_settings(changes or [], reset or [])
     changed = False
-    if given:
-        changed = cluster.ask("ConfigureSpace", space=name, settings=given, reason=reason).changed
+    if new_values:
+        changed = cluster.ask("ConfigureSpace", space=name, settings=new_values, reason=reason).changed
+
     try:
         found = cluster.ask("GetSpaceSettings", space=name)
     except UnknownSpace:
-        if not given:
+        if not new_values:
             raise
         if_json({"space": name, "changed": changed, "settings": {}, "changes": []})
         say(f"the settings take effect when {name} is first deployed")
         return
     values = {each.name: json.loads(each.value) if each.value else None for each in found.settings}
     if_json({"space": name, "changed": changed, "settings": values, "changes": rows_of(found.changes)})
-    shown = table("setting", "value", "allowed", "description")
+
+    grid = table("setting", "value", "allowed", "description")
     for each in found.settings:
         value = _text(json.loads(each.value)) if each.value else f"{each.usual} (default)"
-        shown.add(each.name, value, each.legal, each.about)
-    out.print(shown)
+        grid.add(each.name, value, each.legal, each.about)
+    out.print(grid)
     if found.changes:
         listed = table("=changed at (UTC)", "what", "by", "reason")
         for each in found.changes[-5:]:
             listed.add(moment(each.at_ms), each.what, each.by, each.reason)
         out.print(listed)
-    if given and not changed:
+    if new_values and not changed:
         say("nothing changed: the space already has these settings", "dim")
 
 
 def _parse_settings(changes: list[str], reset: list[str]) -> dict[str, str]:
     """Convert the options into the settings of a request. Raises WrongUsage."""
-    given = {}
+    values = {}
     for change in changes:
         setting, equals, value = change.partition("=")
         if not equals:
             raise WrongUsage(f"--set {change} has no value", state="nothing was sent", next_step=f"--set {change}=VALUE")
-        given[setting.strip()] = json.dumps(value.strip())
-    given |= dict.fromkeys(reset, "null")
-    if len(given) < len(changes) + len(reset):
+        values[setting.strip()] = json.dumps(value.strip())
+    values |= dict.fromkeys(reset, "null")
+    if len(values) < len(changes) + len(reset):
         raise WrongUsage("a setting is given twice", state="nothing was sent")
-    return given
+    return values
 
 
 def _text(value: Any) -> str:

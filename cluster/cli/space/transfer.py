@@ -189,5 +189,5 @@ def import_(
     documents = counted(report.transferred, "document")
     done = f"dry run: {documents} passed validation" if dry_run else f"imported {documents} into {name}"
     others = ((report.existing, "already present"), (report.problems, "refused"))
-    say(done + "".join(f"; {count:,} {what}" for count, what in others if count))
+    say(done + "".join(f"; {count:,} {label}" for count, label in others if count))
     return Exit.NO if report.problems else Exit.DONE

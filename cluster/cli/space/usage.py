@@ -40,10 +40,10 @@ def usage(
     say(Text.assemble((name, "bold"), f"  {found['steps']:,} steps since the nodes were started{read}"))
     for title in ("documents", "principals"):
         if found[title]:
-            shown = table(title, ">steps")
+            grid = table(title, ">steps")
             for row in found[title]:
-                shown.add(row["name"], f"{row['steps']:,}")
-            out.print(shown)
+                grid.add(row["name"], f"{row['steps']:,}")
+            out.print(grid)
     _show_balance(name, found["balance"])
 
 
@@ -107,7 +107,7 @@ def _show_balance(name: str, balance: dict[str, Any] | None) -> None:
     daily = f", at least {balance['daily']:,} each day" if balance["daily"] else ""
     style = "bold red" if balance["left"] <= 0 else "bold"
     say(Text.assemble("balance: ", (f"{balance['left']:,}", style), f" steps left{daily}"))
-    shown = table("=paid at (UTC)", ">steps", "by", "reason")
+    grid = table("=paid at (UTC)", ">steps", "by", "reason")
     for each in balance["payments"][-5:]:
-        shown.add(moment(each["at_ms"]), f"{each['steps']:,}", each["by"], each["reason"])
-    out.print(shown)
+        grid.add(moment(each["at_ms"]), f"{each['steps']:,}", each["by"], each["reason"])
+    out.print(grid)

@@ -66,7 +66,7 @@ def status(
     Example: moot status --wait-healthy --timeout 30
     """
     access = cluster.access
-    addresses, local = access.places, access.local
+    addresses, local = access.routes, access.local
     if watch:
         return run(_watch(addresses, local))
     data = run(_wait_until_settled(addresses, local, timeout if wait_healthy else 0.0, copies))
@@ -140,8 +140,8 @@ def nodes(
     if why:
         from cluster.cli.status.nodes_why import why as explain
 
-        return explain(why, access.places)
-    data = run(overview_data(access.places, access.local))
+        return explain(why, access.routes)
+    data = run(overview_data(access.routes, access.local))
     if not data["reachable"]:
         raise not_shown(data)
     if_json({"nodes": data["nodes"], "routers": data["routers"]})
@@ -159,9 +159,9 @@ def nodes(
 def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
     """Render the nodes with their membership state."""
     labels = sorted({label for row in rows for label in row["labels"]})
-    shown = table("node", "state", "standing", "gateway", ">leads", ">replicas", "release", "python", *labels)
+    grid = table("node", "state", "standing", "gateway", ">leads", ">replicas", "release", "python", *labels)
     for row in rows:
-        shown.add(
+        grid.add(
             styled(row["node_id"], "bold"),
             state(row["state"]),
             state(row["standing"]),
@@ -172,7 +172,7 @@ def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
             row["python_version"] or "unknown",
             *[row["labels"].get(label, "") for label in labels],
         )
-    return shown
+    return grid
 
 
 def shard_row(shard: Any) -> dict[str, Any]:
@@ -215,8 +215,8 @@ def where(
         "leader_gateway_address": answer.leader_gateway_address or None,
     }
     if_json(row)
-    shown = table("document", "hash", ">shard", "leader", "at", "replicas")
+    grid = table("document", "hash", ">shard", "leader", "at", "replicas")
     leader = styled(row["leader"], "bold") if row["leader"] else styled("none", "red")
-    shown.add(row["document"], f"{row['hash']:08x}", row["shard"], leader, row["leader_gateway_address"], replicas_cell(row))
-    out.print(shown)
+    grid.add(row["document"], f"{row['hash']:08x}", row["shard"], leader, row["leader_gateway_address"], replicas_cell(row))
+    out.print(grid)
     return Exit.DONE if row["leader"] else Exit.NO

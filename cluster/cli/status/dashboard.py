@@ -91,14 +91,14 @@ async def _serve(access: NamedCluster, listening: socket.socket, key: str, targe
 
     kept = replace(access, channels={})
 
-    def places() -> Sequence[NodeRoute]:
+    def current_routes() -> Sequence[NodeRoute]:
         if kept.local is None:
-            return kept.places
+            return kept.routes
         kept.local.refresh()
         return [kept.at(each) for each in kept.local.addresses]
 
     actions = None if target is None else Actions(target)
-    serving = asyncio.ensure_future(DashboardServer(places, access.local, key, actions).serve(listening))
+    serving = asyncio.ensure_future(DashboardServer(current_routes, access.local, key, actions).serve(listening))
     if tied:
         asyncio.get_running_loop().add_reader(sys.stdin.fileno(), serving.cancel)
     try:

@@ -36,17 +36,17 @@ def why(node: str, addresses: Sequence[NodeRoute]) -> Exit:
     opinions, unmet, silent = run(_opinions(node, addresses))
     if_json({"node_id": node, "opinions": opinions, "unmet": unmet, "silent": silent})
     _show(node, opinions)
-    for what, names in (("do not know it", unmet), ("do not answer", silent)):
+    for problem, names in (("do not know it", unmet), ("do not answer", silent)):
         if names:
-            out.print(Text(f"\n{what}: {', '.join(names)}", style="yellow"))
+            out.print(Text(f"\n{problem}: {', '.join(names)}", style="yellow"))
     return Exit.DONE if all(each["state"] == "alive" for each in opinions) else Exit.NO
 
 
 async def _opinions(node: str, addresses: Sequence[NodeRoute]) -> tuple[list[dict[str, Any]], list[str], list[str]]:
     """Return the views of the responding nodes, the nodes that do not know `node`, and the nodes that did not respond."""
     answers = await ask_all(await gateways(list(addresses)), "ExplainNode", node_id=node)
-    heard = {name: answer for name, answer in answers.items() if not isinstance(answer, ClusterError)}
-    if not heard:
+    responses = {name: answer for name, answer in answers.items() if not isinstance(answer, ClusterError)}
+    if not responses:
         if any(isinstance(answer, UnknownNode) for answer in answers.values()):
             raise Refused(
                 f"no node has a record of a node named {node}",
@@ -55,8 +55,8 @@ async def _opinions(node: str, addresses: Sequence[NodeRoute]) -> tuple[list[dic
             )
         raise Unreachable()
     unmet = sorted(name for name, answer in answers.items() if isinstance(answer, UnknownNode))
-    silent = sorted(answers.keys() - heard.keys() - set(unmet))
-    return [_row(heard[name]) for name in sorted(heard)], unmet, silent
+    silent = sorted(answers.keys() - responses.keys() - set(unmet))
+    return [_row(responses[name]) for name in sorted(responses)], unmet, silent
 
 
 def _row(answer: Any) -> dict[str, Any]:
@@ -64,13 +64,21 @@ def _row(answer: Any) -> dict[str, Any]:
 
 
 def _show(node: str, opinions: list[dict[str, Any]]) -> None:
-    held = table("seen from", node, ">for", ">round trip", "reached by", "observer health")
+    grid = table("seen from", node, ">for", ">round trip", "reached by", "observer health")
     for each in opinions:
         itself = each["observer"] == node
         rtt = "" if each["rtt_us"] is None else f"{each['rtt_us'] / 1000:.1f} ms"
         since = "" if itself else duration(each["in_state_ms"])
-        held.add(styled(each["observer"], "bold"), state(each["state"]), since, rtt, _ways(each, itself), _health(each))
-    out.print(held)
+        grid.add(
+            styled(each["observer"], "bold"),
+            state(each["state"]),
+            since,
+            rtt,
+            _format_reachability(each, itself),
+            _health(each),
+        )
+    out.print(grid)
+
     history = table(">ago", "seen from", "", "accused by", "reported by")
     episodes = sorted(
         ((episode, each["observer"]) for each in opinions for episode in each["episodes"]), key=lambda pair: -pair[0]["ago_ms"]
@@ -87,7 +95,7 @@ def _show(node: str, opinions: list[dict[str, Any]]) -> None:
         out.print(history)
 
 
-def _ways(row: dict[str, Any], itself: bool) -> str:
+def _format_reachability(row: dict[str, Any], itself: bool) -> str:
     if itself:
         return "is that node"
     working, broken = (

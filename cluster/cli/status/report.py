@@ -61,10 +61,10 @@ def _archive(archive: dict[str, Any]) -> str:
 
 def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
     """Render one row for each node."""
-    shown = table("node", "state", "gateway", ">leads", ">holds", ">disk free", ">memory", ">clock", ">up")
+    grid = table("node", "state", "gateway", ">leads", ">holds", ">disk free", ">memory", ">clock", ">up")
     for row in rows:
         ahead_ms, up_ms = row["clock_ahead_ms"], row["uptime_ms"]
-        shown.add(
+        grid.add(
             styled(row["node_id"], "bold"),
             _condition(row),
             row["gateway_address"],
@@ -75,15 +75,15 @@ def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
             _render_if_known(ahead_ms, _clock),
             _render_if_known(up_ms, duration),
         )
-    return shown
+    return grid
 
 
 def routers_table(rows: list[dict[str, Any]]) -> RenderableType:
     """Render one row for each connected router."""
-    shown = table("router", "gateway", "release")
+    grid = table("router", "gateway", "release")
     for row in rows:
-        shown.add(styled(row["name"], "bold"), row["gateway_address"], row["version"])
-    return shown
+        grid.add(styled(row["name"], "bold"), row["gateway_address"], row["version"])
+    return grid
 
 
 def _render_if_known(figure: Any, render: Any) -> Any:
@@ -107,19 +107,19 @@ def _clock(ahead_ms: int) -> str:
 
 
 def _domains_table(rows: list[dict[str, Any]]) -> RenderableType:
-    shown = table("if it fails", "nodes", "then")
+    grid = table("if it fails", "nodes", "then")
     for row in rows:
         meaning = styled(row["impact"], "green" if row["may_be_lost"] else "yellow")
-        shown.add(f"{row['label']} {row['name']}", " ".join(row["nodes"]), meaning)
-    return shown
+        grid.add(f"{row['label']} {row['name']}", " ".join(row["nodes"]), meaning)
+    return grid
 
 
 def _findings_table(found: list[Finding]) -> RenderableType:
-    shown = table("", "")
+    grid = table("", "")
     for each in found:
         text = Text(each["text"])
         if each["next"]:
             text.append(f"\n{each['next']}", style="dim")
         label = "  so" if each["consequence"] else each["severity"]
-        shown.add(styled(label, SEVERITY_STYLES[each["severity"]]), text)
-    return shown
+        grid.add(styled(label, SEVERITY_STYLES[each["severity"]]), text)
+    return grid

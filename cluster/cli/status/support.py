@@ -35,7 +35,7 @@ def bundle(
     """
     target = file or Path(time.strftime("moot-support-%Y-%m-%d-%H%M%S.zip"))
     access = cluster.access
-    files = run(support_files(access.places, access.local))
+    files = run(support_files(access.routes, access.local))
     missing = sorted(name.partition("/")[0] for name in files if name.endswith("/missing.txt"))
     try:
         with open(target, "xb", opener=private) as opened, zipfile.ZipFile(opened, "w", zipfile.ZIP_DEFLATED) as written:

@@ -39,34 +39,34 @@ def top(cluster: Cluster, once: Annotated[bool, typer.Option("--once", help="Pri
 
     Example: moot top --once
     """
-    places = cluster.places
+    routes = cluster.routes
     if not once and not wants_json():
-        return run(_follow(places))
-    data = run(busy_data(places))
+        return run(_follow(routes))
+    data = run(busy_data(routes))
     if_json(data)
     out.print(_render_frame(data))
     return Exit.DONE
 
 
-async def _follow(places: Sequence[NodeRoute]) -> Exit:
+async def _follow(routes: Sequence[NodeRoute]) -> Exit:
     """Redraw in place. Pipes and dumb terminals get consecutive frames instead."""
     if not out.is_terminal or out.is_dumb_terminal:
-        async for picture in _pictures(places):
+        async for picture in _pictures(routes):
             out.print(Group(picture, Text()))
     else:
         with Live(console=out, auto_refresh=False) as live:
-            async for picture in _pictures(places):
+            async for picture in _pictures(routes):
                 live.update(picture, refresh=True)
     return Exit.DONE
 
 
-async def _pictures(places: Sequence[NodeRoute]) -> AsyncIterator[RenderableType]:
+async def _pictures(routes: Sequence[NodeRoute]) -> AsyncIterator[RenderableType]:
     """Yield one frame per second. After the first frame, tolerate unreachable nodes, which may be restarting."""
-    yield _render_frame(await busy_data(places))
+    yield _render_frame(await busy_data(routes))
     while True:
         await asyncio.sleep(REFRESH_S)
         try:
-            picture = _render_frame(await busy_data(places))
+            picture = _render_frame(await busy_data(routes))
         except Unreached as error:
             picture = Text(error.message, style="yellow")
         yield picture
@@ -84,11 +84,11 @@ def _render_frame(data: dict[str, Any]) -> RenderableType:
         parts.append(Text("\nonly operators can see the load by document and user", style="dim"))
 
     line: list[AdaptiveTable] = []
-    for shown in tables:
-        if line and sum(each.width + GAP for each in (*line, shown)) - GAP > out.width:
+    for grid in tables:
+        if line and sum(each.width + GAP for each in (*line, grid)) - GAP > out.width:
             parts += [Text(), _side_by_side(line)]
             line = []
-        line.append(shown)
+        line.append(grid)
     return Group(*parts, *([Text(), _side_by_side(line)] if line else []))
 
 
@@ -101,41 +101,41 @@ def _side_by_side(tables: Sequence[AdaptiveTable]) -> RenderableType:
 
 
 def _nodes(rows: JsonRows) -> AdaptiveTable:
-    shown = table("node", ">busy", ">calls/s", ">p99", ">disk sync", ">packets resent")
+    grid = table("node", ">busy", ">calls/s", ">p99", ">disk sync", ">packets resent")
     for row in rows:
         resent = "" if row["resent"] is None else _percent(row["resent"])
         times = [_time(row["p99_ms"]), _time(row["sync_ms"])]
-        shown.add(styled(row["name"], "bold"), _percent(row["busy"]), row["calls_per_second"], *times, resent)
-    return shown
+        grid.add(styled(row["name"], "bold"), _percent(row["busy"]), row["calls_per_second"], *times, resent)
+    return grid
 
 
 def _render_busy_table(kind: str, rows: JsonRows) -> AdaptiveTable:
-    shown = table(kind.removesuffix("s"), ">busy", *(["for"] if "reads" in rows[0] else []))
+    grid = table(kind.removesuffix("s"), ">busy", *(["for"] if "reads" in rows[0] else []))
     for row in rows:
-        shown.add(row["name"], _percent(row["busy"]), *([_whose(row)] if "reads" in row else []))
-    return shown
+        grid.add(row["name"], _percent(row["busy"]), *([_whose(row)] if "reads" in row else []))
+    return grid
 
 
 def _handlers(rows: JsonRows) -> AdaptiveTable:
-    shown = table("handler", ">busy", ">each")
+    grid = table("handler", ">busy", ">each")
     for row in rows:
-        shown.add(row["name"], _percent(row["busy"]), _time(row["each_ms"]))
-    return shown
+        grid.add(row["name"], _percent(row["busy"]), _time(row["each_ms"]))
+    return grid
 
 
 def _clients(rows: JsonRows) -> AdaptiveTable:
-    shown = table("client", ">streams", ">watches")
+    grid = table("client", ">streams", ">watches")
     for row in rows:
-        shown.add(row["name"], row["streams"], row["watches"])
-    return shown
+        grid.add(row["name"], row["streams"], row["watches"])
+    return grid
 
 
 def _workers(rows: JsonRows) -> AdaptiveTable:
-    shown = table("workers", "of", ">in progress", ">oldest", ">documents waiting", ">behind for")
+    grid = table("workers", "of", ">in progress", ">oldest", ">documents waiting", ">behind for")
     for row in rows:
         oldest, behind = [duration(row[name]) if row[name] else "" for name in ("oldest_ms", "behind_ms")]
-        shown.add(row["principal"], row["space"], row["in_work"], oldest, row["documents_waiting"], behind)
-    return shown
+        grid.add(row["principal"], row["space"], row["in_work"], oldest, row["documents_waiting"], behind)
+    return grid
 
 
 _OTHERS: Final = {"handlers": _handlers, "clients": _clients, "workers": _workers}

@@ -18,7 +18,7 @@ PIECE_BYTES: Final = 64 * 1024
 class ChunkedTransport(asyncio.Transport):
     """A transport wrapper that splits large writes into chunks, in order to bound the buffers of the TLS layer.
 
-    The protocol must forward `pause`, `resume` and `lost` to it.
+    The protocol must forward `pause`, `resume` and `on_connection_lost` to it.
 
     changed: called with the new value of `waiting_bytes`.
     passed_bytes: the total passed to the underlying transport.
@@ -81,7 +81,7 @@ class ChunkedTransport(asyncio.Transport):
         """Close the transport immediately."""
         self._inner.abort()
 
-    def lost(self) -> None:
+    def on_connection_lost(self) -> None:
         """Release the queue and the callback after the connection has ended, without waiting for garbage collection."""
         self._waiting.clear()
         self.waiting_bytes = 0

@@ -95,7 +95,7 @@ class RequestReceived(Struct, frozen=True, gc=False):
 
 
 class DataReceived(Struct, frozen=True, gc=False):
-    """An event for a received chunk of an HTTP/2 body. The application calls `Endpoint.consumed` when it releases the data."""
+    """A received chunk of an HTTP/2 body. The application calls `Endpoint.note_consumed` when it releases the data."""
 
     stream: Stream[Any]
     data: bytes
@@ -244,7 +244,7 @@ class Endpoint(ABC, Generic[HeadT]):
         stream.owner = None
         self._reset(stream, code)
 
-    def consumed(self, stream: Stream[HeadT], size: int) -> None:
+    def note_consumed(self, stream: Stream[HeadT], size: int) -> None:
         """Record that the application has released `size` bytes of a body, and replenish the stream's window."""
         if stream.closed:
             return
@@ -272,7 +272,7 @@ class Endpoint(ABC, Generic[HeadT]):
         self._unblock()
         return self.take_events()
 
-    def lost(self) -> list[Stream[HeadT]]:
+    def on_connection_lost(self) -> list[Stream[HeadT]]:
         """Handle the loss of the socket, and return the streams that were open."""
         lost = list(self.streams.values())
         for stream in lost:

@@ -61,7 +61,7 @@ class Link(asyncio.Protocol):
         """Replenish a stream's window after its complete messages have been read, by at least the rest of a partial message."""
         held = reader.size if reader is not None else 0
         if stream.unread > held:
-            self.connection.consumed(stream, stream.unread - held)
+            self.connection.note_consumed(stream, stream.unread - held)
         if reader is not None and reader.lacks:
             self.connection.expect(stream, reader.lacks)
         self.wants_to_write()

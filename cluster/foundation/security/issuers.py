@@ -91,7 +91,7 @@ class IssuerTokenVerifier:
         """Whether the issuer still publishes the key that signed a valid token."""
         return (token.principal.authority, token.key) in self._published
 
-    def remembered(self, token: str, now_s: float) -> Token | None:
+    def find_cached(self, token: str, now_s: float) -> Token | None:
         """Return the cached result for a token that was verified before and has not expired."""
         known = self._known.get(_digest(token)) if self._known else None
         if known is None or now_s >= known.expires_s:

@@ -230,7 +230,7 @@ class TokenVerifier:
             return known
         if len(token) > TOKEN_BYTES_MAX:
             refuse("malformed", f"a token must be at most {TOKEN_BYTES_MAX} characters long")
-        if self._issued and (known := self._issued.remembered(token, now_s)) is not None:
+        if self._issued and (known := self._issued.find_cached(token, now_s)) is not None:
             return known
         header, payload = self._read(token)
         if self._issued and not (url := _issuer_of(payload)).startswith(_SCHEME):

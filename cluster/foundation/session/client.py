@@ -168,7 +168,7 @@ class ClientSession:
             case Submitted():
                 self._on_submitted(event.intents)
             case Received():
-                self.liveness.heard(now_ms)
+                self.liveness.note_message(now_ms)
                 awaited = next(iter(self._in_flight), 0)
                 for item in event.events:
                     if isinstance(item, Reply):
@@ -192,10 +192,11 @@ class ClientSession:
             case Consumed():
                 watch = self._watches.get(event.watch)
                 if watch is not None:
-                    self._give_credit(watch, watch.consumed(event.size))
+                    self._give_credit(watch, watch.note_consumed(event.size))
             case _:
                 assert isinstance(event, TimerFired)
-                self.liveness.heard(event.heard_ms)
+                self.liveness.note_message(event.heard_ms)
+
         self._on_time()
         if self._connected:
             self._transmit()
@@ -258,18 +259,18 @@ class ClientSession:
             self._outgoing.add(operation, b"")
 
     def _on_arguments_answered(
-        self, watch: WatchState, of: int, asked: ArgumentsChanged | PresenceChanged, failure: Failure | None
+        self, watch: WatchState, of: int, request: ArgumentsChanged | PresenceChanged, failure: Failure | None
     ) -> None:
-        over = watch.wire_id != of  # a newer subscription has repeated the request
-        if failure is None or over or self._watches.get(watch.watch) is not watch:
+        is_superseded = watch.wire_id != of  # a newer subscription has repeated the request
+        if failure is None or is_superseded or self._watches.get(watch.watch) is not watch:
             return
-        if not watch.wants(asked):
-            if asked.version:
-                watch.refuse(asked.version)  # superseded, but the newer arguments may be rejected too
-        elif failure.reason == InvalidArguments.reason or (not asked.version and not failure.retryable):
-            watch.refuse(asked.version)
-            self._effects.happened.append(ArgumentsRefused(watch.watch, asked.version, failure))
-        elif watch.shown_version != asked.version and asked.version:
+        if not watch.wants(request):
+            if request.version:
+                watch.refuse(request.version)  # superseded, but the newer arguments may be rejected too
+        elif failure.reason == InvalidArguments.reason or (not request.version and not failure.retryable):
+            watch.refuse(request.version)
+            self._effects.happened.append(ArgumentsRefused(watch.watch, request.version, failure))
+        elif watch.shown_version != request.version and request.version:
             self._close_subscription(watch)
             self._subscribe_later(watch, failure)
 
@@ -304,7 +305,7 @@ class ClientSession:
     def _on_connected(self, opened: Connected) -> None:
         assert not self._connected, "one stream at a time"
         self._connected = True
-        self.liveness.heard(self._now_ms)
+        self.liveness.note_message(self._now_ms)
         self._limits = opened.limits
         self._outgoing = OutgoingFrames(opened.limits, opened.session)
         self._to_watch.update(dict.fromkeys(watch for watch in self._watches.values() if not watch.wire_id))
@@ -324,7 +325,8 @@ class ClientSession:
                     self._reads.append(pending)
                 continue
             pending.ambiguous = True
-            pending.document.interrupted(self._now_ms)
+            pending.document.on_disconnect(self._now_ms)
+
         self._ready.update(self._busy)
         self._subscriptions.clear()
         self._asked.clear()
@@ -337,16 +339,18 @@ class ClientSession:
         pending = self._in_flight.pop(reply.id, None)
         if pending is None:
             watch = self._subscriptions.get(reply.id)
-            asked = self._asked.pop(reply.id, None)
-            if asked is not None:
-                self._on_arguments_answered(*asked, reply.failure)
+            request = self._asked.pop(reply.id, None)
+            if request is not None:
+                self._on_arguments_answered(*request, reply.failure)
             elif watch is not None and reply.failure is not None:
                 self._subscription_ended(watch, reply.failure)
             return
+
         pending.wire_id = 0
         if pending.intent.kind == _READ:
             self._on_read_reply(pending, reply)
             return
+
         document = pending.document
         document.in_flight -= 1
         verdict = document.judge(pending, reply.failure)
@@ -382,7 +386,7 @@ class ClientSession:
             self._reads.append(pending)
             return
         if failure is not None and failure.retryable:
-            self._effects.refused(failure)
+            self._effects.note_rejection(failure)
             again_ms = self._now_ms + self._pauses.length_ms(pending.attempts, failure)
             if self._too_late(pending, failure, again_ms):
                 self._conclude(pending, reply)
@@ -413,7 +417,7 @@ class ClientSession:
             if document.forgotten and document.failures % FORGOTTEN_MAX == 0:
                 self._effects.disconnect = True
         if verdict is Verdict.RESEND_LATER:
-            self._effects.refused(failure)
+            self._effects.note_rejection(failure)
             again_ms = self._now_ms + self._pauses.length_ms(document.failures, failure)
             is_overloaded = failure is not None and failure.reason == Overloaded.reason
             if is_overloaded and (document.overloaded is None or again_ms >= document.resend_at_ms):
@@ -470,7 +474,7 @@ class ClientSession:
 
     def _subscribe_later(self, watch: WatchState, failure: Failure | None) -> None:
         watch.failures += 1
-        self._effects.refused(failure)
+        self._effects.note_rejection(failure)
         self._pauses.add(self._now_ms + self._pauses.length_ms(watch.failures, failure), watch)
 
     def _close_subscription(self, watch: WatchState) -> None:

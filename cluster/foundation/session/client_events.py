@@ -275,7 +275,7 @@ class Effects:
     doubt: bool = False
     elsewhere: Failure | None = None
 
-    def refused(self, failure: Failure | None) -> None:
+    def note_rejection(self, failure: Failure | None) -> None:
         """Record a rejection if it redirects the client to other gateways."""
         if failure is not None and failure.reason == LeaderOutOfReach.reason:
             self.elsewhere = failure

@@ -63,7 +63,7 @@ class Liveness:
         self.questions = 0
         self.is_doubted = False
 
-    def heard(self, at_ms: float) -> None:
+    def note_message(self, at_ms: float) -> None:
         """Record that a message of any kind arrived from the gateway."""
         if at_ms > self._since_ms or at_ms >= self._asked_ms:
             self._since_ms = max(at_ms, self._since_ms)

@@ -164,7 +164,7 @@ class WatchState:
         self.outstanding += delta.credit_bytes
         return DeltaFit.SHOW
 
-    def consumed(self, size: int) -> int:
+    def note_consumed(self, size: int) -> int:
         """Record that the application has consumed `size` bytes, and return the credit to grant now."""
         size = min(size, self.outstanding)
         self.outstanding -= size

@@ -167,7 +167,7 @@ class DocumentWrites:
         if self.position is None or (epoch, index) > self.position:
             self.position = (epoch, index)
 
-    def interrupted(self, now_ms: float) -> None:
+    def on_disconnect(self, now_ms: float) -> None:
         """Schedule all unanswered writes for resending, after the connection was lost."""
         self.in_flight = 0
         self.blocked = True
@@ -328,5 +328,5 @@ def out_of_time(pending: PendingOperation) -> Failure:
     has_identified = pending.intent.channel == IDENTIFY_CHANNEL and pending.attempts
     if has_identified or (pending.intent.kind != Kind.READ and (pending.wire_id or pending.ambiguous)):
         return failure_of(OutcomeUnknown("the operation timed out; it may have been applied, or may still be applied"))
-    said = None if pending.intent.kind == Kind.READ else pending.document.refusal
-    return said or failure_of(Unavailable("the operation timed out; nothing was changed"))
+    refusal = None if pending.intent.kind == Kind.READ else pending.document.refusal
+    return refusal or failure_of(Unavailable("the operation timed out; nothing was changed"))

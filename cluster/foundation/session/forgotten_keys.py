@@ -130,7 +130,7 @@ class _Keys:
         passed_ms = now_ms - self._entry_ms
         return self._clock_ms + (passed_ms if len(self.digests) >= KEYS_MAX else min(passed_ms, STEP_MS_MAX))
 
-    def stored(self) -> StoredKeys:
+    def to_stored(self) -> StoredKeys:
         blocks = tuple([KeyBlock(block.newest_ms, bytes(block.digests)) for block in self._blocks])
         return StoredKeys(self._clock_ms, self._entry_ms, blocks)
 
@@ -162,9 +162,9 @@ class ForgottenKeys:
         """Whether the set is at capacity for keys of this kind."""
         return self._like(key).full(now_ms)
 
-    def stored(self) -> StoredForgottenKeys:
+    def to_stored(self) -> StoredForgottenKeys:
         """The keys as stored in the checkpoint. The result is deterministic."""
-        return StoredForgottenKeys(self._chosen.stored(), self._made.stored())
+        return StoredForgottenKeys(self._chosen.to_stored(), self._made.to_stored())
 
     def _like(self, key: bytes) -> _Keys:
         return self._made if made_by_gateway(key) else self._chosen

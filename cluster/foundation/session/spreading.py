@@ -85,5 +85,5 @@ def clients_to_move(
     free = [(gateway, share - served) for gateway, served in others if served < share]
     gateways, room = zip(*free, strict=True)
     # Choose at random, because other gateways may be sending clients to the same targets concurrently.
-    places = source.choices(gateways, room, k=min(int(surplus), rules.asked_max))
-    return list(zip(asked, places, strict=False))
+    targets = source.choices(gateways, room, k=min(int(surplus), rules.asked_max))
+    return list(zip(asked, targets, strict=False))

@@ -233,16 +233,17 @@ class SessionTable:
 
         Does not modify the table. A command without a session always executes.
         """
-        known = self._sessions.get(session)
-        if known is None and (rested := self._rested.get(session)) is not None:
-            known = _decode_session(rested)
-        if known is not None and sequence == known.last + 1 > 1:  # fast path for almost every command
+        state = self._sessions.get(session)
+        if state is None and (rested := self._rested.get(session)) is not None:
+            state = _decode_session(rested)
+        if state is not None and sequence == state.last + 1 > 1:  # fast path for almost every command
             return _RUN
+
         if not session:
             return _RUN
         if sequence < 0:
             return Verdict.INVALID, None, 0
-        if known is None:
+        if state is None:
             if sequence > 0 and created_ms(session) <= self.forgotten_before_ms:
                 return Verdict.UNKNOWN, None, 0
             if sequence > 1:
@@ -253,16 +254,17 @@ class SessionTable:
                 if self.forgotten_keys.full(session, self.now_ms):
                     return Verdict.FULL, None, 0
             return _RUN
-        expected = known.last + 1
-        place = sequence - known.answers[0].sequence if known.answers else -1
-        if 0 <= place < len(known.answers):
-            answer = known.answers[place]
+
+        expected = state.last + 1
+        offset = sequence - state.answers[0].sequence if state.answers else -1
+        if 0 <= offset < len(state.answers):
+            answer = state.answers[offset]
             return (Verdict.REPEAT if answer.digest == digest else Verdict.REUSED), answer, expected
-        if sequence > 0 and known.last == 0:
+        if sequence > 0 and state.last == 0:
             return Verdict.REUSED, None, expected  # an idempotency key has no later numbers
         if sequence > expected:
             return Verdict.GAP, None, expected
-        return (Verdict.UNKNOWN if sequence or known.last else Verdict.FORGOTTEN), None, expected
+        return (Verdict.UNKNOWN if sequence or state.last else Verdict.FORGOTTEN), None, expected
 
     def record(self, session: bytes, acked_through: int, answer: Answer, window: int, sessions_max: int, keys_max: int) -> None:
         """Store the reply to an executed command, and drop the replies that the client has acknowledged.
@@ -273,15 +275,15 @@ class SessionTable:
         """
         if not session:
             return
-        known = self._newest
-        if known is None or known.id != session:
-            known = self._use(session, sessions_max)
-        assert answer.sequence == known.last + 1 or not answer.sequence, "only the next sequence runs"
-        answers = known.answers
+        state = self._newest
+        if state is None or state.id != session:
+            state = self._use(session, sessions_max)
+        assert answer.sequence == state.last + 1 or not answer.sequence, "only the next sequence runs"
+        answers = state.answers
         while answers and (answers[0].sequence <= acked_through or len(answers) >= window):
             self.answers -= 1
             self.answers_bytes -= len(answers.pop(0).body)
-        known.last = answer.sequence
+        state.last = answer.sequence
         answers.append(answer)
         self.answers += 1
         self.answers_bytes += len(answer.body)
@@ -308,32 +310,32 @@ class SessionTable:
     def _drop_answers(self, bytes_max: int, each: int) -> None:
         """Evict the oldest replies until the rest fit into `bytes_max`. `each` is the overhead per reply."""
         for session, rested in self._rested.items():
-            known = _decode_session(rested)
-            if known.answers:
-                self._drop_answers_of(known, bytes_max, each)
-                self._rested[session] = known.encode()
+            state = _decode_session(rested)
+            if state.answers:
+                self._drop_answers_of(state, bytes_max, each)
+                self._rested[session] = state.encode()
             if self.answers_bytes + each * self.answers <= bytes_max:
                 return
-        for known in self._sessions.values():
-            self._drop_answers_of(known, bytes_max, each)
+        for state in self._sessions.values():
+            self._drop_answers_of(state, bytes_max, each)
             if self.answers_bytes + each * self.answers <= bytes_max:
                 return
 
-    def _drop_answers_of(self, known: _Session, bytes_max: int, each: int) -> None:
-        while known.answers and self.answers_bytes + each * self.answers > bytes_max:
+    def _drop_answers_of(self, state: _Session, bytes_max: int, each: int) -> None:
+        while state.answers and self.answers_bytes + each * self.answers > bytes_max:
             self.answers -= 1
-            self.answers_bytes -= len(known.answers.pop(0).body)
+            self.answers_bytes -= len(state.answers.pop(0).body)
 
     def _use(self, session: bytes, sessions_max: int) -> _Session:
         """Mark a session as the most recently used, and evict others if the table is full."""
-        known = self._sessions.pop(session, None)
-        if known is None:
+        state = self._sessions.pop(session, None)
+        if state is None:
             rested = self._rested.pop(session, None)
-            known = _Session(session, 0, []) if rested is None else _decode_session(rested)
+            state = _Session(session, 0, []) if rested is None else _decode_session(rested)
         while len(self) >= sessions_max:
             self._drop_oldest()
-        self._sessions[session] = self._newest = known
-        return known
+        self._sessions[session] = self._newest = state
+        return state
 
     def _drop_oldest(self) -> None:
         """Evict the least recently used session."""
@@ -363,20 +365,20 @@ class SessionTable:
 
     def _rest(self) -> None:
         """Encode all decoded sessions and move them to `_rested`."""
-        for session, known in self._sessions.items():
-            self._rested[session] = known.encode()
+        for session, state in self._sessions.items():
+            self._rested[session] = state.encode()
         self._sessions.clear()
         self._newest = None
         self._leaving = NO_ITEMS
 
-    def stored(self) -> StoredTable:
+    def to_stored(self) -> StoredTable:
         """The table as stored in the checkpoint. The result is deterministic."""
         self._rest()
-        keys = None if self.forgotten_keys is None else self.forgotten_keys.stored()
+        keys = None if self.forgotten_keys is None else self.forgotten_keys.to_stored()
         return StoredTable(self.forgotten_before_ms, list(map(_decode, self._rested.values())), keys)
 
     def encodable(self) -> tuple[object, ...]:
-        """A value that encodes to the same bytes as `stored()`. Without evicted keys, it has the format used before 0.2."""
+        """A value that encodes to the same bytes as `to_stored()`. Without evicted keys, it has the format used before 0.2."""
         self._rest()
         table = (self.forgotten_before_ms, list(map(msgspec.Raw, self._rested.values())))
-        return table if self.forgotten_keys is None else (*table, self.forgotten_keys.stored())
+        return table if self.forgotten_keys is None else (*table, self.forgotten_keys.to_stored())

@@ -45,10 +45,10 @@ async def cause_fault(context: AdminContext, request: Row, principal: str) -> Ro
     if unknown := set(peers) - {status.node for status in context.nodes()}:
         raise InvalidRequest(f"there is no node {min(unknown)}")
     if duration_ms:
-        whom = f" to {', '.join(peers)}" if peers else ""
+        targets = f" to {', '.join(peers)}" if peers else ""
         _log.warning(
             "%(principal)s injected a fault: %(fault)s%(whom)s for %(duration_ms)d ms",
-            log_event("fault_caused", principal=principal, fault=fault, whom=whom, duration_ms=duration_ms),
+            log_event("fault_caused", principal=principal, fault=fault, whom=targets, duration_ms=duration_ms),
         )
         delay_s = request["delay_ms"] / 1000 if fault == DELAY else NOTHING_PASSES
         hold = partial(context.delayed_links.hold, peers, delay_s)

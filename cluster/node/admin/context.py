@@ -211,7 +211,7 @@ def serving_replica(core: NodeCore, shard: ShardId) -> ShardReplica:
 
 def no_replica(core: NodeCore, shard: ShardId) -> NoReplica:
     """Return the error for a request that requires a local replica of the shard."""
-    holders = ",".join(place.node for place in core.routing.map.shard(shard).replicas)
+    holders = ",".join(placement.node for placement in core.routing.map.shard(shard).replicas)
     return NoReplica(f"node {core.node} has no replica of shard {shard}; its replicas are on {holders}", holders=holders)
 
 
@@ -255,9 +255,9 @@ async def make_durable(context: AdminContext) -> None:
 
 async def in_pieces(items: Iterable[Item]) -> AsyncIterator[Item]:
     """Iterate over items, periodically yielding to the event loop, because a cluster can have thousands of shards."""
-    for place, item in enumerate(items, 1):
+    for count, item in enumerate(items, 1):
         yield item
-        if place % PIECE == 0:
+        if count % PIECE == 0:
             await asyncio.sleep(0)
 
 

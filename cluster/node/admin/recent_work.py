@@ -129,7 +129,7 @@ def _dispatchers(core: NodeCore, wall_ms: float) -> Iterator[tuple[Asks, float]]
 
 def _stalled_asks(core: NodeCore, wall_ms: float, *, sees_names: bool) -> Iterator[tuple[Name, Row]]:
     """Yield the stalled asks of the shards that this node leads, the oldest first."""
-    stalled = [each for asks, time_ms in _dispatchers(core, wall_ms) for each in asks.stalled(time_ms)]
+    stalled = [each for asks, time_ms in _dispatchers(core, wall_ms) for each in asks.find_stalled(time_ms)]
     for each in sorted(stalled, key=lambda each: -each.waiting_ms):
         principal = each.principal if sees_names else ""
         yield each.document, {"principal": principal, "waiting_ms": round(each.waiting_ms), "attempts": each.attempts}

@@ -53,7 +53,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     async for shard in in_pieces(shards):
         if not core.clients.routes.is_led(shard.shard):
             leaderless.append(shard.shard)
-        if not alive.issuperset([place.node for place in shard.replicas]):
+        if not alive.issuperset([placement.node for placement in shard.replicas]):
             under_replicated.append(shard.shard)
     maintenance = current_maintenance(context)
     lagging = lagging_replicas(context)
@@ -86,7 +86,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "voters_missing": sorted(
             {node for shard, halves in voters if shard in stopped for half in halves for node in half} - alive
         ),
-        "recovery_unfinished": sorted(core.replica_set.recovery.unfinished(core.clients.routes.is_led)),
+        "recovery_unfinished": sorted(core.replica_set.recovery.pending_lost_nodes(core.clients.routes.is_led)),
         "shards_reserved": core.replica_set.recovery.reserved,
         "retired_copies": [
             retired_copies.describe(each, context.wall_ms(), with_reason=is_observer)
@@ -134,7 +134,7 @@ async def list_nodes(context: AdminContext, request: Row) -> Row:
     core = context.core
     shards = core.routing.map.shards
     led = Counter([core.clients.routes.leader(shard.shard) async for shard in in_pieces(shards)])
-    held = Counter([place.node for shard in shards for place in shard.replicas])
+    held = Counter([placement.node for shard in shards for placement in shard.replicas])
     clocks = _clocks_ahead_ms(core)
     rows = [
         {
@@ -179,7 +179,7 @@ async def explain_node(context: AdminContext, request: Row) -> Row:
 
 def lagging_replicas(context: AdminContext) -> list[LaggingFollower]:
     """Return the lagging followers that are not accepting this node's entries although their nodes are alive."""
-    found = context.core.replica_set.lagging.found(context.core.now_ms)
+    found = context.core.replica_set.lagging.find_stalled(context.core.now_ms)
     if not found:
         return []
     alive = {node.node for node in context.nodes() if node.state is State.ALIVE}
@@ -207,7 +207,11 @@ def voters_by_shard(core: NodeCore) -> Iterator[tuple[ShardId, Voters]]:
         source = replica.raft.configuration if replica is not None and newer else shard.replicas
         voters = known.get(source)
         if voters is None:
-            voters = _voters_of(source) if isinstance(source, Configuration) else (frozenset(place.node for place in source),)
+            voters = (
+                _voters_of(source)
+                if isinstance(source, Configuration)
+                else (frozenset(placement.node for placement in source),)
+            )
             known[source] = voters
         yield shard.shard, voters
 
@@ -232,7 +236,7 @@ def _voter_sets(voters: Iterable[tuple[ShardId, Voters]]) -> list[Row]:
 def current_maintenance(context: AdminContext) -> Maintenance | None:
     """Return the node or host that is currently in maintenance, if any."""
     settings = context.core.metadata.current.placement
-    holder = settings.maintained(context.wall_ms())
+    holder = settings.maintenance_holder(context.wall_ms())
     if holder is None:
         return None
     if holder.startswith(HOST_PREFIX):
@@ -319,8 +323,8 @@ def _find_misplaced(context: AdminContext, alive: set[NodeId], tolerance: Tolera
     """Return, by label, the shards that needlessly depend on one host. As in placement, a host belongs to one zone."""
     nodes, settings = context.core.metadata.current.nodes, context.core.metadata.current.placement
     hosts = {each.node: (each.zone, each.host_label) for each in nodes if each.host_label}
-    able = alive.intersection(each.node for each in nodes) - not_to_lead(nodes, settings.maintained(context.wall_ms()))
-    by_host = tolerance.misplaced(hosts, able, settings.replication_factor)
+    able = alive.intersection(each.node for each in nodes) - not_to_lead(nodes, settings.maintenance_holder(context.wall_ms()))
+    by_host = tolerance.find_misplaced(hosts, able, settings.replication_factor)
     by_label: dict[str, set[ShardId]] = {}
     for zone, label in set(hosts.values()):
         by_label.setdefault(label, set()).update(by_host.get((zone, label), ()))
@@ -344,6 +348,6 @@ def _failure_domains(nodes: list[NodeStatus], tolerance: Tolerance, misplaced: M
             "why": loss.why,
             "shards_misplaced": sorted(misplaced.get(loss.place, ())) if label == "host" else [],
         }
-        for label, places in labels.items()
-        for loss in tolerance.places(places)
+        for label, domains in labels.items()
+        for loss in tolerance.domain_losses(domains)
     ]

@@ -143,7 +143,7 @@ def _nonce(number: int) -> bytes:
     return number.to_bytes(_NONCE_BYTES, "big")
 
 
-def _key(text: str, place: str) -> bytes:
+def _key(text: str, source: str) -> bytes:
     """Parse one key. Raises KeysInvalid."""
     try:
         key = b64decode("".join(text.split()), validate=True)
@@ -151,6 +151,6 @@ def _key(text: str, place: str) -> bytes:
         key = b""
     if len(key) != KEY_BYTES:
         raise KeysInvalid(
-            f"{place} is not a valid key; generate one with: head -c {KEY_BYTES} /dev/urandom | base64", field=_SETTING
+            f"{source} is not a valid key; generate one with: head -c {KEY_BYTES} /dev/urandom | base64", field=_SETTING
         )
     return key

@@ -338,10 +338,10 @@ class ObjectStore:
         causes = ["".join(found) for found in _CAUSE.findall(str(error))]
         if isinstance(error, OSError) and error.errno == errno.EROFS:
             why = _READ_ONLY
-        said = ", ".join(dict.fromkeys(causes)) or str(error).partition("\n")[0]
+        reason = ", ".join(dict.fromkeys(causes)) or str(error).partition("\n")[0]
         if message := _MESSAGE.search(str(error)):
-            said += f": {html.unescape(message[1]).strip().rstrip('.')}"
-        return Unavailable(f"{self._url}: {why} ({said})" if why else f"{self._url}: {said}")
+            reason += f": {html.unescape(message[1]).strip().rstrip('.')}"
+        return Unavailable(f"{self._url}: {why} ({reason})" if why else f"{self._url}: {reason}")
 
 
 def address_of(url: str) -> str:
@@ -395,13 +395,13 @@ def _key_file_mistake(keys: dict[str, str]) -> str:
 def _keys(url: str) -> dict[str, str]:
     """Return the credentials from the environment, under the library's option names."""
     scheme = url.partition(":")[0]
-    ways = KEYS[scheme]
-    for way in ways:
-        if all(os.environ.get(name) for name in way):
+    alternatives = KEYS[scheme]
+    for alternative in alternatives:
+        if all(os.environ.get(name) for name in alternative):
             # For Azure, an environment variable could otherwise give instance credentials precedence over these.
             first = {"azure_credential_type": "auto"} if scheme == "az" else {}
-            return first | {name.lower(): os.environ[name] for name in way}
-    wanted = ", or ".join([" and ".join(way) for way in ways])
+            return first | {name.lower(): os.environ[name] for name in alternative}
+    wanted = ", or ".join([" and ".join(alternative) for alternative in alternatives])
     raise ConfigurationInvalid(
         f"{url} requires credentials in the environment: {wanted}; to use the cloud instance's credentials instead, set "
         "archive_credentials = 'machine'",

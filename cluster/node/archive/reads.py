@@ -91,7 +91,7 @@ class ArchiveReads:
             self._event_loop.call_soon_threadsafe(callback, *what)
 
     def _deliver_result(self, download: Download, content: object) -> None:
-        self._loop.on_stored(lambda now_ms: self._archiver.downloads.answered(download, content, now_ms))
+        self._loop.on_stored(lambda now_ms: self._archiver.downloads.deliver(download, content, now_ms))
 
 
 def _outcome(work: Callable[[], object]) -> object:

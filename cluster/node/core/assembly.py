@@ -129,7 +129,7 @@ class _SystemShardListener:
         self._bundles = bundles
         self.core: NodeCore | None = None
 
-    def changed(self, live: LiveDocument, turn: ReadyBuilder) -> None:
+    def on_change(self, live: LiveDocument, turn: ReadyBuilder) -> None:
         instance = live.instance
         if not isinstance(instance, SystemInstance):
             return
@@ -160,20 +160,20 @@ def open_core(around: CoreDependencies) -> NodeCore:
         return is_unrecorded or metadata.current.awaits_recovery(barred)
 
     system_program = SystemProgram(around.loader, bundles, is_recovering)
-    programs = ProgramCache(bundles, around.loader, {SYSTEM_CODE: system_program}, bundles.named())
+    programs = ProgramCache(bundles, around.loader, {SYSTEM_CODE: system_program}, bundles.named_hashes())
     uploads, usage = Uploads(files), Usage(leasing=not is_router(around.node))
     scheduler = Scheduler(FairShareAccounting(around.clock), around.run_clock or around.clock, around.work.turn_cpu_ms)
     traces = Traces(around.node, around.clock)
     chains = MessageChains(around.clock)
     metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations, around.core.history_ms)
-    metadata.on_deployed = scheduler.deployed
+    metadata.on_deployed = scheduler.forget_costs
     uploaded_files = partial(UploadedFiles, files, uploads, usage, metadata.settings)
     remembered = node_metadata.directory(around.engine)
     if remembered is not None:
         metadata.absorb_encoded(remembered)
     decided = metadata.current.shard_map
     first_map = _first_map(around, decided)
-    held = node_metadata.read_held(around.engine, around.node, first_map)
+    records = node_metadata.read_held(around.engine, around.node, first_map)
     cache_budget = CacheBudget(around.cache_bytes_max)
     dependencies = Dependencies(
         node=around.node,
@@ -207,17 +207,19 @@ def open_core(around: CoreDependencies) -> NodeCore:
 
     routing = RoutingTable(around.node, ShardMap(decided) if decided is not None else first_map)
 
-    def open_held(one: ReplicaRecord, now_ms: float) -> ShardReplica:
-        number = one.shard.shard
+    def open_held(record: ReplicaRecord, now_ms: float) -> ShardReplica:
+        number = record.shard.shard
         mapped = routing.map.get(number)
-        if mapped is not None and mapped == one.shard:
+        if mapped is not None and mapped == record.shard:
             # Share equal objects to save memory, because there can be thousands of shards.
             first = node_metadata.first_configuration(mapped)
-            one = msgspec.structs.replace(one, shard=mapped, first=first if first == one.first else one.first)
-        members = Members(one.first, shared_groups)
-        watch = system.changed if number == SYSTEM_SHARD else None
+            record = msgspec.structs.replace(record, shard=mapped, first=first if first == record.first else record.first)
+        members = Members(record.first, shared_groups)
+        watch = system.on_change if number == SYSTEM_SHARD else None
         group = GroupLiveness(liveness, number, members)
-        return open_replica(one.shard, one.replica, members, one.first, dependencies, group, now_ms, one.term, watch)
+        return open_replica(
+            record.shard, record.replica, members, record.first, dependencies, group, now_ms, record.term, watch
+        )
 
     peers = [node for node in around.first_nodes if node != around.node] if around.peers is None else list(around.peers)
     context = CoreContext(
@@ -238,7 +240,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         cache_budget=cache_budget,
         liveness=liveness,
         pacer=Pacer(peers, shared_groups, around.core.heartbeat_ms, around.core.election_timeout_ms),
-        replicas=_open_replicas(held, open_held, around.engine, now_ms),
+        replicas=_open_replicas(records, open_held, around.engine, now_ms),
         barred=barred,
         apply_slice_ms=around.core.apply_slice_ms,
         ring_pause_ms=around.core.ring_pause_ms,
@@ -257,7 +259,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
     system.core = NodeCore(
         context,
         around.core,
-        node_metadata.load(around.engine, held),
+        node_metadata.load(around.engine, records),
         storage,
         BundleFetch(bundles, metadata, programs, keeps_old=not is_router(around.node)),
         _transfers(around.core, metadata, liveness, now_ms),
@@ -285,22 +287,22 @@ def _first_map(around: CoreDependencies, decided: MapState | None) -> ShardMap:
 
 
 def _open_replicas(
-    held: ReplicaRecords, open_held: Callable[[ReplicaRecord, float], ShardReplica], engine: Engine, now_ms: float
+    records: ReplicaRecords, open_held: Callable[[ReplicaRecord, float], ShardReplica], engine: Engine, now_ms: float
 ) -> dict[ShardId, ShardReplica]:
-    """Open the local replicas. Any that cannot be opened are marked as lost in `held`."""
+    """Open the local replicas. Any that cannot be opened are marked as lost in `records`."""
     replicas: dict[ShardId, ShardReplica] = {}
-    for shard, one in list(held.items()):
-        if one.replica:
+    for shard, record in list(records.items()):
+        if record.replica:
             try:
-                replicas[shard] = open_held(one, now_ms)
+                replicas[shard] = open_held(record, now_ms)
             except (StorageDamaged, LogLost) as error:
-                held[shard] = _mark_lost(one, error, engine)
+                records[shard] = _mark_lost(record, error, engine)
     return replicas
 
 
-def _mark_lost(one: ReplicaRecord, error: OperatorError, engine: Engine) -> ReplicaRecord:
+def _mark_lost(record: ReplicaRecord, error: OperatorError, engine: Engine) -> ReplicaRecord:
     """Durably mark a replica as lost, because it may have acknowledged entries and granted votes that it no longer has."""
-    lost = msgspec.structs.replace(one, replica=ReplicaId(0), lost=one.replica, why=error.message)
+    lost = msgspec.structs.replace(record, replica=ReplicaId(0), lost=record.replica, why=error.message)
     batch = Batch()
     node_metadata.remember_held(batch, lost)
     engine.write(batch)

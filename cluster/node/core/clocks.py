@@ -81,7 +81,7 @@ class Clocks:
         """Convert a local wall-clock time to monotonic time, assuming that neither clock jumps in between."""
         return wall_ms - self._exact_ms
 
-    def heard(self, node: NodeId, wall_ms: int, sent_ms: float, now_ms: float) -> None:
+    def record_reading(self, node: NodeId, wall_ms: int, sent_ms: float, now_ms: float) -> None:
         """Record that a peer's wall clock read `wall_ms` at some point between `sent_ms` and now."""
         if wall_ms <= 0:
             return

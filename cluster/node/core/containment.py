@@ -30,7 +30,7 @@ class Reporter(Protocol):
     It may re-raise an exception to stop the node.
     """
 
-    def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
+    def report_halt(self, shard: ShardId, cause: str, error: Exception | None) -> None:
         """Report a halted replica. `error` is the unexpected exception that caused the halt, if any."""
         ...
 

@@ -119,7 +119,7 @@ class Heartbeats:
         if reply.list_needed:
             self.greet(now_ms)
         if sent_ms is not None:
-            self._clocks.heard(node, reply.wall_ms, sent_ms, now_ms)
+            self._clocks.record_reading(node, reply.wall_ms, sent_ms, now_ms)
             self._cluster_time.raise_to(reply.cluster_ms, now_ms)
             for shard in list(self._schedule.reading):
                 with self._work_for(self._replicas[shard]):

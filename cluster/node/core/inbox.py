@@ -316,7 +316,7 @@ class Inbox:
         ):
             return  # treated as lost: the leader retransmits, and can usually commit without this replica
         if self._traces.logged and isinstance(message, AppendEntriesReply) and not message.rejected:
-            self._traces.stored(item.shard, message.term, message.index, node)
+            self._traces.record_stored(item.shard, message.term, message.index, node)
         replica.receive(item.sender, node, message)
         if not replica.raft.may_wait(item.sender, message):
             context.schedule.ready[replica.id] = None
@@ -340,7 +340,7 @@ class Inbox:
         replica = self._context.replicas.get(item.shard)
         if replica is None or replica.health.failed or not replica.members.admits(item.sender, node):
             return
-        replica.members.heard(item.sender, node)
+        replica.members.note_sender(item.sender, node)
         self._transfers.on_item(replica, item, now_ms, self._context.turn)
         if isinstance(item, SnapshotClose) and item.done and self._archiver is not None:
             with self._context.containment.node_wide:
@@ -396,15 +396,15 @@ class Inbox:
                 if not operation.stays or connected:
                     sound.append(operation)  # the gateway reopens dropped watches after it reconnects
         if sound and (routed or sound[0].kind == Kind.CONTROL):
-            sound = self._control.arrived(stream, sound)
+            sound = self._control.take_requests(stream, sound)
         if item.traces:
-            self._traces.arrived(stream, item.traces)
+            self._traces.record_arrival(stream, item.traces)
         if sound:
             self._routes.submit_here(item.shard, stream, sound)
 
     def _on_answer(self, node: NodeId, item: AnswerItem, now_ms: float) -> None:
         if self._traces.forwarded:
-            self._traces.returned((self._context.node, item.stream), item.replies)
+            self._traces.record_replies((self._context.node, item.stream), item.replies)
         self._streams.handle_responses(item.stream, node, item.deltas, item.replies, now_ms)
 
     def _on_grant(self, node: NodeId, item: GrantItem, now_ms: float) -> None:

@@ -8,10 +8,10 @@ deliveries. Its driver, a real node or the simulator, then:
 - sends the frames, before or after the write;
 - writes the batch, which makes it visible but not yet durable;
 - delivers the responses last;
-- while `needs_sync` is true, syncs the disk and calls `persisted`.
+- while `needs_sync` is true, syncs the disk and calls `on_persisted`.
 
 An acknowledgement that depends on a write is never in the same `Ready` as that write. It is returned by a later call to
-`persisted`, so a driver cannot send it too early by accident.
+`on_persisted`, so a driver cannot send it too early by accident.
 
 Reads do not see an unwritten batch, so anything saved between two turns is written before the next step (`flush`). Within a
 step, checkpoints are saved only after all replicas have stepped, and no document is loaded after an eviction.
@@ -174,7 +174,7 @@ class NodeCore:
                 self._schedule.put_back(self._schedule.ready, ready[done:])
                 break
 
-    def persisted(self, write: int, now_ms: float) -> Ready:
+    def on_persisted(self, write: int, now_ms: float) -> Ready:
         """Record that all batches up to number `write` are durable, and release the messages that were waiting for them."""
         for shard, term, sequence in self._outbox.release_synced(write):
             replica = self.replicas[shard]
@@ -184,7 +184,7 @@ class NodeCore:
             except Exception as error:
                 self.failures.contain(replica, error)
             if self.context.traces.logged:
-                self.context.traces.stored(shard, replica.raft.term, replica.raft.persisted_index, self.node)
+                self.context.traces.record_stored(shard, replica.raft.term, replica.raft.persisted_index, self.node)
             if replica.resting:  # a sync creates work only for Raft
                 self._schedule.look_at_resting(replica, now_ms)
             else:
@@ -255,7 +255,7 @@ class NodeCore:
             self._schedule.parts_called = True
         if self._turn.round_needed:
             self.network.heartbeats.due_ms = now_ms
-        self.files.store.written()
+        self.files.store.clear_pending()
         return self._outbox.emit(now_ms)
 
     # -- after each event of a replica ---------------------------------------------------------------------------------
@@ -264,7 +264,7 @@ class NodeCore:
         """Update what depends on a replica's state. Called after each event that the replica handled."""
         if replica.interval_changed:
             with self.context.containment.node_wide:
-                self.replica_set.lifecycle.reshaped(replica)
+                self.replica_set.lifecycle.record_split(replica)
             replica.resting = False
         self._turn.complete = len(self._turn.batch.operations)
         try:

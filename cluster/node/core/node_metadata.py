@@ -346,8 +346,8 @@ def first_configuration(shard: Shard) -> Configuration:
 
 @lru_cache(maxsize=PLACES_SHARED_MAX)
 def _configuration_of(replicas: tuple[Placement, ...]) -> Configuration:
-    places = tuple(sorted((place.replica, place.node) for place in replicas))
-    return Configuration(tuple([replica for replica, _ in places]), places=places)
+    replica_nodes = tuple(sorted((placement.replica, placement.node) for placement in replicas))
+    return Configuration(tuple([replica for replica, _ in replica_nodes]), places=replica_nodes)
 
 
 def remember_held(batch: Batch, one: ReplicaRecord) -> None:

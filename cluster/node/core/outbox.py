@@ -109,7 +109,7 @@ class Outbox:
                 self._turn.raft_now.setdefault(node, []).extend(items)
             persisted += done.persisted
             for upload in done.files_kept:
-                self._files.heard(self._node, upload)
+                self._files.note_holder(self._node, upload)
         return persisted
 
     def forget(self, shard: ShardId) -> None:
@@ -162,8 +162,8 @@ class Outbox:
         return output
 
     def _emit_liveness(self, output: Ready) -> None:
-        for node, said in self.liveness.items():
-            output.frames.append((node, Lane.LIVENESS, frames.pack_liveness(said)))
+        for node, messages in self.liveness.items():
+            output.frames.append((node, Lane.LIVENESS, frames.pack_liveness(messages)))
         self.liveness = {}
 
     def _answer_all(self, turn: ReadyBuilder, now_ms: float) -> None:

@@ -102,7 +102,7 @@ class Routers:
             else:
                 raise InvalidRequest("a router cannot take part in a shard or fence a node")
 
-    def expired(self, now_ms: float) -> list[NodeId]:
+    def find_expired(self, now_ms: float) -> list[NodeId]:
         """Return the routers that have been out of contact for too long."""
         oldest_ms = now_ms - FORGET_TIMEOUTS * self._config.election_timeout_ms
         return [router for router, known in self.attached.items() if known.contact_ms < oldest_ms]

@@ -36,7 +36,7 @@ def run_alone(
     held, needs_sync = Ready(), False
     steps: tuple[Callable[[float], Ready], ...] = (
         lambda now_ms: core.step(now_ms, wall_ms()),
-        lambda now_ms: core.persisted(core.written, now_ms),
+        lambda now_ms: core.on_persisted(core.written, now_ms),
         core.apply,
     )
     for _ in range(ROUNDS_MAX):

@@ -51,12 +51,12 @@ class Credentials:
         older = b"".join(each.authority for each in self.secrets.former) if former else b""
         return peer_contexts(own, self.secrets.authority.certificate_pem, older)
 
-    def shown(self, cluster_id: bytes, node: str) -> JoinCredentials:
+    def for_introduction(self, cluster_id: bytes, node: str) -> JoinCredentials:
         """Return the credentials for an introduction, for use before the node knows its peers' keys."""
         tls = self.contexts(cluster_id, node, former=False).dialling
         return JoinCredentials(tls, key_fingerprint(self.key).hex(), secrets=self.secrets.number)
 
-    def renewed(self, path: Path, answer: JoinResponse) -> Credentials:
+    def renew(self, path: Path, answer: JoinResponse) -> Credentials:
         """Return these credentials updated with the secrets in a peer's response, if any; see `with_newer`."""
         secrets = read_newer(answer.secrets, answer.metadata.access.secrets) if answer.secrets else None
         return self if secrets is None else self.with_newer(path, secrets)

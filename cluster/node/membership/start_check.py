@@ -61,7 +61,7 @@ async def ask_to_start(
             f"second one; to add this node to that cluster, replace initial_nodes with --join {address}; the nodes of a new "
             "cluster need the same initial_nodes and the same secrets_file"
         )
-    return credentials.renewed(path, most_agreed(answers)[0]) if credentials is not None and answers else credentials
+    return credentials.renew(path, most_agreed(answers)[0]) if credentials is not None and answers else credentials
 
 
 def most_agreed(answers: Sequence[JoinResponse]) -> tuple[JoinResponse, int]:
@@ -83,7 +83,7 @@ class _StartCheck:
         self._cluster_id = cluster_file.cluster_id
         self._store = store
         self._credentials = credentials
-        self._shown = credentials.shown(self._cluster_id, config.node_id) if credentials is not None else None
+        self._shown = credentials.for_introduction(self._cluster_id, config.node_id) if credentials is not None else None
         self._join = [split_address(address) for address in config.join]
         own = config.advertised_host, config.advertised_peer_port  # a copy of this node may respond at its old address
         peers = [(each.host, each.peer_port) for each in cluster_file.peers if (each.host, each.peer_port) != own]

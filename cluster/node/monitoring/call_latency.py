@@ -37,11 +37,11 @@ class LatencyHistogram:
 
     def note(self, took_ms: float, count: int, now_ms: float) -> None:
         """Record `count` calls that have just completed with a latency of `took_ms`."""
-        place = bisect_left(BOUNDS_MS, took_ms)
-        self._counts[place] += count
+        bucket = bisect_left(BOUNDS_MS, took_ms)
+        self._counts[bucket] += count
         self.total_ms += took_ms * count
         recent = self._recent.now(now_ms / 1000)
-        recent[place] = recent.get(place, 0) + count
+        recent[bucket] = recent.get(bucket, 0) + count
 
     def percentile(self, part: float, now_ms: float) -> tuple[int, float]:
         """Return the number of recent calls, and their latency at the quantile `part`."""
@@ -49,10 +49,10 @@ class LatencyHistogram:
         for recent in self._recent.recent(now_ms / 1000)[1]:
             counts.update(recent)
         total, below = counts.total(), 0
-        for place in sorted(counts):
-            below += counts[place]
+        for bucket in sorted(counts):
+            below += counts[bucket]
             if below >= part * total:
-                return total, BOUNDS_MS[min(place, len(BOUNDS_MS) - 1)]
+                return total, BOUNDS_MS[min(bucket, len(BOUNDS_MS) - 1)]
         return 0, 0.0
 
     def ranges(self) -> list[tuple[float, int]]:
@@ -60,15 +60,15 @@ class LatencyHistogram:
         longest = [*BOUNDS_MS, 2 * BOUNDS_MS[-1]]
         return [(ms, count) for ms, count in zip(longest, self._counts, strict=True) if count]
 
-    def cumulated(self) -> Iterator[tuple[float, int]]:
+    def cumulative_buckets(self) -> Iterator[tuple[float, int]]:
         """Yield cumulative buckets for Prometheus as (seconds, count), one for each doubling of the latency."""
         total = 0
-        for place, count in enumerate(self._counts):
+        for bucket, count in enumerate(self._counts):
             total += count
-            if place == len(BOUNDS_MS):
+            if bucket == len(BOUNDS_MS):
                 yield float("inf"), total
-            elif place % RANGES_PER_OCTAVE == 0:
-                yield BOUNDS_MS[place] / 1000, total
+            elif bucket % RANGES_PER_OCTAVE == 0:
+                yield BOUNDS_MS[bucket] / 1000, total
 
 
 class InFlightCalls:
@@ -82,13 +82,13 @@ class InFlightCalls:
         """Return the arrival time of an in-flight call."""
         return self._since_ms.get(call, now_ms)
 
-    def arrived(self, operations: Sequence[Operation], now_ms: float) -> None:
+    def record_calls(self, operations: Sequence[Operation], now_ms: float) -> None:
         """Record the arrival of a batch of calls."""
         since_ms = self._since_ms
         for operation in operations:
             since_ms[operation.id] = now_ms
 
-    def answered(self, events: Sequence[Reply | Delta], now_ms: float) -> None:
+    def record_replies(self, events: Sequence[Reply | Delta], now_ms: float) -> None:
         """Record the replies in a batch of events. Replies come last in a batch, so deltas are never scanned."""
         together, count = now_ms, 0
         for event in reversed(events):

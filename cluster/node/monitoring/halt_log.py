@@ -20,9 +20,9 @@ class HaltLog:
         for replica in core.replicas.values():
             core.failures.look_at(replica)
         for shard, record in core.replica_set.registry.lost.items():
-            self.halted(shard, record.why, None)
+            self.report_halt(shard, record.why, None)
 
-    def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
+    def report_halt(self, shard: ShardId, cause: str, error: Exception | None) -> None:
         """Log a halt, with a traceback if an unexpected exception caused it."""
         _log.error(
             "shard %(shard)d has halted on this node: %(why)s; moot status shows the remedy",

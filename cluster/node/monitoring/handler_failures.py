@@ -57,11 +57,11 @@ class HandlerFailures:
         if self._clock() - self._logged_ms < LOGGED_EVERY_MS:
             self._unlogged += 1
             return
-        place = {"space": space, "channel": failure.channel, "request": failure.error_id, "trace": failure.trace}
+        fields = {"space": space, "channel": failure.channel, "request": failure.error_id, "trace": failure.trace}
         _log.warning(
             f"the code of space %(space)s failed in %(channel)s ({error_format(failure.trace)}, %(before)d earlier failures "
             "not logged); see moot space errors",
-            log_event("code_failed", **place, before=self._unlogged),
+            log_event("code_failed", **fields, before=self._unlogged),
         )
         self._logged_ms, self._unlogged = self._clock(), 0
 

@@ -347,10 +347,10 @@ def _regular_ending(
         catalog = update_gaps(catalog, fullest, sources)
         return catalog, end_at_latest(archive, catalog, fullest, system.metadata), fullest
 
-    def arranged(lowered: Catalog, undone: Container[ShardId]) -> Layout:
+    def lay_out(lowered: Catalog, undone: Container[ShardId]) -> Layout:
         return arrange(lowered, system, superseded, undone)
 
-    catalog, ending = end_at_cut(archive, catalog, arranged, system.metadata)
+    catalog, ending = end_at_cut(archive, catalog, lay_out, system.metadata)
     return catalog, ending, fullest
 
 
@@ -633,7 +633,7 @@ class Restore:
             has_files=self._plan.files,
         )
         CheckpointStore(self._engine, SYSTEM_SHARD).put(batch, 0, system.live.id, system.record(metadata, log.lineage))
-        log.found(log.lineage.fork, Term(1), [], system.time_ms, batch)
+        log.write_metadata(log.lineage.fork, Term(1), [], system.time_ms, batch)
         node_metadata.remember_directory(batch, metadata.encode())
 
 
@@ -646,7 +646,7 @@ class _Log:
 
     def __init__(self, shard: ShardId, source: RestoreSource, timeline: int, node: NodeId, engine: Engine) -> None:
         self.source = source
-        self.lineage = source.restored(timeline)
+        self.lineage = source.restored_lineage(timeline)
         self.shard = shard
         self._node = node
         self._engine = engine
@@ -676,16 +676,18 @@ class _Log:
                 term = next(term for first, term in reversed(starts) if first <= index)
                 put_entries(self.shard, Run(index, term, [encode(self._configuration(index))]), batch)
         store_note(CheckpointStore(self._engine, self.shard), IsolationRecord(tuple(self._isolations)), batch)
-        self.found(source.point, begun[0], starts, begun[1], batch)
+        self.write_metadata(source.point, begun[0], starts, begun[1], batch)
 
-    def found(self, point: LogIndex, term: Term, starts: list[tuple[LogIndex, Term]], now_ms: int, batch: Batch) -> None:
+    def write_metadata(
+        self, point: LogIndex, term: Term, starts: list[tuple[LogIndex, Term]], now_ms: int, batch: Batch
+    ) -> None:
         """Write the log's metadata, with a snapshot at `point`.
 
         starts: indexes after the snapshot with their terms. A term may repeat.
         now_ms: the shard's time at `point`.
         """
         configured = tuple([index for index in self.lineage.forks if index > point])
-        changes = [start for place, start in enumerate(starts) if not place or start[1] != starts[place - 1][1]]
+        changes = [start for position, start in enumerate(starts) if not position or start[1] != starts[position - 1][1]]
         snapshot = NO_SNAPSHOT
         if point:
             configuration = self._configuration(point)
@@ -697,7 +699,7 @@ class _Log:
     def _configuration(self, index: LogIndex) -> Configuration:
         """Return the configuration at `index`: the new node as the only voter, and the lineage up to that index."""
         lineage = self.lineage.until(index)
-        places = ((REPLICA, self._node),)
+        replica_nodes = ((REPLICA, self._node),)
         return Configuration(
-            (REPLICA,), places=places, recovered=lineage.forks, lines=lineage.timelines, inherited=self.source.point
+            (REPLICA,), places=replica_nodes, recovered=lineage.forks, lines=lineage.timelines, inherited=self.source.point
         )

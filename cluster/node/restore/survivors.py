@@ -113,7 +113,7 @@ class ArchiveSource:
         overlaps = Overlaps(each for each in (*self.histories, *sources, *self._surviving) if each.shard in self._known)
         stale = StaleCopies(archive, catalog, ranges)
         self._sources = {
-            stale.narrowed(overlaps.without_stale_range(archive, history, source), source, self._starts): source
+            stale.narrow(overlaps.without_stale_range(archive, history, source), source, self._starts): source
             for history, source in sources.items()
         }
         self._successors = successors_of(archive, self._sources, self._surviving)

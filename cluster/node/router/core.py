@@ -31,7 +31,7 @@ class NoCrashRecord:
     def clear(self) -> None:
         """See RunningMarker."""
 
-    def suspected(self, shard: int, index: int) -> int | None:
+    def suspected_offset(self, shard: int, index: int) -> int | None:
         return None
 
     def now_ms(self) -> float:

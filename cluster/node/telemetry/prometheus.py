@@ -52,7 +52,9 @@ class NodeCollector(Collector):
                 family.add_metric([labelled], figure)
             yield family
         for name, text in HISTOGRAMS.items():
-            buckets = [("+Inf" if math.isinf(seconds) else str(seconds), count) for seconds, count in self._times.cumulated()]
+            buckets = [
+                ("+Inf" if math.isinf(seconds) else str(seconds), count) for seconds, count in self._times.cumulative_buckets()
+            ]
             yield HistogramMetricFamily(name, text, buckets=buckets, sum_value=self._times.total_ms / 1000)
 
 

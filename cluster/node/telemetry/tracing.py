@@ -107,11 +107,12 @@ class TracedCalls(InFlightCalls):
         """See `cluster.router.backend.Follow`."""
         self._parents = parents
 
-    def arrived(self, operations: Sequence[Operation], now_ms: float) -> None:
+    def record_calls(self, operations: Sequence[Operation], now_ms: float) -> None:
         """See InFlightCalls."""
-        super().arrived(operations, now_ms)
+        super().record_calls(operations, now_ms)
         self._open.update({operation.id: operation for operation in operations})
-        chosen = [operations[place] for place in self._tracing.sampler.choose(len(operations))]
+
+        chosen = [operations[index] for index in self._tracing.sampler.choose(len(operations))]
         above = {operation.id: self._new_trace() for operation in chosen}
         if self._parents:
             for operation in operations:
@@ -121,12 +122,13 @@ class TracedCalls(InFlightCalls):
                 elif parent is not None:
                     above.pop(operation.id, None)
             self._parents = {}
+
         if above:
             self._recorded.update({call: (parent, self._within(parent)) for call, parent in above.items()})
             commands = [call for call in above if self._open[call].kind in COMMAND_KINDS]
-            self._tracing.traces.arrived(self._stream, [(call, self._recorded[call][1]) for call in commands])
+            self._tracing.traces.record_arrival(self._stream, [(call, self._recorded[call][1]) for call in commands])
 
-    def answered(self, events: Sequence[Reply | Delta], now_ms: float) -> None:
+    def record_replies(self, events: Sequence[Reply | Delta], now_ms: float) -> None:
         """See InFlightCalls."""
         slow_before_ms = now_ms - self._tracing.slow_ms
         for event in reversed(events):
@@ -136,7 +138,7 @@ class TracedCalls(InFlightCalls):
             since_ms = self.since_ms(event.id, now_ms)
             if operation is not None and (self._recorded or event.failure is not None or since_ms <= slow_before_ms):
                 self._record_span(operation, event, since_ms, now_ms, slow=since_ms <= slow_before_ms)
-        super().answered(events, now_ms)
+        super().record_replies(events, now_ms)
 
     def _record_span(self, operation: Operation, reply: Reply, since_ms: float, now_ms: float, *, slow: bool) -> None:
         """Record a call's span if the call was sampled, was slow, or failed with a fault."""

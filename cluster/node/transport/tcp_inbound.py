@@ -81,7 +81,7 @@ class InboundConnections:
     def accept(self) -> Inbound:
         return Inbound(self)
 
-    def connected(self) -> set[tuple[NodeId, Lane]]:
+    def connected_lanes(self) -> set[tuple[NodeId, Lane]]:
         """Return the (peer, lane) pairs that are connected to this node."""
         return set(self._current)
 
@@ -119,7 +119,7 @@ class InboundConnections:
         # Calling `respond` inside the task avoids an unawaited coroutine if the task is canceled before it starts.
         inbound.finish(encode_introduced(await respond(introduction, inbound.shown)))
 
-    def opened(self, inbound: Inbound) -> Refusal | None:
+    def on_opened(self, inbound: Inbound) -> Refusal | None:
         now = asyncio.get_running_loop().time()
         self._accepted[inbound] = now
         if len(self._accepted) <= min(self._connections_max, INBOUND_CONNECTIONS_MAX):
@@ -161,7 +161,7 @@ class InboundConnections:
         self._on_admitted(node, lane, newer)
         return None
 
-    def closed(self, inbound: Inbound, node: NodeId | None, lane: Lane) -> None:
+    def on_closed(self, inbound: Inbound, node: NodeId | None, lane: Lane) -> None:
         self._accepted.pop(inbound, None)
         if node is not None and self._current.get((node, lane)) is inbound:
             del self._current[(node, lane)]
@@ -217,7 +217,7 @@ class Inbound(asyncio.Protocol):
         if not self._local.running:
             self.abort()
             return
-        refusal = self._owner.opened(self)
+        refusal = self._owner.on_opened(self)
         if refusal is not None:
             self._fail(refusal)
             return
@@ -367,4 +367,4 @@ class Inbound(asyncio.Protocol):
         self._closed = True
         if self._timer is not None:
             self._timer.cancel()
-        self._owner.closed(self, self._node, self._lane)
+        self._owner.on_closed(self, self._node, self._lane)

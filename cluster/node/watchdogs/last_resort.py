@@ -83,10 +83,10 @@ class Watchdog:
         while not self._stopped.wait(self._interval_ms / 1000):
             if (reason := self.check()) is not None:
                 shard, index, offset = self._marker.running()
-                place = {"shard": shard, "entry": index, "offset": offset}
+                location = {"shard": shard, "entry": index, "offset": offset}
                 _log.critical(
                     "command %(offset)d of entry %(entry)d of shard %(shard)d does not finish: %(why)s",
-                    log_event("command_too_long", **place, why=reason, limit_ms=self._limit_ms),
+                    log_event("command_too_long", **location, why=reason, limit_ms=self._limit_ms),
                 )
                 faulthandler.dump_traceback(self._marker.stack_file)
                 queued_output.flush()

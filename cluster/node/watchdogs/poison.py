@@ -92,7 +92,7 @@ class PageMarker:
         _, shard, index, offset = _MARKER.unpack_from(self._page, 0)
         return shard, index, offset
 
-    def suspected(self, shard: int, index: int) -> int | None:
+    def suspected_offset(self, shard: int, index: int) -> int | None:
         """Return the offset of a suspected command in this log entry, or None."""
         if not self._counts:
             return None
@@ -103,7 +103,7 @@ class PageMarker:
 
     def suspects(self) -> list[tuple[int, int, int]]:
         """Return (shard, index, offset) of every suspected command."""
-        return sorted(place for place, count in self._counts.items() if count >= ENDINGS_TO_SUSPECT)
+        return sorted(location for location, count in self._counts.items() if count >= ENDINGS_TO_SUSPECT)
 
     def close(self) -> None:
         self.clear()
@@ -120,10 +120,10 @@ class PageMarker:
         os.ftruncate(self.stack_file, 0)
         if active != _ACTIVE:
             return
-        place = (shard, index, offset)
+        location = (shard, index, offset)
         if where := authors_line(stack):
-            self.stuck_at[place] = where
-        self._counts[place] = self._counts.get(place, 0) + (ENDINGS_TO_SUSPECT if stack else 1)
+            self.stuck_at[location] = where
+        self._counts[location] = self._counts.get(location, 0) + (ENDINGS_TO_SUSPECT if stack else 1)
         rows = [[*at, count] for at, count in sorted(self._counts.items())]
         replace_file(self._counts_path, json.dumps(rows).encode())
         self.clear()

@@ -55,7 +55,7 @@ class PowerLossDetector:
         self.lost_before = generation if lost else before.lost_before
         self._write(boot_id)
 
-    def stopped(self) -> None:
+    def record_shutdown(self) -> None:
         """Record a clean shutdown. Call this after the last write has been synced."""
         with suppress(OSError):  # a reboot then counts as a power loss, which is safe
             self._write(None)

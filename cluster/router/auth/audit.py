@@ -157,12 +157,12 @@ class AuditRateLimit:
     lines.
 
     most: the number of lines allowed per second.
-    what: the kind of line, as named in that report.
+    description: the kind of line, as named in that report.
     """
 
-    def __init__(self, most: int = FAILED_PROOFS_PER_SECOND, what: str = "failed proofs") -> None:
+    def __init__(self, most: int = FAILED_PROOFS_PER_SECOND, description: str = "failed proofs") -> None:
         self._most = most
-        self._what = what
+        self._what = description
         self._second = 0
         self._count = 0
 

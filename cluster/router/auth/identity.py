@@ -140,9 +140,9 @@ def principals_of(metadata: Iterable[tuple[str, str | bytes]]) -> list[str | byt
 
     Raises Unauthenticated.
     """
-    given = list(metadata)
-    credentials = (value.partition(" ") for name, value in given if name == "authorization" and isinstance(value, str))
-    return [value for name, value in given if name == PRINCIPAL_METADATA] or [
+    fields = list(metadata)
+    credentials = (value.partition(" ") for name, value in fields if name == "authorization" and isinstance(value, str))
+    return [value for name, value in fields if name == PRINCIPAL_METADATA] or [
         token.removeprefix(PLAIN_TOKEN) if token.startswith(PLAIN_TOKEN) else guest_of(token)
         for scheme, _, token in credentials
         if scheme.lower() == "bearer" and token.startswith((PLAIN_TOKEN, GUEST_TOKEN))

@@ -217,23 +217,25 @@ class TokenIdentity:
         return int(self._clock_s() * 1000)
 
     def _proven(self, peer: str, metadata: Metadata) -> VerifiedCredentials:
-        given = user = ""
+        authorization = user = ""
         for name, value in metadata:
             if name == TOKEN_METADATA:
-                if given:
+                if authorization:
                     _refuse("several", "the request has several tokens, but only one is allowed")
-                given = str(value) or " "
+                authorization = str(value) or " "
             elif name == PRINCIPAL_METADATA:
                 if user:
                     _refuse("several", "the request names several users, but a delegate may act for only one")
                 user = str(value) or " "
-        if not given:
+
+        if not authorization:
             if user:
                 _refuse_header()
             _refuse(MISSING, "this cluster is secure: a token is required, as `authorization: Bearer TOKEN`")
-        scheme, _, token = given.partition(" ")
+        scheme, _, token = authorization.partition(" ")
         if scheme.lower() != SCHEME:
             _refuse("malformed", "the header `authorization` must have the form `Bearer TOKEN`")
+
         self.learn()
         if token.startswith(GUEST_TOKEN):
             if user:
@@ -253,15 +255,15 @@ class TokenIdentity:
 
     def learn(self) -> None:
         """Apply changes of the access configuration, and end the streams whose tokens they invalidate."""
-        known, access = self._known_access, self.access()
-        if access is known:
+        previous, access = self._known_access, self.access()
+        if access is previous:
             return
         self._known_access = access
-        if known is not None and _ways_in(known) == _ways_in(access):
+        if previous is not None and _authentication_settings(previous) == _authentication_settings(access):
             return
-        heard = [each for each in access.authorities if each.anonymous != ()]
-        self._authorities = {NODE_AUTHORITY: frozenset()} | {each.name: frozenset(each.spaces) for each in heard}
-        anonymous = next((each for each in heard if each.anonymous), None)
+        accepted = [each for each in access.authorities if each.anonymous != ()]
+        self._authorities = {NODE_AUTHORITY: frozenset()} | {each.name: frozenset(each.spaces) for each in accepted}
+        anonymous = next((each for each in accepted if each.anonymous), None)
         self._anyone = f"{ANYONE}@{anonymous.name}" if anonymous is not None else ""
         self._open_spaces = frozenset(anonymous.spaces) if anonymous is not None else frozenset()
         self._revoked = {each.principal: each.until_s for each in access.revocations}
@@ -308,11 +310,11 @@ class TokenIdentity:
 
     def _restrict_spaces(self, authority: str, spaces: frozenset[str]) -> frozenset[str]:
         """Restrict `spaces` to those that an authority's users may use. Raises PermissionDenied if none is left."""
-        heard = self._authorities[authority]
-        if heard:
-            spaces = spaces & heard if spaces else heard
+        authority_spaces = self._authorities[authority]
+        if authority_spaces:
+            spaces = spaces & authority_spaces if spaces else authority_spaces
             if not spaces:  # an empty set would mean all spaces
-                allowed_spaces = ", ".join(sorted(heard))
+                allowed_spaces = ", ".join(sorted(authority_spaces))
                 raise PermissionDenied(
                     f"users of {authority} may use only these spaces: {allowed_spaces}", spaces=allowed_spaces
                 )
@@ -333,7 +335,7 @@ class TokenIdentity:
         return Caller(user, self._restrict_spaces(authority, caller.spaces), delegate=delegate)
 
 
-def _ways_in(access: Access) -> tuple[object, ...]:
+def _authentication_settings(access: Access) -> tuple[object, ...]:
     """The parts of the access configuration that affect authentication."""
     return access.authorities, access.revocations, access.grants
 

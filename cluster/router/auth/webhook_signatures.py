@@ -108,15 +108,15 @@ def _header(headers: Mapping[str, str], name: str) -> str:
     return headers[name]
 
 
-def _check_signatures(keys: Sequence[Key], signed: bytes, given: Sequence[str], spell: Callable[[bytes], str]) -> None:
+def _check_signatures(keys: Sequence[Key], signed: bytes, signatures: Sequence[str], spell: Callable[[bytes], str]) -> None:
     """Require that some signature matches some HMAC key. During a rotation, there may be several of each."""
     expected = [spell(hmac.digest(key, signed, "sha256")) for key in keys if isinstance(key, bytes)]
-    if not any(hmac.compare_digest(one, other) for one in given if one.isascii() for other in expected):
+    if not any(hmac.compare_digest(signature, other) for signature in signatures if signature.isascii() for other in expected):
         raise verification_error("signature", "the signature does not match")
 
 
-def _has_ed25519_signature(keys: Sequence[Key], signed: bytes, given: Sequence[str]) -> bool:
-    signatures = [each.removeprefix("v1a,") for each in given if each.startswith("v1a,")][:ED25519_SIGNATURES_MAX]
+def _has_ed25519_signature(keys: Sequence[Key], signed: bytes, candidates: Sequence[str]) -> bool:
+    signatures = [each.removeprefix("v1a,") for each in candidates if each.startswith("v1a,")][:ED25519_SIGNATURES_MAX]
     for key, signature in product([key for key in keys if not isinstance(key, bytes)], signatures):
         with suppress(InvalidSignature, ValueError):
             key.verify(base64.b64decode(signature, validate=True), signed)

@@ -112,7 +112,7 @@ class DocumentService:
             return False  # the regular handler reports the error
 
         began = asyncio.get_running_loop().time()
-        parent = self._unary.traced(call.metadata)
+        parent = self._unary.traceparent_of(call.metadata)
 
         def on_reply(reply: Reply) -> None:
             if reply.failure is not None:

@@ -14,27 +14,27 @@ RUN_MIN: Final = 4
 
 def encode_events(response: wire.SessionResponse, events: list[Reply | Delta], *, runs: bool) -> None:
     """Append events to a response. `runs` is whether the client supports run-encoded replies."""
-    place = 0
-    while place < len(events):
-        event = events[place]
-        replies = _run_of(events, place) if runs and isinstance(event, Reply) else []
+    index = 0
+    while index < len(events):
+        event = events[index]
+        replies = _run_of(events, index) if runs and isinstance(event, Reply) else []
         if len(replies) < RUN_MIN:
             encode_event(response, event)
-            place += 1
+            index += 1
             continue
         run = response.events.add().replies
         run.first_id = replies[0].id
         run.first_position.epoch = replies[0].epoch
         run.first_position.index = replies[0].index
         run.payloads.extend([reply.payload for reply in replies])
-        place += len(replies)
+        index += len(replies)
 
 
 def _run_of(events: list[Reply | Delta], start: int) -> list[Reply]:
     """The successful replies from `start` on whose IDs and positions are consecutive."""
     found: list[Reply] = []
-    for place in range(start, len(events)):
-        event = events[place]
+    for index in range(start, len(events)):
+        event = events[index]
         if not isinstance(event, Reply) or event.failure is not None:
             break
         if found and (event.id != found[-1].id + 1 or event.index != found[-1].index + 1 or event.epoch != found[-1].epoch):

@@ -21,9 +21,9 @@ WATCH_INTERVAL_MS: Final = 250
 class Health:
     """The gRPC health service. It reports one status for the server ("") and all its services, and needs no authentication."""
 
-    def __init__(self, backend: Backend, services: tuple[str, ...], places: UnauthenticatedStreamLimiter) -> None:
+    def __init__(self, backend: Backend, services: tuple[str, ...], limiter: UnauthenticatedStreamLimiter) -> None:
         self._backend = backend
-        self._places = places
+        self._limiter = limiter
         self._known = frozenset(("", *services))
         self._stopping = False
 
@@ -52,7 +52,7 @@ class Health:
     async def _watch(self, data: bytes, call: Call) -> None:
         request = decode_message(health_pb2.HealthCheckRequest, data)
         reported = None
-        async with self._places.place(call):
+        async with self._limiter.hold_slot(call):
             while True:
                 status = self._status(request.service)
                 if status != reported:

@@ -107,8 +107,8 @@ class SharedUser:
     def open(self, part: wire.UserRequest) -> None:
         """Authenticate the user and open the session. Raises ClusterError."""
         stream, at = self._stream, self._stream.entrance
-        shown = ((TOKEN_METADATA, part.authorization), (PRINCIPAL_METADATA, part.principal))
-        caller, self._proof = proven(at.identity, self.peer, [each for each in shown if each[1]], self.end)
+        credentials = ((TOKEN_METADATA, part.authorization), (PRINCIPAL_METADATA, part.principal))
+        caller, self._proof = proven(at.identity, self.peer, [each for each in credentials if each[1]], self.end)
         if not has_account(at.identity, caller):
             raise PermissionDenied("anonymous users cannot share a stream: call `Session` instead")
         stream.prove()
@@ -139,9 +139,9 @@ class SharedUser:
         session = self._session
         assert session is not None
         if self._held or session.crowded:
-            held = request.SerializeToString()  # the parsed request would keep the whole frame alive
-            self._held.append(held)
-            self._held_bytes += len(held)
+            encoded = request.SerializeToString()  # the parsed request would keep the whole frame alive
+            self._held.append(encoded)
+            self._held_bytes += len(encoded)
             if self._held_bytes > self._stream.limits_of_users.frame_bytes_max:
                 raise Overloaded(
                     "this user sent too many requests without reading the responses",
@@ -269,8 +269,8 @@ class SharedStream(GrpcStream):
         self._empty = self._await_users()
 
     def _await_users(self) -> asyncio.TimerHandle:
-        nobody = InvalidRequest("timed out waiting for a user to open a session")
-        return self._loop.call_later(self._limits.open_timeout_ms / 1000, self._end, nobody)
+        timed_out = InvalidRequest("timed out waiting for a user to open a session")
+        return self._loop.call_later(self._limits.open_timeout_ms / 1000, self._end, timed_out)
 
     async def run(self) -> None:
         """Serve the stream until the client is done. Raises ClusterError to end it with that error's status."""

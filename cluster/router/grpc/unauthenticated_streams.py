@@ -19,18 +19,18 @@ class UnauthenticatedStreamLimiter:
     At the limit, it ends the oldest such stream. That stream's client may retry.
     """
 
-    def __init__(self, places: int = PLACES) -> None:
-        self._places = places
+    def __init__(self, slots: int = PLACES) -> None:
+        self._slots = slots
         self._taken: dict[asyncio.Timeout, None] = {}
 
     @contextlib.asynccontextmanager
-    async def place(self, call: Call) -> AsyncIterator[None]:
+    async def hold_slot(self, call: Call) -> AsyncIterator[None]:
         """Hold a slot while the block serves a stream. If the stream is evicted, the call ends with UNAVAILABLE."""
         limit = asyncio.timeout(None)
         try:
             async with limit:
                 self._taken[limit] = None
-                if len(self._taken) > self._places:
+                if len(self._taken) > self._slots:
                     oldest = next(iter(self._taken))
                     del self._taken[oldest]
                     oldest.reschedule(0)

@@ -138,18 +138,15 @@ _SESSION: Final = SESSION_PATH.encode()
 
 
 class _LargeFile(Exception):
-    """A control-flow exception that signals that a requested file is too large for one response body and must be streamed.
+    """A control-flow exception that signals that a file is too large for one response body and must be streamed."""
 
-    asked: the request headers.
-    """
-
-    def __init__(self, document: DocumentId, hash: str, shown: LargeBlobReply, asked: Mapping[str, str]) -> None:
+    def __init__(self, document: DocumentId, hash: str, blob: LargeBlobReply, request_headers: Mapping[str, str]) -> None:
         super().__init__(hash)
         self.document = document
         self.hash = hash
-        self.size = shown.size
-        self.headers = _blob_headers(hash, shown.media_type, shown.size)
-        self.asked = asked
+        self.size = blob.size
+        self.headers = _blob_headers(hash, blob.media_type, blob.size)
+        self.request_headers = request_headers
 
 
 class HttpEdge:
@@ -186,7 +183,7 @@ class HttpEdge:
             if scope["method"] == "GET" and asks_to_follow(scope) and await self._watch(scope, receive, send):
                 return
             steps = self.steps(scope, message.get("body", b""))
-            status, headers, body = await self.run(steps, parent=self._calls.traced(scope["headers"]))
+            status, headers, body = await self.run(steps, parent=self._calls.traceparent_of(scope["headers"]))
         except _LargeFile as file:
             await self._send_file(scope, file, send)
             return
@@ -237,7 +234,7 @@ class HttpEdge:
     async def _send_file(self, scope: Scope, file: _LargeFile, send: Send) -> None:
         """Stream a file, or the requested range of it."""
         try:
-            status, headers, extent = extent_of(file.headers, file.size, file.asked)
+            status, headers, extent = extent_of(file.headers, file.size, file.request_headers)
             if scope["method"] == "HEAD":
                 extent = range(0)
             await self._files.send(file.document, file.hash, (status, headers), extent, send, scope.get(STRANGER))
@@ -382,18 +379,18 @@ class HttpEdge:
             return error_answer(NOT_FOUND if outcome.reason in HIDDEN else outcome)
         return answer_of(outcome, headers, reads=False)
 
-    def _consent(self, asked: Operation, path: str, query: dict[str, str]) -> Steps:
+    def _consent(self, request: Operation, path: str, query: dict[str, str]) -> Steps:
         """Respond to the CloudEvents webhook handshake with whether the document accepts a POST at this path.
 
-        asked: a read, used because it runs the gate first. For a write method, its error lists the methods of the path.
+        request: a read, used because it runs the gate first. For a write method, its error lists the methods of the path.
         """
-        asked.payload = payload_of(Request("POST", path, query))
-        outcome: Outcome = yield asked
+        request.payload = payload_of(Request("POST", path, query))
+        outcome: Outcome = yield request
         if not isinstance(outcome, Failure):
             raise UnknownRoute(f"the document has no handler for POST {path}")
         methods = outcome.details.get("allow", "") if outcome.reason == UnknownRoute.reason else ""
         if "POST" not in methods.split(", "):
-            return error_answer((yield from self._visible_failure(outcome, asked)))
+            return error_answer((yield from self._visible_failure(outcome, request)))
         return 200, [(b"allow", methods.encode()), *CONSENT, (b"cache-control", b"no-store"), (b"content-length", b"0")], b""
 
     def _add(self, operation: Operation) -> Steps:
@@ -413,6 +410,7 @@ class HttpEdge:
         is_query = path is not None and path.startswith(AGGREGATE_PATH)
         if (path != WATCH_PATH and not is_query) or not self._serves(space, key, AGGREGATE if is_query else WATCH):
             return False
+
         query, headers = _query(scope["query_string"]), _headers(scope["headers"])
         principal, _ = self._principal(scope, headers, query, space)
         prove = None
@@ -420,20 +418,21 @@ class HttpEdge:
             peer, proof = peer_name(scope.get("client")), _proof(headers)
             proof = proof or [(TOKEN_METADATA, f"{SCHEME} {self._identity.page_token(peer, proof, space)}")]
             prove = partial(StreamToken, self._identity, peer, proof)
+
         last, arguments = headers.get("last-event-id", ""), query.get("arguments", "")
-        stranger = scope.get(STRANGER)
+        anonymous_client = scope.get(STRANGER)
         if path is not None and is_query:
             question = _question(space, path.removeprefix(AGGREGATE_PATH), query, principal)
-            await self._watches.serve(self._watches.query(question), receive, send, prove, stranger)
+            await self._watches.serve(self._watches.query(question), receive, send, prove, anonymous_client)
             return True
         try:
             operation = self._watches.operation(space, key, principal, last, arguments)
-            await self._watches.serve(operation, receive, send, prove, stranger)
+            await self._watches.serve(operation, receive, send, prove, anonymous_client)
         except FailedCall as error:
             if not last or error.failure.reason not in BEGINS_ANEW:
                 raise
             operation = self._watches.operation(space, key, principal, "", arguments)
-            await self._watches.serve(operation, receive, send, prove, stranger)
+            await self._watches.serve(operation, receive, send, prove, anonymous_client)
         return True
 
     def _principal(self, scope: Scope, headers: Mapping[str, str], query: dict[str, str], space: str) -> tuple[str, bool]:
@@ -451,14 +450,16 @@ class HttpEdge:
             caller = self._identity.authenticate(peer, proof)
             caller.check(space)
             return caller.principal, False
+
         named = whole_name(query.pop(AS)) if AS in query else None
-        said = {text for text in (_principal_of_header(headers), named) if text is not None}
-        if len(said) > 1:
+        claimed = {text for text in (_principal_of_header(headers), named) if text is not None}
+        if len(claimed) > 1:
             raise Unauthenticated(f"{PRINCIPAL_METADATA} and ?{AS}= name different principals")
-        by_referer = not said
+        by_referer = not claimed
         if by_referer:
-            said = _principals_of_referer(headers)
-        caller = self._identity.authenticate(peer, [(PRINCIPAL_METADATA, text) for text in said])
+            claimed = _principals_of_referer(headers)
+
+        caller = self._identity.authenticate(peer, [(PRINCIPAL_METADATA, text) for text in claimed])
         caller.check(space)
         return caller.principal, by_referer
 
@@ -466,11 +467,11 @@ class HttpEdge:
         """The failure that the caller may see. A principal that the gate denies learns nothing about the document."""
         if operation.kind == _SEND and failure.reason in _REFUSED_BEFORE_THE_GATE:
             # A read runs the gate first. For a write-only path, it also reports the allowed methods.
-            asked = Operation(0, _READ, operation.space, operation.key, operation.principal, HTTP_CHANNEL)
-            asked.payload = operation.payload
-            said: Outcome = yield asked
-            if isinstance(said, Failure) and (said.reason in HIDDEN or failure.reason == UnknownRoute.reason):
-                failure = said
+            read = Operation(0, _READ, operation.space, operation.key, operation.principal, HTTP_CHANNEL)
+            read.payload = operation.payload
+            outcome: Outcome = yield read
+            if isinstance(outcome, Failure) and (outcome.reason in HIDDEN or failure.reason == UnknownRoute.reason):
+                failure = outcome
         if failure.details.get("by") == "allow":
             return failure  # the gate admitted the caller, who may know that the document exists
         if failure.reason in HIDDEN or (failure.reason == UnknownRoute.reason and not failure.details.get("allow")):
@@ -550,12 +551,12 @@ def _question(space: str, name: str, query: Mapping[str, str], principal: str) -
     return find_operation(space, name, msgspec.json.encode({**page, "where": where}), principal)
 
 
-def _headers(given: list[tuple[bytes, bytes]]) -> dict[str, str]:
+def _headers(raw_headers: list[tuple[bytes, bytes]]) -> dict[str, str]:
     """Index headers by lower-case name. Repeated headers are joined with commas, as HTTP specifies."""
     headers: dict[str, str] = {}
-    for name, value in given:
-        text, known = value.decode("latin-1"), name.decode("latin-1")
-        headers[known] = f"{headers[known]}, {text}" if known in headers else text
+    for name, value in raw_headers:
+        text, key = value.decode("latin-1"), name.decode("latin-1")
+        headers[key] = f"{headers[key]}, {text}" if key in headers else text
     return headers
 
 
@@ -611,10 +612,10 @@ def _blob_answer(document: DocumentId, hash: str, blob: Reply, method: str, head
         return failed
     if has_content(headers.get("if-none-match", ""), f'"{hash}"'):
         return 304, validators, b""
-    asked, shown = headers if method == "GET" else {}, shown_blob(blob.payload)
-    if isinstance(shown, LargeBlobReply):
-        raise _LargeFile(document, hash, shown, asked)
-    return in_part((200, _blob_headers(hash, shown.media_type, len(shown.data)), shown.data), asked)
+    request_headers, reply = headers if method == "GET" else {}, shown_blob(blob.payload)
+    if isinstance(reply, LargeBlobReply):
+        raise _LargeFile(document, hash, reply, request_headers)
+    return in_part((200, _blob_headers(hash, reply.media_type, len(reply.data)), reply.data), request_headers)
 
 
 def _blob_headers(hash: str, media_type: str, size: int) -> Headers:

@@ -50,17 +50,20 @@ class ClientFiles:
         if path == ICON and not self._site.resolve_host(scope["headers"]):
             await send_whole(send, 204, [(b"cache-control", b"public, max-age=86400")])
             return
-        known = path.startswith(PREFIX) and scope.get("method") in ("GET", "HEAD") and path in files()
-        given = dict(scope.get("headers", ()))
-        shared = shared_with(given, self._site, self._others()) if known else None
+
+        is_served = path.startswith(PREFIX) and scope.get("method") in ("GET", "HEAD") and path in files()
+        request_headers = dict(scope.get("headers", ()))
+        shared = shared_with(request_headers, self._site, self._others()) if is_served else None
         if shared is None:
             await self._app(scope, receive, send)
             return
+
         packed = accepts_gzip(_header(scope, b"accept-encoding"))
         body, version = _build_body(path, packed)
         tag = f'"{version}-gzip"' if packed else f'"{version}"'
         forever = scope.get("query_string", b"").removesuffix(b"-gzip") == b"v=" + version.encode()
         status = 304 if has_content(_header(scope, b"if-none-match"), tag) else 200
+
         headers = [
             (b"content-type", b"text/javascript; charset=utf-8"),
             (b"etag", tag.encode()),
@@ -73,6 +76,7 @@ class ClientFiles:
             headers.append((b"service-worker-allowed", b"/"))
         if status == 200:
             headers.append((b"content-length", b"%d" % len(body)))
+
         if failed := failed_precondition(status, headers, _header(scope, b"if-match") or None):
             status, headers, body = failed
         await send_whole(send, status, [*headers, *shared], b"" if status == 304 else body)
@@ -83,11 +87,11 @@ def _header(scope: Scope, wanted: bytes) -> str:
     return b", ".join(value for name, value in scope["headers"] if name == wanted).decode("latin-1")
 
 
-def shared_with(given: Mapping[bytes, bytes], site: Site, others: Container[str]) -> Headers | None:
+def shared_with(request_headers: Mapping[bytes, bytes], site: Site, others: Container[str]) -> Headers | None:
     """Return the CORS headers for a public resource, or None if the request comes from an origin that is not allowed."""
-    if given.get(b"sec-fetch-site", b"none") in (b"none", b"same-origin"):
+    if request_headers.get(b"sec-fetch-site", b"none") in (b"none", b"same-origin"):
         return []
-    origin = given.get(b"origin", b"")
+    origin = request_headers.get(b"origin", b"")
     if not site.is_listed(origin) and origin.decode("latin-1") not in others:
         return None
     return [(b"access-control-allow-origin", origin)]

@@ -32,8 +32,8 @@ class FastPathConnection(H11Protocol):
     direct: the fast-path handler, which is tried before the application.
     """
 
-    def __init__(self, *given: Any, direct: FastPathApp = never, **named: Any) -> None:
-        super().__init__(*given, **named)
+    def __init__(self, *args: Any, direct: FastPathApp = never, **named: Any) -> None:
+        super().__init__(*args, **named)
         self.direct = direct
         self._asked: ParsedRequest | None = None
         """The request that `direct` is serving."""
@@ -112,8 +112,8 @@ class FastPathConnection(H11Protocol):
                 logger.exception("an HTTP request failed", log_event("http_request_failed"))
                 self.transport.abort()
 
-    def before_much(self, asked: Headers) -> None:
-        """A hook that is called before a large response is written to `transport`. `asked` holds the request headers."""
+    def before_much(self, request_headers: Headers) -> None:
+        """A hook that is called before a large response is written to `transport`."""
 
     def go_on(self, rest: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run the rest of the handler in a task."""

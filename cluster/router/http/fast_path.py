@@ -62,7 +62,7 @@ class FastPathHandler:
             return False
 
         began_s = asyncio.get_running_loop().time()
-        parent = self._calls.traced(scope["headers"])
+        parent = self._calls.traceparent_of(scope["headers"])
 
         def on_reply(reply: Reply) -> None:
             if reply.failure is not None:

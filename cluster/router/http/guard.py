@@ -170,8 +170,8 @@ class Site:
 
     def _is_own(self, origin: bytes, headers: Headers) -> bool:
         if self._names is None:
-            asked = [value for name, value in headers if name == b"host" and self._is_local(value)]
-            return origin in self._own_origins or origin.removeprefix(b"https://").removeprefix(b"http://") in asked
+            hosts = [value for name, value in headers if name == b"host" and self._is_local(value)]
+            return origin in self._own_origins or origin.removeprefix(b"https://").removeprefix(b"http://") in hosts
         scheme, _, host = origin.partition(b"://")
         return scheme == b"https" and _name_in(host) in self._names
 
@@ -258,6 +258,7 @@ class Guard:
         if scope["type"] != "http":
             await send({"type": "websocket.close", "code": 1008})
             return
+
         try:
             self._check(scope)
         except ClusterError as error:
@@ -270,7 +271,8 @@ class Guard:
         except ClusterError as error:
             await self._app(scope, _UnauthenticatedReceive(error), self._with_headers(send, scope["path"]))
             return
-        stranger = scope[STRANGER] = None if has_account else client_of(scope)
+
+        anonymous_client = scope[STRANGER] = None if has_account else client_of(scope)
         try:
             if has_account:
                 self._begin(scope, has_account=True)
@@ -278,7 +280,7 @@ class Guard:
                 await self._app(scope, receive, self._with_headers(send, scope["path"]))
                 return
             async with asyncio.timeout(self._rules.body_timeout_ms / 1000):
-                body = await self._body(scope, receive, stranger)
+                body = await self._body(scope, receive, anonymous_client)
             if not has_account:
                 self._begin(scope, has_account=False)
         except TooLarge as error:
@@ -314,15 +316,17 @@ class Guard:
         for in_progress in self._in_progress.values():
             in_progress.discard(id(scope))
 
-    def headers(self, path: str, status: int, given: Headers) -> Headers:
+    def headers(self, path: str, status: int, response_headers: Headers) -> Headers:
         """The headers to add to a response. The application's own Content Security Policy takes precedence."""
-        if any(name == POLICY for name, _ in given):
+        if any(name == POLICY for name, _ in response_headers):
             return [(name, value) for name, value in self._rules.headers if name != POLICY]
         headers: Headers = self._rules.headers
-        if BY_ENCODING in given and _PUBLIC in given:  # a static file that is the same for everybody
+        if BY_ENCODING in response_headers and _PUBLIC in response_headers:  # a static file that is the same for everybody
             headers = [(name, value) for name, value in headers if name != b"vary"]
         # A browser applies the headers of a 304 response to its cached page.
-        runs = status == 304 or any(name == b"content-type" and value.startswith(_OWN_POLICY) for name, value in given)
+        runs = status == 304 or any(
+            name == b"content-type" and value.startswith(_OWN_POLICY) for name, value in response_headers
+        )
         if self._policy is None or not runs:
             return headers
         return [(name, self._policy(path) if name == POLICY else value) for name, value in headers]
@@ -348,18 +352,21 @@ class Guard:
         if hosted := self.site.resolve_host(headers):
             virtual_hosts.route(scope, *hosted)
 
-    async def _body(self, scope: Scope, receive: Receive, stranger: Client | None) -> bytes:
+    async def _body(self, scope: Scope, receive: Receive, anonymous_client: Client | None) -> bytes:
         most = max(self._rules.body_bytes_max, self._body_limit(scope))
-        said = [value for name, value in scope["headers"] if name == b"content-length"]
-        size = int(said[0]) if said and said[0].isdigit() and len(said[0]) < 16 else 0  # the parser rejects malformed values
+        lengths = [value for name, value in scope["headers"] if name == b"content-length"]
+        size = (
+            int(lengths[0]) if lengths and lengths[0].isdigit() and len(lengths[0]) < 16 else 0
+        )  # the parser rejects malformed values
         if size > most:
             raise _too_large(most)
-        has_place = self._unfinished.enter(stranger)
+
+        has_slot = self._unfinished.enter(anonymous_client)
         body = bytearray()  # a list of small chunks would have too much memory overhead
         try:
             while True:
                 # A request that is already complete needs no slot, so exhausting the slots cannot lock visitors out.
-                message = await receive() if has_place else _at_once(receive())
+                message = await receive() if has_slot else _at_once(receive())
                 if message["type"] == "http.disconnect":
                     raise InvalidRequest("the request body is incomplete")
                 part = message.get("body", b"")
@@ -367,19 +374,19 @@ class Guard:
                     raise _too_large(most)
                 if not message.get("more_body", False):
                     return bytes(body + part)
-                if not self._unfinished.hold(stranger, len(part), granted=most):
+                if not self._unfinished.hold(anonymous_client, len(part), granted=most):
                     raise too_many_incomplete_requests()
                 body += part
         finally:
-            self._unfinished.release(stranger, len(body))
-            if has_place:
-                self._unfinished.leave(stranger)
+            self._unfinished.release(anonymous_client, len(body))
+            if has_slot:
+                self._unfinished.leave(anonymous_client)
 
     def _with_headers(self, send: Send, path: str) -> Send:
         async def sending(message: Message) -> None:
             if message["type"] == "http.response.start":
-                given = message.get("headers", ())
-                message["headers"] = [*given, *self.headers(path, message["status"], given)]
+                response_headers = message.get("headers", ())
+                message["headers"] = [*response_headers, *self.headers(path, message["status"], response_headers)]
             await send(message)
 
         return sending

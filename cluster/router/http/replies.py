@@ -40,11 +40,11 @@ def _code_version_header(code: str, *, known: bool) -> tuple[bytes, bytes]:
     return b"server-timing", b'moot;desc="%b"%b' % (code.encode(), b", moot-user" if known else b"")
 
 
-def answer_of(reply: Reply, asked: Mapping[str, str], *, reads: bool) -> HttpResponse:
+def answer_of(reply: Reply, request_headers: Mapping[str, str], *, reads: bool) -> HttpResponse:
     """Convert a handler's reply to an HTTP response."""
     plain = _decode(reply.payload)
-    status, headers, body = response_of(plain, asked.get("if-none-match", ""), reads=reads)
+    status, headers, body = response_of(plain, request_headers.get("if-none-match", ""), reads=reads)
     lines = [(name.encode(), value.encode("ascii")) for name, value in headers.items()]
     if "code" in plain and (status == 304 or headers.get("content-type", "").startswith("text/html")):
-        lines.append(_code_version_header(plain["code"], known=TOKEN_METADATA in asked))
+        lines.append(_code_version_header(plain["code"], known=TOKEN_METADATA in request_headers))
     return status, [*lines, (b"moot-position", b"%d.%d" % (reply.epoch, reply.index))], body

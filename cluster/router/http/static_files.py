@@ -31,9 +31,9 @@ def may_be_public(method: str, path: str | None) -> bool:
 
 def public_read(space: str, key: str, request: Request) -> Operation:
     """Build the read of a public file. Any replica can serve it, without running a document."""
-    asked = Operation(0, Kind.READ.value, space, key, NOBODY, PAGE_CHANNEL, payload_of(request))
-    asked.consistency = Consistency.ANY.value
-    return asked
+    operation = Operation(0, Kind.READ.value, space, key, NOBODY, PAGE_CHANNEL, payload_of(request))
+    operation.consistency = Consistency.ANY.value
+    return operation
 
 
 def hosted_file(scope: Scope, space: str, key: str, request: Request, headers: Mapping[str, str], *, has_page: bool) -> Steps:

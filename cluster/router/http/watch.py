@@ -101,7 +101,7 @@ class SseWatches:
         receive: Receive,
         send: Send,
         prove: Callable[[OnInvalidated], StreamToken] | None,
-        stranger: Client | None = None,
+        anonymous_client: Client | None = None,
     ) -> None:
         """Stream the events of a watch until the client disconnects or the server stops.
 
@@ -109,36 +109,37 @@ class SseWatches:
         for example while the document has no leader.
 
         prove: in a secure cluster, creates the stream's token. The stream ends when the token becomes invalid.
-        stranger: the client's connection if the caller has no account, and otherwise None.
+        anonymous_client: the client's connection if the caller has no account, and otherwise None.
         """
-        if stranger is None and self._known >= STREAMS_MAX:
+        if anonymous_client is None and self._known >= STREAMS_MAX:
             raise Overloaded(
                 f"this node is at its limit of {STREAMS_MAX} event streams", retry_after_ms=1_000, limit="event_streams_max"
             )
-        if not self._unfinished.enter(stranger):
+        if not self._unfinished.enter(anonymous_client):
             raise too_many_incomplete_requests()
-        self._known += stranger is None
+        self._known += anonymous_client is None
         try:
             await self._serve(operation, receive, send, prove)
         finally:
-            self._known -= stranger is None
-            self._unfinished.leave(stranger)
+            self._known -= anonymous_client is None
+            self._unfinished.leave(anonymous_client)
 
     async def _serve(
         self, operation: Operation, receive: Receive, send: Send, prove: Callable[[OnInvalidated], StreamToken] | None
     ) -> None:
         loop = asyncio.get_running_loop()
-        over: asyncio.Future[None] = loop.create_future()
-        proof = prove(lambda why: _end(over)) if prove is not None else None
-        self._open.add(over)
-        leaving = asyncio.ensure_future(_end_on_disconnect(receive, over))
+        finished: asyncio.Future[None] = loop.create_future()
+        proof = prove(lambda why: _end(finished)) if prove is not None else None
+        self._open.add(finished)
+        leaving = asyncio.ensure_future(_end_on_disconnect(receive, finished))
         deltas = follow(self._backend, operation)
         following = asyncio.ensure_future(anext(deltas))
+
         begun = False
         try:
             while True:
-                await asyncio.wait((following, over), timeout=KEEP_ALIVE_S, return_when=asyncio.FIRST_COMPLETED)
-                if over.done():
+                await asyncio.wait((following, finished), timeout=KEEP_ALIVE_S, return_when=asyncio.FIRST_COMPLETED)
+                if finished.done():
                     break
                 arrived = following.done()
                 delta = following.result() if arrived else None
@@ -157,7 +158,7 @@ class SseWatches:
         except TimeoutError:
             return  # the client stopped reading; the server closes the connection of an incomplete response
         finally:
-            self._open.discard(over)
+            self._open.discard(finished)
             if proof is not None:
                 proof.close()
             for task in (leaving, following):
@@ -166,34 +167,35 @@ class SseWatches:
                     await task
             del task, following  # the task's error refers to this frame
             await deltas.aclose()
+
         if not begun:
             raise Unavailable("the stream was closed before its first event")
         await send({"type": "http.response.body", "body": b""})
 
     async def _send(self, texts: list[bytes], send: Send) -> None:
         """Write events in chunks. Raises TimeoutError if the client stops reading."""
-        held = sum(map(len, texts))
-        for text in texts if held > PART_BYTES else [b"".join(texts)]:
+        held_bytes = sum(map(len, texts))
+        for text in texts if held_bytes > PART_BYTES else [b"".join(texts)]:
             for start in range(0, len(text), PART_BYTES):
                 async with asyncio.timeout(self._limits.write_timeout_ms / 1000):
                     part = text[start : start + PART_BYTES]
-                    await send({"type": "http.response.body", "body": part, "more_body": True, HELD: held})
+                    await send({"type": "http.response.body", "body": part, "more_body": True, HELD: held_bytes})
 
     def leave(self) -> None:
         """End all streams, so that their clients reconnect to other gateways."""
-        for over in self._open:
-            _end(over)
+        for finished in self._open:
+            _end(finished)
 
 
-def _end(over: asyncio.Future[None]) -> None:
-    if not over.done():
-        over.set_result(None)
+def _end(finished: asyncio.Future[None]) -> None:
+    if not finished.done():
+        finished.set_result(None)
 
 
-async def _end_on_disconnect(receive: Receive, over: asyncio.Future[None]) -> None:
+async def _end_on_disconnect(receive: Receive, finished: asyncio.Future[None]) -> None:
     """End the stream when its client disconnects. Over HTTP/2, the whole request is cancelled instead."""
     if (await receive())["type"] == "http.disconnect":
-        _end(over)
+        _end(finished)
 
 
 def _position(text: str) -> wire.Position | None:

@@ -42,8 +42,8 @@ _log.setLevel(logging.WARNING)  # at lower levels it logs frames, and a session'
 def accept(headers: Sequence[tuple[bytes, bytes]], subprotocol: str) -> bytes:
     """Build the handshake response that upgrades an HTTP/1.1 request to a WebSocket. Raises InvalidRequest."""
     protocol = ServerProtocol(subprotocols=[Subprotocol(subprotocol)], logger=_log)
-    given = Headers([(name.decode("latin-1"), value.decode("latin-1")) for name, value in headers])
-    response = protocol.accept(Request("/", given))
+    extra_headers = Headers([(name.decode("latin-1"), value.decode("latin-1")) for name, value in headers])
+    response = protocol.accept(Request("/", extra_headers))
     if protocol.handshake_exc is not None:
         raise InvalidRequest(f"invalid WebSocket handshake for {subprotocol}: {protocol.handshake_exc}")
     return response.serialize()

@@ -197,17 +197,21 @@ class WebSocketSessions:
     def _check_site(self, site: str, headers: Headers) -> None:
         """Raise PermissionDenied if an origin may use no space, or is another server at a space's host name."""
         self.spaces_open_to(site)
-        origin, known = site.encode("latin-1"), self.dependencies()
+        origin, dependencies = site.encode("latin-1"), self.dependencies()
         space = self._site.space_of(origin)
-        if space and space not in known.sites.get(site, ()) and not self._site.serves(origin, headers, known.nodes):
+        if (
+            space
+            and space not in dependencies.sites.get(site, ())
+            and not self._site.serves(origin, headers, dependencies.nodes)
+        ):
             raise PermissionDenied("this origin has the wrong scheme or port: add it to the space's setting http_origins")
 
     def spaces_open_to(self, site: str) -> frozenset[str]:
         """The spaces that have this origin's host name, or allow it or its space. Raises PermissionDenied if there are none."""
-        known = self.dependencies()
-        spaces = known.sites.get(site, frozenset())
+        dependencies = self.dependencies()
+        spaces = dependencies.sites.get(site, frozenset())
         if hosted := self._site.space_of(site.encode("latin-1")):
-            spaces |= {hosted, *known.open_to_pages.get(hosted, ())}
+            spaces |= {hosted, *dependencies.open_to_pages.get(hosted, ())}
         if not spaces:
             raise PermissionDenied("this origin is not allowed to connect: add it to the setting http_origins")
         return spaces
@@ -238,8 +242,8 @@ class WebSocketSessions:
 
     def leave(self, reason: str) -> None:
         """Redirect all clients to other gateways, with staggered delays to avoid a thundering herd."""
-        for place, connection in enumerate(list(self.connections)):
-            connection.leave(reason, place % LEAVING_MS_MAX)
+        for index, connection in enumerate(list(self.connections)):
+            connection.leave(reason, index % LEAVING_MS_MAX)
 
 
 class WebSocketConnection:
@@ -478,16 +482,16 @@ class WebSocketConnection:
     def _prove(self, metadata: dict[str, str]) -> Caller:
         """Authenticate the caller. The session ends if the token expires without renewal. Raises like `Identity`."""
         identity = self._sessions.identity
-        given = [(name.lower(), value) for name, value in metadata.items() if value]  # an empty value counts as absent
-        given = [(name, whole_name(value) if name == PRINCIPAL_METADATA else value) for name, value in given]
-        if not given and isinstance(identity, TokenIdentity):
-            given = identity.visitor_proof()
-        caller, self._proof = proven(identity, self.peer, given, self._disproven)
+        credentials = [(name.lower(), value) for name, value in metadata.items() if value]  # an empty value counts as absent
+        credentials = [(name, whole_name(value) if name == PRINCIPAL_METADATA else value) for name, value in credentials]
+        if not credentials and isinstance(identity, TokenIdentity):
+            credentials = identity.visitor_proof()
+        caller, self._proof = proven(identity, self.peer, credentials, self._disproven)
         return caller
 
     def _dependencies(self) -> Dependencies:
-        known = self._sessions.dependencies()
-        return replace(known, gateways=()) if self.stays else known
+        dependencies = self._sessions.dependencies()
+        return replace(dependencies, gateways=()) if self.stays else dependencies
 
     def _greet(self, opened: wire.SessionResponse) -> None:
         opened.opened.takes_runs = opened.opened.takes_users = False

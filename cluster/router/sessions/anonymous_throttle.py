@@ -124,7 +124,9 @@ def _one_by_one(frame: wire.SessionRequest) -> Iterator[_ThrottledOperation]:
     for run in frame.sends:
         if max(run.first_id, run.first_sequence) > NUMBER_MAX:
             raise InvalidRequest(f"first_id and first_sequence must be at most {NUMBER_MAX}")
-        for place, payload in enumerate(run.payloads):
-            one = wire.SendRun(document=run.document, channel=run.channel, acked_through=run.acked_through, payloads=[payload])
-            one.first_id, one.first_sequence = run.first_id + place, run.first_sequence + place
-            yield _ThrottledOperation(wire.SessionRequest(sends=[one]), one.first_id, WRITE_BYTES)
+        for offset, payload in enumerate(run.payloads):
+            single = wire.SendRun(
+                document=run.document, channel=run.channel, acked_through=run.acked_through, payloads=[payload]
+            )
+            single.first_id, single.first_sequence = run.first_id + offset, run.first_sequence + offset
+            yield _ThrottledOperation(wire.SessionRequest(sends=[single]), single.first_id, WRITE_BYTES)

@@ -270,8 +270,8 @@ def send_run(run: wire.SendRun, principal: str, session: bytes) -> list[Operatio
             acked_through=acked_through,
         )
     return [
-        Operation(id + place, _SEND, space, key, principal, channel, payload, session, sequence + place, acked_through)
-        for place, payload in enumerate(run.payloads)
+        Operation(id + offset, _SEND, space, key, principal, channel, payload, session, sequence + offset, acked_through)
+        for offset, payload in enumerate(run.payloads)
     ]
 
 
@@ -379,11 +379,11 @@ def read_operation(
 def upload_operation(space: str, key: str, part: bytes, principal: str) -> Operation:
     """Build an upload operation from the file chunk in `Read.upload`. Raises InvalidRequest."""
     try:
-        given = _decode_part(part)
+        chunk = _decode_part(part)
     except UNDECODABLE as error:
         raise InvalidRequest(f"invalid upload chunk: {error}") from None
-    operation = Operation(0, Kind.UPLOAD.value, space, key, principal, given.id, given.data)
-    operation.size, operation.offset = given.size, given.offset
+    operation = Operation(0, Kind.UPLOAD.value, space, key, principal, chunk.id, chunk.data)
+    operation.size, operation.offset = chunk.size, chunk.offset
     return operation
 
 
@@ -397,10 +397,10 @@ def shown_blob(payload: bytes) -> BlobReply | LargeBlobReply:
 
 def blob_of(payload: bytes) -> tuple[bytes, str]:
     """Decode the data and media type from the reply to a blob read. Raises TooLarge if the file must be read in chunks."""
-    shown = shown_blob(payload)
-    if isinstance(shown, LargeBlobReply):
-        raise TooLarge(f"the file has {shown.size} bytes: read it in chunks (HASH/1, HASH/2, ...)", limit="blob_bytes_max")
-    return shown.data, shown.media_type
+    blob = shown_blob(payload)
+    if isinstance(blob, LargeBlobReply):
+        raise TooLarge(f"the file has {blob.size} bytes: read it in chunks (HASH/1, HASH/2, ...)", limit="blob_bytes_max")
+    return blob.data, blob.media_type
 
 
 def watch_operation(

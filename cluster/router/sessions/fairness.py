@@ -173,16 +173,16 @@ class FairBackend:
         self._logged_s = self._clock()
         return True
 
-    def _over(self, principal: str, what: str, rate: int, over_s: float) -> Overloaded:
+    def _over(self, principal: str, resource: str, rate: int, over_s: float) -> Overloaded:
         """Build the error for a throttled principal, which may retry after `over_s`."""
-        bound = f"principal_{what}_per_second"
+        bound = f"principal_{resource}_per_second"
         if self._may_log():
             logger.warning(
                 "%(principal)s exceeds %(bound)s = %(rate)d and is being throttled",
                 log_event("principal_throttled", principal=principal, bound=bound, rate=rate),
             )
         return Overloaded(
-            f"{principal} exceeds the rate limit of {rate:,} {what} per second on this node",
+            f"{principal} exceeds the rate limit of {rate:,} {resource} per second on this node",
             retry_after_ms=1 + int(1000 * over_s),
             bound=bound,
             limit=rate,

@@ -80,9 +80,9 @@ class RedactingBackend:
         """Whether the wrapped backend is ready."""
         return self._backend.ready
 
-    def redact(self, asked: PendingOperation, failure: Failure) -> Failure:
+    def redact(self, pending: PendingOperation, failure: Failure) -> Failure:
         """Audit a denial, and return the failure that the caller may see."""
-        kind, space, key, who = asked
+        kind, space, key, who = pending
         if failure.reason == PermissionDenied.reason:
             audit.log_denial(who, Kind(kind).name.capitalize(), f"{space}/{key}" if key else space)
         if "by" in failure.details or not key:  # the gate admitted the caller, or no gate was involved
@@ -120,8 +120,8 @@ class _RedactingStream:
         self._asked.update([(each.id, (each.kind, each.space, each.key, each.principal)) for each in operations])
         if self._parents and self._stream.follow is not None:
             parents, self._parents = self._parents, {}
-            heard = [each.id for each in operations if each.id in parents and not self._discreet.is_anyone(each.principal)]
-            self._stream.follow({operation: parents[operation] for operation in heard})
+            traced_ids = [each.id for each in operations if each.id in parents and not self._discreet.is_anyone(each.principal)]
+            self._stream.follow({operation: parents[operation] for operation in traced_ids})
         self._stream.submit(operations)
 
     def _follow(self, parents: Mapping[int, str]) -> None:
@@ -131,9 +131,9 @@ class _RedactingStream:
         take = self._asked.pop
         for event in batch:
             if type(event) is Reply:
-                asked = take(event.id, None)
-                if event.failure is not None and asked is not None:
-                    redacted = self._discreet.redact(asked, event.failure)
+                pending = take(event.id, None)
+                if event.failure is not None and pending is not None:
+                    redacted = self._discreet.redact(pending, event.failure)
                     if redacted is not event.failure:
                         event.failure, event.payload = redacted, b""
                         event.epoch = event.index = 0

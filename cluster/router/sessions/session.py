@@ -371,8 +371,8 @@ class Session:
         self._caller.check(request.document.space)
         watch = request.watch
         resume = watch.resume_after if watch.HasField("resume_after") else None
-        given = (watch.arguments, watch.arguments_version, watch.presence, watch.query)
-        operation = watch_operation(request.document, resume, watch.credit_bytes, self._principal, self._limits, *given)
+        options = (watch.arguments, watch.arguments_version, watch.presence, watch.query)
+        operation = watch_operation(request.document, resume, watch.credit_bytes, self._principal, self._limits, *options)
         operation.id = request.id
         if self._resumes and operation.key:
             operation.session = self._identity

@@ -71,7 +71,7 @@ class UnaryCalls:
         self._last_id = 0
         self._closed = False
 
-    def traced(self, metadata: Fields) -> str:
+    def traceparent_of(self, metadata: Fields) -> str:
         """The caller's `traceparent` to pass to `start` and `run`. Empty if there is none or tracing is off."""
         return "" if self._follow is None else traceparent_in(metadata)
 
@@ -239,8 +239,8 @@ class UnaryCalls:
     def _out_of_time(operation: Operation) -> ClusterError:
         if operation.kind in _WRITES:
             once = operation.kind == _ADD or made_by_gateway(operation.session)
-            how = "read the document" if once else "retry with the same idempotency key"
-            return OutcomeUnknown(f"deadline exceeded; {how} to learn the outcome", deadline="exceeded")
+            advice = "read the document" if once else "retry with the same idempotency key"
+            return OutcomeUnknown(f"deadline exceeded; {advice} to learn the outcome", deadline="exceeded")
         return Unavailable("deadline exceeded before the reply arrived", deadline="exceeded")
 
 

@@ -108,7 +108,7 @@ class RecentWork:
         cpu_s = self._cpu_clock()
         return cpu_s if cpu_s == math.inf else 1000 * (cpu_s - self._turn_cpu_s)
 
-    def turned(self, took_s: float) -> None:
+    def record_turn(self, took_s: float) -> None:
         """Record that the node's event loop was busy for `took_s`, on any kind of work."""
         self._slices.now(self.clock()).busy_s += took_s
 

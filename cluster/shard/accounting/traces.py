@@ -155,10 +155,10 @@ class Traces:
         self._asked: OrderedDict[str, Context] = OrderedDict()
         """The context of each traced ask, by ask ID."""
 
-    def _within(self, name: str, parent: Context, *place: object) -> Context:
-        """Derive a span's context. `place` distinguishes it from other spans with the same name and parent."""
+    def _within(self, name: str, parent: Context, *identity: object) -> Context:
+        """Derive a span's context. `identity` distinguishes it from other spans with the same name and parent."""
         digest = blake2b(parent, digest_size=CONTEXT_BYTES - TRACE_BYTES)
-        digest.update(f"{name} {self.node} {place}".encode())
+        digest.update(f"{name} {self.node} {identity}".encode())
         return parent[:TRACE_BYTES] + digest.digest()
 
     def _note(self, name: str, parent: Context, own: Context, began_ms: float, error: str = "", **about: str | int) -> None:
@@ -173,7 +173,7 @@ class Traces:
         """Whether any command in a new entry may be traced."""
         return bool(self.waiting or self.causes or self._asked)
 
-    def arrived(self, stream: Stream, traced: Iterable[tuple[int, Context]]) -> None:
+    def record_arrival(self, stream: Stream, traced: Iterable[tuple[int, Context]]) -> None:
         """Register a stream's traced operations. The contexts may come from other nodes, so they are validated here."""
         now_ms = self.clock()
         for operation, context in traced:
@@ -187,7 +187,7 @@ class Traces:
                 space, _, key = sender_in(operation.principal).partition("/")
                 context = self.causes.get((space, key, _decode_cause(operation.payload).item[1]))
                 if context is not None:
-                    self.arrived(stream, [(operation.id, context)])
+                    self.record_arrival(stream, [(operation.id, context)])
 
     def leave(self, stream: Stream, to: NodeId, operations: Iterable[Operation]) -> Traced:
         """Record that these operations are being forwarded to a remote leader. Return the contexts to send with them."""
@@ -200,7 +200,7 @@ class Traces:
                 leaving.append((operation.id, own))
         return leaving
 
-    def returned(self, stream: Stream, replies: Iterable[Reply]) -> None:
+    def record_replies(self, stream: Stream, replies: Iterable[Reply]) -> None:
         """Finish the forwarding spans of the operations that a remote leader has responded to."""
         for reply in replies:
             sent = self.forwarded.pop((stream, reply.id), None)
@@ -215,15 +215,17 @@ class Traces:
         """Return the contexts of a new entry's commands by offset, or None if none is traced."""
         waiting = self.waiting
         traced: Traced = []
-        for place in [place for place, origin in enumerate(origins) if origin in waiting]:
-            parent, since_ms = waiting.pop(origins[place])
-            self._note("moot.queue", parent, self._within("moot.queue", parent, origins[place]), since_ms)
-            traced.append((place, parent))
+        for offset in [offset for offset, origin in enumerate(origins) if origin in waiting]:
+            parent, since_ms = waiting.pop(origins[offset])
+            self._note("moot.queue", parent, self._within("moot.queue", parent, origins[offset]), since_ms)
+            traced.append((offset, parent))
         if self.causes or self._asked:
             known = dict(traced)
-            for place in [place for place, command in enumerate(commands) if command.kind in _FOLLOWS and place not in known]:
-                if (cause := self._cause_of(commands[place])) is not None:
-                    traced.append((place, cause))
+            for offset in [
+                offset for offset, command in enumerate(commands) if command.kind in _FOLLOWS and offset not in known
+            ]:
+                if (cause := self._cause_of(commands[offset])) is not None:
+                    traced.append((offset, cause))
         if not traced:
             return None
         self.encoded.append((commands, traced))
@@ -242,28 +244,31 @@ class Traces:
         _keep(self._rung, alarm, None)
         return cause
 
-    def proposed(self, shard: ShardId, ticket: Ticket, entries: Iterable[list[LogCommand]], nodes: Iterable[NodeId]) -> None:
+    def record_proposed(
+        self, shard: ShardId, ticket: Ticket, entries: Iterable[list[LogCommand]], nodes: Iterable[NodeId]
+    ) -> None:
         """Record that the entries with these commands are in the leader's log and are being replicated to `nodes`."""
         encoded, self.encoded = self.encoded, []
-        for place, commands in enumerate(entries):
+        for offset, commands in enumerate(entries):
             for known, traced in encoded:
                 if known is commands:
                     logged = self.logged.setdefault(shard, [])
-                    logged.append(_TracedEntry(LogIndex(ticket.first + place), ticket.term, self.clock(), traced, set(nodes)))
+                    logged.append(_TracedEntry(LogIndex(ticket.first + offset), ticket.term, self.clock(), traced, set(nodes)))
                     del logged[:-LOGGED_MAX]
 
-    def stored(self, shard: ShardId, term: Term, through: LogIndex, node: NodeId) -> None:
+    def record_stored(self, shard: ShardId, term: Term, through: LogIndex, node: NodeId) -> None:
         """Record that a node has durably stored this leader's entries up to `through`."""
         name, about = ("moot.append", {}) if node == self.node else ("moot.replicate", {"peer": node})
         waiting = []
         for entry in self.logged.get(shard, ()):
             if node in entry.lacking and entry.index <= through and entry.term == term:
                 entry.lacking.remove(node)
-                for place, parent in entry.traced:
-                    own = self._within(name, parent, shard, term, entry.index, place, node)
+                for offset, parent in entry.traced:
+                    own = self._within(name, parent, shard, term, entry.index, offset, node)
                     self._note(name, parent, own, entry.at_ms, shard=shard, **about)
             if entry.lacking and entry.term >= term:  # drop the entries of earlier terms
                 waiting.append(entry)
+
         if waiting:
             self.logged[shard] = waiting
         else:
@@ -271,9 +276,9 @@ class Traces:
 
     # -- applied -----------------------------------------------------------------------------------------------------
 
-    def applied(
+    def record_applied(
         self,
-        place: tuple[ShardId, LogIndex],
+        location: tuple[ShardId, LogIndex],
         entry: Entry,
         seeds: Sequence[bytes],
         rows: Iterable[tuple[LiveDocument, ExecutedBatch]],
@@ -282,15 +287,16 @@ class Traces:
         leads: bool,
     ) -> None:
         """Record the spans of an applied entry. `rows` has its executed commands, grouped by document."""
-        shard, index = place
+        shard, index = location
         is_new = entry.now_ms >= self.since_ms and index > self._applied.get(shard, 0)
         if is_new:
             self._applied[shard] = index
+
         contexts = {offset: context for offset, context in entry.traces or () if len(context) == CONTEXT_BYTES}
         for live, ran in rows:
             for offset in contexts.keys() & ran.offsets:
                 parent, number = contexts[offset], ran.offsets.index(offset)
-                own = self._within("moot.apply", parent, place, offset)
+                own = self._within("moot.apply", parent, location, offset)
                 command, outcome = ran.commands[number], ran.outcomes[number]
                 if is_new:
                     self._note(
@@ -320,7 +326,7 @@ class Traces:
             for ask in takewhile(pending.find_ask, ask_ids(seed)):
                 _keep(self._asked, ask, context)
 
-    def asked(self, ask: str) -> str:
+    def traceparent_of(self, ask: str) -> str:
         """Return the `traceparent` that a worker receives with an ask, or an empty string if the ask is not traced."""
         context = self._asked.get(ask)
         return "" if context is None else text_of(context)

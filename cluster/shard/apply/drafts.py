@@ -114,23 +114,25 @@ def answer(leader: Leader, operation: Operation) -> Draft:
     code_hash, payload = leader.code_of(operation), operation.payload
     settings = leader.programs.get(code_hash).settings
     leader.check_asked(operation)
+
     try:
-        given = parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max)
+        parsed = parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max)
     except InvalidPayload:
-        given = parse_loosely(payload)
-    ask = given.get("ask")
-    refuses = given.keys() == _REFUSAL_MEMBERS and isinstance(given["refused"], str)
-    if not (refuses or given.keys() == _ANSWER_MEMBERS) or not isinstance(ask, str):
+        parsed = parse_loosely(payload)
+    ask = parsed.get("ask")
+    refuses = parsed.keys() == _REFUSAL_MEMBERS and isinstance(parsed["refused"], str)
+    if not (refuses or parsed.keys() == _ANSWER_MEMBERS) or not isinstance(ask, str):
         raise InvalidPayload("an answer must have the fields `ask` (the ID of the ask) and `value`")
+
     live = leader.find(operation)
     pending = None if live is None or live.instance is None else live.instance.pending
     if refuses:
         if pending is not None and not pending.takes_refusals:
             raise InvalidPayload("cannot refuse the ask: the document's code predates release 0.3; deploy it again")
-        return Draft(ANSWER_CHANNEL, encode({"ask": coerce_json(None, ask), "refused": given["refused"]}), code_hash)
+        return Draft(ANSWER_CHANNEL, encode({"ask": coerce_json(None, ask), "refused": parsed["refused"]}), code_hash)
     kind = None if pending is None else pending.answer_type(ask)
     try:
-        canonical = encode({"ask": coerce_json(None, ask), "value": readable(kind, given["value"])})
+        canonical = encode({"ask": coerce_json(None, ask), "value": readable(kind, parsed["value"])})
     except (TypeError, ValueError) as error:
         raise InvalidPayload(f"invalid answer: {error}", field="value") from None
     return Draft(ANSWER_CHANNEL, canonical, code_hash)

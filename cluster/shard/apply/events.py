@@ -121,15 +121,15 @@ class EventBuffer:
         """
         found = [
             pending.event
-            for place, pending in enumerate(self._events)
+            for offset, pending in enumerate(self._events)
             if (pending.event.epoch, pending.event.index) > (epoch, index)
             and pending.made_by is instance
-            and self._reaches(place, who, rights)
+            and self._reaches(offset, who, rights)
         ]
         return found or None
 
-    def _reaches(self, place: int, who: Principal, rights: int) -> bool:
-        pending = self._events[place]
+    def _reaches(self, index: int, who: Principal, rights: int) -> bool:
+        pending = self._events[index]
         admits, audience, admitted = pending.emission.admits, pending.emission.audience, pending.admitted.get(who)
         if admits is None:
             if admitted is not None:
@@ -137,7 +137,7 @@ class EventBuffer:
             return audience is None or rights == pending.rights or audience.is_current()
         if admitted is not None and (not admitted or (audience is not None and audience.is_current())):
             return admitted
-        key = (place, pending.made_by.rights_revision, who)
+        key = (index, pending.made_by.rights_revision, who)
         if key not in self._asked:
             self._asked[key] = admits(who)
         return self._asked[key] and (audience is None or admitted or audience.is_current())

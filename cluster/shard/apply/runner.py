@@ -72,7 +72,7 @@ class RunningMarker(Protocol):
         """Record that no command is running."""
         ...
 
-    def suspected(self, shard: int, index: int) -> int | None:
+    def suspected_offset(self, shard: int, index: int) -> int | None:
         """Return the offset of a command in this entry that has crashed the process twice, if any."""
         ...
 
@@ -112,18 +112,20 @@ class CommandRunner:
         """
         commands, seeds, digests, origins = task.entry.commands, task.seeds, task.digests, task.origins
         shard, index, now_ms, note = self._shard, task.index, task.entry.now_ms, self._marker.note
-        known, pins = task.entry.limits, pins_of(task.entry)
-        self._limits = limits = None if known is None else known.get(live.id.space)
+        entry_limits, pins = task.entry.limits, pins_of(task.entry)
+        self._limits = limits = None if entry_limits is None else entry_limits.get(live.id.space)
         settings = _NO_PROGRAM if live.program is None else live.program.settings
         unchecked, answers = _unchecked_code(live, task), answers_of(live)
-        ran: ExecutedBatch | None = None
+        executed: ExecutedBatch | None = None
         size, steps, existence_touched, cut = 0, 0, False, False
+
         # A new leader may not know yet that the cluster has been upgraded. A table that already tracks forgotten keys continues
         # to.
         rules = RULES[task.entry.semantics]
         many_sessions, guests = rules.many_sessions, rules.knows_guests
         keeps_keys = rules.keeps_keys or live.sessions.forgotten_keys is not None
         live.sessions.now_ms = now_ms if keeps_keys else 0
+
         for offset in offsets:
             task.offset = offset
             command, digest = commands[offset], digests[offset]
@@ -160,7 +162,7 @@ class CommandRunner:
                     )
                 )
             else:
-                found = self._check_and_run(live, command, offset, task, digest, ran)
+                found = self._check_and_run(live, command, offset, task, digest, executed)
                 if found is None:
                     continue
                 outcome, digest = found
@@ -173,8 +175,8 @@ class CommandRunner:
                 unchecked, answers = _unchecked_code(live, task), answers_of(live)
                 existence_touched |= command.kind not in _KEEPS_EXISTENCE
                 # One entry can delete a document and recreate it. An erasure starts a new row, so earlier rows can be deleted.
-                if ran is not None and (ran.epoch != live.epoch or command.kind == _ERASE):
-                    ran = None
+                if executed is not None and (executed.epoch != live.epoch or command.kind == _ERASE):
+                    executed = None
             if outcome.error:
                 self._report(live, command, outcome, dict(task.entry.traces or ()).get(offset, b""))
                 cut = cut or (rules.cuts_batches and outcome.code is Code.BUDGET and outcome.answer == _OUT_OF_STEPS)
@@ -201,12 +203,12 @@ class CommandRunner:
                     note_events(live, outcome.emitted)
             if existence_touched or live.lifetime is not None or live.ended_ms:
                 endings.settle(live, command, outcome, now_ms)
-            if ran is None:
-                ran = ExecutedBatch(live.epoch, live.index, now_ms, seeds[offset])
-                task.rows.append((live, ran))
-            ran.offsets.append(offset)
-            ran.commands.append(command)
-            ran.outcomes.append(outcome)
+            if executed is None:
+                executed = ExecutedBatch(live.epoch, live.index, now_ms, seeds[offset])
+                task.rows.append((live, executed))
+            executed.offsets.append(offset)
+            executed.commands.append(command)
+            executed.outcomes.append(outcome)
             size += len(payload) + 64
             if origins is not None:
                 redacted = answers.redact(command.channel, payload, outcome.code, outcome.answer)
@@ -214,30 +216,35 @@ class CommandRunner:
                 if outcome.code is Code.DENIED and command.kind == _DELETE and _of_stranger(live, command) is not None:
                     failure = failure_of_outcome(_SEND, Code.DENIED, b"")  # report it as a denial by the gate
                 task.replies[offset] = Reply(origins[offset][1], live.epoch, live.index, redacted, failure)
+
         if size and rules.limits_answers:
             live.sessions.limit_answers(bodies_alone=not many_sessions)
-        if size and self._cache.changed(live, index, size, existence_touched=existence_touched):
+        if size and self._cache.note_change(live, index, size, existence_touched=existence_touched):
             task.due.append(live)
 
     def _check_and_run(
-        self, live: LiveDocument, command: LogCommand, offset: int, task: Task, digest: bytes, ran: ExecutedBatch | None
+        self, live: LiveDocument, command: LogCommand, offset: int, task: Task, digest: bytes, executed: ExecutedBatch | None
     ) -> tuple[Outcome, bytes] | None:
         """Run a command if the document accepts it, and return its outcome and the digest of the payload that ran.
 
         Otherwise respond to its client and return None.
 
         digest: the digest of the command's logged payload.
-        ran: the document's earlier commands in this entry.
+        executed: the document's earlier commands in this entry.
         """
         if offset in task.isolated:
             return _isolate(live, task.isolated[offset], offset, task), digest
         try:
             sender = self._sender(command)
-            if command.kind == _DELIVER and not live.frozen and (heard := deliveries.first_answer(live, command)) is not None:
+            if (
+                command.kind == _DELIVER
+                and not live.frozen
+                and (first_answer := deliveries.first_answer(live, command)) is not None
+            ):
                 if task.origins is not None:
-                    failure = failure_of_outcome(_DELIVER, heard.code, heard.answer)
+                    failure = failure_of_outcome(_DELIVER, first_answer.code, first_answer.answer)
                     task.replies[offset] = Reply(
-                        task.origins[offset][1], live.epoch, live.index, Unredacted(heard.answer), failure
+                        task.origins[offset][1], live.epoch, live.index, Unredacted(first_answer.answer), failure
                     )
                 return None
             run = Run(
@@ -268,14 +275,15 @@ class CommandRunner:
                 if command.kind == _DELIVER and isinstance(error, Overloaded):
                     self._cache.touch((command.space, command.key))
             return None
+
         if run.payload != command.payload:
             digest = payload_digest(command.kind, command.channel, run.payload)
         if task.is_isolated(offset):
             live.frozen = FREEZE_AFTER_POISON
             return Outcome(Code.POISONED, b"{}"), digest
         self._marker.note(self._shard, task.index, offset, command)
-        if command.kind in _REPLACES_CHAIN and ran is not None:
-            for document, earlier in task.rows if RULES[task.entry.semantics].ends_chain else [(live, ran)]:
+        if command.kind in _REPLACES_CHAIN and executed is not None:
+            for document, earlier in task.rows if RULES[task.entry.semantics].ends_chain else [(live, executed)]:
                 if document is live:
                     live.extend_chain(earlier)  # earlier commands belong to the old chain
         return KINDS[command.kind].run(live, run), digest

@@ -56,4 +56,6 @@ class Task(Struct):
 
     def is_isolated(self, offset: int) -> bool:
         """Whether the shard's log or the system document isolates a command."""
-        return self.isolates and (offset in self.isolated or self.metadata.isolated(self.shard, self.index, offset) is not None)
+        return self.isolates and (
+            offset in self.isolated or self.metadata.isolation_at(self.shard, self.index, offset) is not None
+        )

@@ -16,7 +16,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, Term
 from cluster.raft.lineage import Lineage
 from cluster.shard.archive.names import BaseName, code_name
-from cluster.shard.archive.objects import FORMAT, FORMAT_MIN, check_place, seal, unseal
+from cluster.shard.archive.objects import FORMAT, FORMAT_MIN, check_identity, seal, unseal
 
 FILE_HASH_BYTES = 32
 Records = list[tuple[bytes, bytes]]
@@ -82,8 +82,8 @@ def decode_records(body: bytes, cluster: str, base: BaseName, number: int) -> Re
 def decode_with_rows(body: bytes, cluster: str, base: BaseName, number: int) -> tuple[Records, list[LastRow]]:
     """Decode the checkpoints and last history rows in an object of a base. Raises ArchiveDamaged."""
     name = base.records(number)
-    place, frames = unseal(name, body, cluster, tuple[str, int])
-    check_place(name, place, (base.folder, number))
+    identity, frames = unseal(name, body, cluster, tuple[str, int])
+    check_identity(name, identity, (base.folder, number))
     return records_in(name, frames)
 
 
@@ -104,7 +104,7 @@ def encode_end(cluster: str, semantics: int, base: BaseName, end: BaseEnd, files
 def decode_end(body: bytes, cluster: str, base: BaseName) -> BaseEnd:
     """Decode the `end` object of a base. Raises ArchiveDamaged."""
     (folder, end), _ = unseal(base.end, body, cluster, tuple[str, BaseEnd])
-    check_place(base.end, folder, base.folder)
+    check_identity(base.end, folder, base.folder)
     return end
 
 

@@ -13,7 +13,7 @@ import re
 from typing import Final, NamedTuple
 
 from cluster.shard.archive.names import FILES
-from cluster.shard.archive.objects import check_place, seal, unseal
+from cluster.shard.archive.objects import check_identity, seal, unseal
 
 _NAME: Final = re.compile(r"file/([0-9a-f]{64})/(\d{3,})-(\d{4}-\d\d-\d\d)")
 
@@ -63,6 +63,6 @@ def encode_piece(cluster: str, hash: str, number: int, piece: Piece) -> bytes:
 
 def decode_piece(name: str, body: bytes, cluster: str, hash: str, number: int) -> Piece:
     """Decode a piece. Raises ArchiveDamaged. The caller must verify the file's hash once it has all pieces."""
-    (*place, size), parts = unseal(name, body, cluster, tuple[str, int, int], compressed=False)
-    check_place(name, place, [hash, number])
+    (*identity, size), parts = unseal(name, body, cluster, tuple[str, int, int], compressed=False)
+    check_identity(name, identity, [hash, number])
     return Piece(size, parts)

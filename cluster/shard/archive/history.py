@@ -19,7 +19,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId, NodeId
 from cluster.shard.archive.erasure_markers import HASH_BYTES, hash_of
 from cluster.shard.archive.names import HISTORY
-from cluster.shard.archive.objects import check_place, seal, unseal
+from cluster.shard.archive.objects import check_identity, seal, unseal
 
 HistoryPosition = tuple[int, int]
 """The epoch and index of a command."""
@@ -54,8 +54,8 @@ class HistoryName(NamedTuple):
     number: int
 
     def __str__(self) -> str:
-        places = f"{self.start[0]}.{self.start[1]}-{self.until[0]}.{self.until[1]}"
-        return f"{HISTORY}{self.document.hex()}/{places}-{self.day}-{self.node}-{self.boot:08d}-{self.number:010d}"
+        span = f"{self.start[0]}.{self.start[1]}-{self.until[0]}.{self.until[1]}"
+        return f"{HISTORY}{self.document.hex()}/{span}-{self.day}-{self.node}-{self.boot:08d}-{self.number:010d}"
 
 
 def parse_history_name(name: str) -> HistoryName | None:
@@ -80,8 +80,8 @@ def encode_history(cluster: str, semantics: int, name: str, rows: Rows) -> bytes
 
 def decode_history(name: str, body: bytes, cluster: str) -> Rows:
     """Decode a history object. Raises ArchiveDamaged."""
-    place, frames = unseal(name, body, cluster, str)
-    check_place(name, place, name)
+    identity, frames = unseal(name, body, cluster, str)
+    check_identity(name, identity, name)
     try:
         return _decode(frames[0])
     except (msgspec.DecodeError, IndexError) as error:

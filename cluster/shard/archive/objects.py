@@ -183,9 +183,9 @@ def index_of(name: str, start: bytes, cluster: str, index: type[Index]) -> Index
         raise ArchiveDamaged(f"{name} cannot be read: {error}", object=name) from error
 
 
-def check_place(name: str, place: object, expected: object) -> None:
+def check_identity(name: str, identity: object, expected: object) -> None:
     """Raise ArchiveDamaged if an object's content belongs under a different name."""
-    if place != expected:
+    if identity != expected:
         raise ArchiveDamaged(f"{name} has the content of another object", object=name)
 
 

@@ -17,7 +17,7 @@ import msgspec
 
 from cluster.shard.archive.bases import LastRow, Records, records_in
 from cluster.shard.archive.names import digest_in
-from cluster.shard.archive.objects import check_place, seal, unseal
+from cluster.shard.archive.objects import check_identity, seal, unseal
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -44,10 +44,10 @@ def encode_pack(cluster: str, semantics: int, name: str, pack: Pack) -> bytes:
 
 def decode_pack(name: str, body: bytes, cluster: str) -> Pack:
     """Decode a pack and verify it against its name. Raises ArchiveDamaged."""
-    place, frames = unseal(name, body, cluster, str)
-    check_place(name, place, name)
+    identity, frames = unseal(name, body, cluster, str)
+    check_identity(name, identity, name)
     if (digest := digest_in(name)) is not None:
-        check_place(name, _digest(frames), digest)
+        check_identity(name, _digest(frames), digest)
     return Pack(*records_in(name, frames))
 
 

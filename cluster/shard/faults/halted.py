@@ -43,9 +43,9 @@ def halted_document(replica: ShardReplica) -> DocumentId | None:
     return DocumentId(command.space, command.key)
 
 
-def command_at(replica: ShardReplica, place: CommandLocation) -> LogCommand:
+def command_at(replica: ShardReplica, location: CommandLocation) -> LogCommand:
     """Read one command from the replica's log. Raises StorageDamaged."""
-    return decode_entry(_payload(replica, place.entry)).commands[place.offset]
+    return decode_entry(_payload(replica, location.entry)).commands[location.offset]
 
 
 def members_since(replica: ShardReplica, index: LogIndex) -> dict[ReplicaId, NodeId]:
@@ -87,7 +87,7 @@ def _has_applied(replica: ShardReplica, index: LogIndex, document: DocumentId) -
     if passed or not replica.cache.owns(document.space, document.key):
         return True
     try:
-        record, row = replica.cache.stored(document), replica.stored.history.last(document)
+        record, row = replica.cache.read_checkpoint(document), replica.stored.history.last(document)
         in_record = record is not None and decode_head(record).applied_through >= index
         return in_record or (row is not None and row_index(row.body) >= index)
     except StorageDamaged:

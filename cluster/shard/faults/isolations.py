@@ -165,9 +165,9 @@ class Isolations:
         """Embed each isolation in its command's entry, because a restore may end before the entry that isolates the command."""
         payloads = list(run.payloads)
         for each in self.logged:
-            place = each.isolation.index - run.first_index
-            if 0 <= place < len(payloads):
-                payloads[place] = with_isolations(payloads[place], each.isolation)
+            offset = each.isolation.index - run.first_index
+            if 0 <= offset < len(payloads):
+                payloads[offset] = with_isolations(payloads[offset], each.isolation)
         return replace(run, payloads=payloads)
 
     def _is_in_log(self, each: LoggedIsolation) -> bool:

@@ -89,7 +89,7 @@ def catch_up(
                     return
     if not parked.waits:
         cache.unpark(parked)
-        replica.leader_tasks.applied(parked.live, turn)
+        replica.leader_tasks.on_applied(parked.live, turn)
         replica.retry_apply()
 
 

@@ -162,7 +162,7 @@ class Salvage:
         timeline, saved = self.configuration.lineage.timeline, max(self.saved, self.last_index)
         return Unsalvageable(why, timeline, saved, log_unreadable=bool(self.damaged_through))
 
-    def unapplied(self, last: LogIndex) -> tuple[Term, list[Run]]:
+    def read_unapplied(self, last: LogIndex) -> tuple[Term, list[Run]]:
         """Return the term of entry `applied`, and each later entry up to `last` as a run of its own.
 
         Configurations become empty entries. Raises StorageDamaged.

@@ -144,12 +144,12 @@ class Files:
         hold = self.holds.get(upload)
         return hold if hold is not None and (hold.space, hold.key) == name else None
 
-    def promised(self, name: Name) -> dict[str, int]:
+    def promised_files(self, name: Name) -> dict[str, int]:
         """Return the files that this node has promised to retain for a document, with their sizes."""
         return {hold.hash: hold.size for hold in self._of.get(name, NO_ENTRIES).values()}
 
-    def replaced(self, name: Name, referenced: Container[str]) -> int:
-        """Return the size of the files in `promised` that the document has referenced, and no longer does."""
+    def replaced_bytes(self, name: Name, referenced: Container[str]) -> int:
+        """Return the size of the files in `promised_files` that the document has referenced, and no longer does."""
         holds = self._of.get(name, NO_ENTRIES).values()
         awaited = {hold.hash for hold in holds if hold.upload not in self._named}
         return sum(
@@ -213,7 +213,7 @@ class Files:
 
     # -- references --------------------------------------------------------------------------------------------------
 
-    def named(self, name: Name, files: Mapping[str, int]) -> None:
+    def note_references(self, name: Name, files: Mapping[str, int]) -> None:
         """Record that a document on this node now references these files."""
         self._note_named(self._of.get(name, NO_ENTRIES).values(), files)
         for hash, size in files.items():
@@ -246,7 +246,7 @@ class Files:
             self.has_news = True
             self.lacking[hash] = size
 
-    def awaited(self) -> list[str]:
+    def awaited_files(self) -> list[str]:
         """Return the missing files that a peer or the archive may still supply."""
         return [hash for hash in self.lacking | self.away if hash not in self.gone]
 
@@ -322,7 +322,7 @@ class Files:
         """Whether a node has confirmed that an upload is on its disk."""
         return node in self.holders.get(upload, NO_ENTRIES)
 
-    def heard(self, node: NodeId, upload: str) -> None:
+    def note_holder(self, node: NodeId, upload: str) -> None:
         """Record that a node has durably stored an upload."""
         self.holders.setdefault(upload, set()).add(node)
 

@@ -124,9 +124,9 @@ class Uploads:
         if size > file_max:
             raise TooLarge(f"the file exceeds the space's limit of {file_max} bytes", limit="file_bytes_max")
         files_max = FILES_BYTES if settings is None or settings.files_bytes_max is None else settings.files_bytes_max
-        promised = self._files.promised(name)
+        promised = self._files.promised_files(name)
         arriving = sum(upload.size for (document, _), upload in self._open.items() if document == name)
-        exempt = min(self._files.replaced(name, referenced), REPLACED_QUOTAS * files_max)
+        exempt = min(self._files.replaced_bytes(name, referenced), REPLACED_QUOTAS * files_max)
         free = files_max + exempt - sum({**referenced, **promised}.values()) - arriving - size
         if free < 0:
             raise TooLarge(f"a document's files must not exceed {files_max} bytes in total", limit="files_bytes_max")

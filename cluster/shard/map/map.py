@@ -63,7 +63,7 @@ class Shard(Struct, frozen=True, array_like=True):
 
     def replica_on(self, node: NodeId) -> ReplicaId | None:
         """Return the ID of this shard's replica on `node`, if there is one."""
-        return next((place.replica for place in self.replicas if place.node == node), None)
+        return next((placement.replica for placement in self.replicas if placement.node == node), None)
 
     def precedes(self, configured: LogIndex, member: ReplicaId) -> bool:
         """Return whether this entry is older than the configuration at log index `configured`, given any of its members.
@@ -71,7 +71,7 @@ class Shard(Struct, frozen=True, array_like=True):
         A recovery reuses log indexes, but not replica IDs. Its record updates the map, unless the system shard loses it.
         """
         recovered = recovered_replica(member)
-        return self.configured < configured or all(place.replica < recovered for place in self.replicas)
+        return self.configured < configured or all(placement.replica < recovered for placement in self.replicas)
 
 
 class Split(Struct, frozen=True, array_like=True):
@@ -174,16 +174,16 @@ def with_replicas(
 
     follows_recoveries: see `Rules`.
     """
-    place = next((place for place, known in enumerate(state.shards) if known.shard == shard), None)
-    if place is None:
+    position = next((position for position, known in enumerate(state.shards) if known.shard == shard), None)
+    if position is None:
         raise KeyError(shard)
-    before = state.shards[place]
+    before = state.shards[position]
     is_newer = before.precedes(configured, replicas[0].replica) if follows_recoveries else before.configured < configured
     if not is_newer:
         return state
     after = msgspec.structs.replace(before, epoch=before.epoch + 1, replicas=replicas, configured=configured)
-    shards = (*state.shards[:place], after, *state.shards[place + 1 :])
-    next_replica = max(state.next_replica, *[place.replica + 1 for place in replicas])
+    shards = (*state.shards[:position], after, *state.shards[position + 1 :])
+    next_replica = max(state.next_replica, *[position.replica + 1 for position in replicas])
     return MapState(state.version + 1, next_replica, shards, state.splits)
 
 
@@ -209,6 +209,6 @@ def bootstrap(
         if number != SYSTEM_SHARD:
             start = HASH_SPACE * (number - 1) // shard_count
             end = HASH_SPACE * number // shard_count
-        places = tuple(Placement(ReplicaId(step), node) for step, node in enumerate(next(voters), 1))
-        shards.append(Shard(ShardId(number), start, end, 1, places))
+        placements = tuple(Placement(ReplicaId(step), node) for step, node in enumerate(next(voters), 1))
+        shards.append(Shard(ShardId(number), start, end, 1, placements))
     return ShardMap(MapState(1, len(ordered) + 1, tuple(shards)))

@@ -93,13 +93,13 @@ class PlacementSettings(Struct, frozen=True, array_like=True):
     maintenance: str = ""
     maintenance_until_ms: int = 0
 
-    def maintained(self, wall_ms: int) -> str | None:
+    def maintenance_holder(self, wall_ms: int) -> str | None:
         """Return the holder of the maintenance lock at `wall_ms` (Unix milliseconds), if any."""
         return self.maintenance if self.maintenance and wall_ms < self.maintenance_until_ms else None
 
     def check_maintenance(self, node: str, wall_ms: int) -> None:
         """Raise UnderMaintenance if the lock has another holder, because two nodes down could break a shard's quorum."""
-        other = self.maintained(wall_ms)
+        other = self.maintenance_holder(wall_ms)
         if other not in (None, node):
             raise UnderMaintenance(
                 f"{other} is under maintenance, and only one node at a time is", node=other, until_ms=self.maintenance_until_ms

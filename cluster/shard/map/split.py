@@ -112,6 +112,6 @@ def apply_split(
     shards: list[Shard] = []
     for each in state.shards:
         shards += [lower, upper] if each.shard == split.shard else [each]
-    next_replica = max(state.next_replica, *[place.replica + 1 for place in replicas])
+    next_replica = max(state.next_replica, *[placement.replica + 1 for placement in replicas])
     plans = tuple(each for each in state.splits if each.shard != split.shard or (keeps_plan and each.at < split.at))
     return MapState(state.version + 1, next_replica, tuple(shards), plans)

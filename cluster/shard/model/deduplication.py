@@ -106,6 +106,6 @@ class DedupTable:
         """Approximate size in memory."""
         return sum(len(one.answer) + MEMORY_BYTES for one in self._last.values())
 
-    def stored(self) -> tuple[DedupEntry, ...]:
+    def to_stored(self) -> tuple[DedupEntry, ...]:
         """Return the entries as the checkpoint stores them. Equal tables produce equal values."""
         return tuple(self._last.values())

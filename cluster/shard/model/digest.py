@@ -47,19 +47,19 @@ class AppliedDigest:
         self._first = origin
         self._sums = _NO_SUMS
 
-    def begin_behind(self, place: LogIndex) -> bool:
-        """Rebase the sums to start after `place`, or after the oldest stored sum if that is later.
+    def begin_behind(self, start: LogIndex) -> bool:
+        """Rebase the sums to start after `start`, or after the oldest stored sum if that is later.
 
         Return whether they changed.
         """
-        place = max(place, self._first)
-        if not self.origin < place < self.index:
+        start = max(start, self._first)
+        if not self.origin < start < self.index:
             return False
-        before, *later = self._sums[place - self._first :]
+        before, *later = self._sums[start - self._first :]
         self._sums = [0, *(difference(each, before) for each in later)]
-        self._first = place
-        self.origin = place
-        self.reported = place
+        self._first = start
+        self.origin = start
+        self.reported = start
         return True
 
     def retell(self) -> bool:
@@ -106,10 +106,10 @@ class AppliedDigest:
 
         `index` must have been applied, because entries after the last recorded one count as having changed nothing.
         """
-        place = index - self._first
-        if place < 0:
+        offset = index - self._first
+        if offset < 0:
             return None
-        return self._sums[min(place, len(self._sums) - 1)]
+        return self._sums[min(offset, len(self._sums) - 1)]
 
 
 def difference(later: int, earlier: int) -> int:

@@ -432,7 +432,7 @@ class LiveDocument:
     def has_sent(self, item: ItemId) -> bool:
         """Whether this outgoing message is still in flight."""
         outbox = None if self.instance is None else self.instance.outbox
-        return (outbox is not None and outbox.has(item)) or any(one.id == item for one in self.parting)
+        return (outbox is not None and outbox.has(item)) or any(sent.id == item for sent in self.parting)
 
     def first_items(self) -> dict[str, Item]:
         """Return the first pending message for each target. Messages from before a deletion come first."""
@@ -521,41 +521,41 @@ class LiveDocument:
 
     def _stub(self) -> bytes:
         """Encode the stub of a cold document, whose state and sessions are in the archive."""
-        place = (STUB_FORMAT, self.applied_through, self.epoch, self.index, True, "", self.code_hash, b"", (0, ()), self.chain)
+        header = (STUB_FORMAT, self.applied_through, self.epoch, self.index, True, "", self.code_hash, b"", (0, ()), self.chain)
         packed = (self.pack,) if self.last_row is None else (self.pack, self.last_row)
-        return _encoder.encode((*place, self.upgraded_index, self.upgrade_failed, (), 0, (), self.shown or b"", *packed))
+        return _encoder.encode((*header, self.upgraded_index, self.upgrade_failed, (), 0, (), self.shown or b"", *packed))
 
     def _trailing_fields(self) -> tuple[Any, ...]:
         """Return the trailing fields of the checkpoint. Empty ones are omitted, so the bytes match those of releases before
         0.2.
         """
-        heard = ((), 0) if self.heard is None else (self.heard.stored(), self.heard.forgets)
+        dedup_state = ((), 0) if self.heard is None else (self.heard.to_stored(), self.heard.forgets)
         shown = self.show()
 
         ending = (self.lifetime, self.ended_ms) if self.lifetime is not None or self.ended_ms else ()
         if self.created_epoch or ending:
             rare = (self.healed, self.aborted_ms, self.imported, self.erased_ms, self.created_epoch)
-            return (*heard, self.parting, shown or b"", "", None, *rare, *ending)
+            return (*dedup_state, self.parting, shown or b"", "", None, *rare, *ending)
         if self.erased_ms:
-            return (*heard, self.parting, b"", "", None, self.healed, self.aborted_ms, self.imported, self.erased_ms)
+            return (*dedup_state, self.parting, b"", "", None, self.healed, self.aborted_ms, self.imported, self.erased_ms)
         if self.imported:
-            return (*heard, self.parting, shown or b"", "", None, self.healed, self.aborted_ms, self.imported)
+            return (*dedup_state, self.parting, shown or b"", "", None, self.healed, self.aborted_ms, self.imported)
         if self.aborted_ms:
-            return (*heard, self.parting, shown or b"", "", None, self.healed, self.aborted_ms)
+            return (*dedup_state, self.parting, shown or b"", "", None, self.healed, self.aborted_ms)
         if self.healed is not None:
-            return (*heard, self.parting, shown or b"", "", None, self.healed)
+            return (*dedup_state, self.parting, shown or b"", "", None, self.healed)
 
         if shown:
-            return (*heard, self.parting, shown)
-        return () if self.heard is None and not self.parting else (*heard, self.parting)
+            return (*dedup_state, self.parting, shown)
+        return () if self.heard is None and not self.parting else (*dedup_state, self.parting)
 
     def record_bytes(self) -> int:
         """Return the approximate size of the checkpoint."""
         state = self.instance.size_bytes() if self.instance is not None else 0
-        heard = self.heard.size_bytes if self.heard is not None else 0
+        dedup_bytes = self.heard.size_bytes if self.heard is not None else 0
         return (
             state
-            + heard
+            + dedup_bytes
             + self.parting_bytes
             + 256 * (1 + len(self.sessions))
             + self.sessions.answers_bytes
@@ -567,23 +567,23 @@ class LiveDocument:
         state = self.instance.memory_bytes() if self.instance is not None else 0
         if self.sliced_dump is not None:
             state += self.sliced_dump.memory_bytes
-        heard = self.heard.size_bytes if self.heard is not None else 0
-        return DOCUMENT_MEMORY_BYTES + self.sessions.memory_bytes + state + heard + self.parting_bytes + self.ring_bytes
+        dedup_bytes = self.heard.size_bytes if self.heard is not None else 0
+        return DOCUMENT_MEMORY_BYTES + self.sessions.memory_bytes + state + dedup_bytes + self.parting_bytes + self.ring_bytes
 
-    def extend_chain(self, ran: ExecutedBatch) -> None:
+    def extend_chain(self, executed: ExecutedBatch) -> None:
         """Extend the hash chain with one entry's commands and their outcomes. This is idempotent."""
-        if ran.after:
+        if executed.after:
             return
-        chain, commands = self.chain, ran.commands
-        outcomes = ran.outcomes
+        chain, commands = self.chain, executed.commands
+        outcomes = executed.outcomes
         codes, answers, writes = list(map(_code, outcomes)), list(map(_answer, outcomes)), list(map(_writes, outcomes))
         content = _encoder.encode((list(map(_payload, commands)), answers, writes))
-        content = blake2b(content, key=ran.first_seed, digest_size=CHAIN_BYTES).digest()
-        place = _encoder.encode((ran.epoch, ran.first_index, ran.now_ms, list(map(_header, commands)), codes))
-        self.chain = after = blake2b(chain + content + place, digest_size=CHAIN_BYTES).digest()
-        ran.endings = codes, answers, writes
-        ran.before = chain[:CHAIN_MARK_BYTES]
-        ran.after = after[:CHAIN_MARK_BYTES]
+        content = blake2b(content, key=executed.first_seed, digest_size=CHAIN_BYTES).digest()
+        header = _encoder.encode((executed.epoch, executed.first_index, executed.now_ms, list(map(_header, commands)), codes))
+        self.chain = after = blake2b(chain + content + header, digest_size=CHAIN_BYTES).digest()
+        executed.endings = codes, answers, writes
+        executed.before = chain[:CHAIN_MARK_BYTES]
+        executed.after = after[:CHAIN_MARK_BYTES]
 
     def push_change(self, outcome: Outcome, ring_bytes_max: int) -> None:
         """Keep a change for lagging viewers. The oldest changes are dropped when the ring buffer is full."""

@@ -53,13 +53,13 @@ def raise_epoch(live: LiveDocument, lineage: Lineage) -> None:
         live.clear_ring()
 
 
-def epoch_after(stands: LiveDocument | DocumentCheckpoint, lineage: Lineage) -> int:
+def epoch_after(current: LiveDocument | DocumentCheckpoint, lineage: Lineage) -> int:
     """Return the epoch that a document or checkpoint has in the current timeline."""
-    passes = sum(index > stands.applied_through for index in lineage.forks)
-    if not passes or not stands.epoch:
-        return stands.epoch
+    passes = sum(index > current.applied_through for index in lineage.forks)
+    if not passes or not current.epoch:
+        return current.epoch
     # The second term is larger only for a document that has used more than a million epochs in one timeline.
-    return max(first_epoch(lineage) + stands.epoch % EPOCHS_SKIPPED, stands.epoch + EPOCHS_SKIPPED * passes)
+    return max(first_epoch(lineage) + current.epoch % EPOCHS_SKIPPED, current.epoch + EPOCHS_SKIPPED * passes)
 
 
 def as_cut(parting: tuple[Item, ...]) -> tuple[Item, ...]:

@@ -46,7 +46,7 @@ class MessageChains:
     """The hop counts of the messages between documents, in the shards that one node leads.
 
     clock: monotonic milliseconds.
-    active: whether any document's operation has reached this node. Until then, `applied` has nothing to count.
+    active: whether any document's operation has reached this node. Until then, `count_hops` has nothing to count.
     """
 
     __slots__ = ("_arrived", "_clock", "_commands", "_discounts", "_looping", "active")
@@ -74,14 +74,14 @@ class MessageChains:
                 if operation.hops >= LOOP_HOPS:
                     _put(self._looping, (space, key), (operation.hops, self._clock()))
 
-    def arrived(self, operations: Iterable[Operation]) -> None:
+    def record_arrival(self, operations: Iterable[Operation]) -> None:
         """Keep the hop counts of incoming deliveries until they are applied."""
         for operation in operations:
             if operation.kind == Kind.DELIVER:
                 self.active = True
                 _put(self._arrived, ((operation.space, operation.key), operation.principal), operation.hops)
 
-    def applied(self, rows: Iterable[tuple[LiveDocument, ExecutedBatch]]) -> None:
+    def count_hops(self, rows: Iterable[tuple[LiveDocument, ExecutedBatch]]) -> None:
         """Count the hops of the commands in an entry that this node has proposed and applied."""
         for live, ran in rows:
             name, sends = live.id, live.sends

@@ -70,7 +70,9 @@ class MetadataCache:
         """Replace the cached metadata if `metadata` is newer. Return whether it was."""
         if metadata.version <= self.current.version:
             return False
-        self.newly_isolated = [item for item in metadata.isolated if self.isolated(item.shard, item.index, item.offset) is None]
+        self.newly_isolated = [
+            item for item in metadata.isolated if self.isolation_at(item.shard, item.index, item.offset) is None
+        ]
         if metadata.access is not self.current.access:
             self._owners = metadata.access.owners
         if metadata.deleted_spaces != self.current.deleted_spaces:
@@ -80,8 +82,8 @@ class MetadataCache:
             self.hosts = dict(metadata.hosts)
         self.current = metadata
         self.unlisted.recovered_ms = metadata.recovered_ms
-        self._usage.decided(metadata.balances)
-        self.settings.decided(metadata.settings)
+        self._usage.adopt_balances(metadata.balances)
+        self.settings.adopt(metadata.settings)
         if metadata.spaces != tuple(self._spaces.values()):
             before, self._spaces = self._spaces, {space.name: space for space in metadata.spaces}
             for name, space in before.items():
@@ -140,5 +142,5 @@ class MetadataCache:
         """Whether any command of this entry is isolated."""
         return (shard, index) in self._isolated
 
-    def isolated(self, shard: int, index: int, offset: int) -> IsolatedCommand | None:
+    def isolation_at(self, shard: int, index: int, offset: int) -> IsolatedCommand | None:
         return self._isolated.get((shard, index), NO_ENTRIES).get(offset)

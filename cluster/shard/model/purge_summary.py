@@ -29,7 +29,7 @@ class PurgeBounds(Struct, frozen=True, array_like=True):
     changed: int = 0
     deleted: bool = False
 
-    def raised(self, by: PurgeBounds) -> PurgeBounds:
+    def merge(self, by: PurgeBounds) -> PurgeBounds:
         """Return the floor that covers both this one and a later one."""
         bounds = max(self.epoch, by.epoch), max(self.sessions_ms, by.sessions_ms), max(self.changed, by.changed)
         return PurgeBounds(*bounds, by.deleted)
@@ -40,7 +40,7 @@ NO_FLOOR: Final = PurgeBounds()
 
 def merge_floors(floors: Mapping[str, PurgeBounds], later: Mapping[str, PurgeBounds]) -> dict[str, PurgeBounds]:
     """Return the floors, by space, that cover both arguments."""
-    return {**floors, **{space: floors.get(space, NO_FLOOR).raised(floor) for space, floor in later.items()}}
+    return {**floors, **{space: floors.get(space, NO_FLOOR).merge(floor) for space, floor in later.items()}}
 
 
 class PurgeRecord(Struct, frozen=True, array_like=True):

@@ -102,16 +102,18 @@ class SettingsIndex:
         self._kept_ms: dict[str, float] = {}
         self._some_cut = False
 
-    def decided(self, settings: tuple[SpaceSettings, ...]) -> None:
+    def adopt(self, settings: tuple[SpaceSettings, ...]) -> None:
         """Adopt the settings from new cluster metadata."""
         if settings == tuple(self.by_space.values()):
             return
+
         self.by_space = {each.space: each for each in settings}
         self.limits = {each.space: each.limits for each in settings if each.limits is not None}
         self._kept_ms = {
             each.space: each.history_days * DAY_MS or math.inf for each in settings if each.history_days is not None
         }
         self._some_cut = any(kept_ms < math.inf for kept_ms in self._kept_ms.values())
+
         self.page_policies = {each.space: each.page_policy for each in settings if each.page_policy}
         self.sites, self.open_to_pages = {}, {}
         for each in settings:

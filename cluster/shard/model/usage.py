@@ -159,7 +159,7 @@ class Usage:
         self.wanting: dict[str, None] = {}
         self.lease_steps = LEASE_STEPS
 
-    def decided(self, balances: Iterable[Balance]) -> None:
+    def adopt_balances(self, balances: Iterable[Balance]) -> None:
         """Adopt the balances from new cluster metadata. Leases keep their counters, which only grow."""
         if not self._leasing:
             return

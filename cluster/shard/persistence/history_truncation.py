@@ -57,7 +57,7 @@ class HistoryTruncator:
         unused = row_time_ms(last.body) < before_ms
         if unused and first == last and not row.record:
             return
-        stored = self._cache.stored(document)
+        stored = self._cache.read_checkpoint(document)
         if stored is None or decode_head(stored).frozen or (document.space, document.key) in self._cache.held:
             return
         if unused:
@@ -89,9 +89,9 @@ class HistoryTruncator:
         self._put(document, first, replace(row, later=b""), batch)  # a repair has replaced the chosen row
         return None
 
-    def _begin(self, document: DocumentId, place: StoredCommands, record: bytes, batch: Batch) -> None:
-        self._history.cut_before(batch, document, place)
-        self._put(document, place, FirstRow(**asdict(decode_row(place.body)), record=record), batch)
+    def _begin(self, document: DocumentId, boundary: StoredCommands, record: bytes, batch: Batch) -> None:
+        self._history.cut_before(batch, document, boundary)
+        self._put(document, boundary, FirstRow(**asdict(decode_row(boundary.body)), record=record), batch)
 
     def _wake(self, live: LiveDocument, batch: Batch) -> bool:
         """Copy the stored checkpoint into the first row before it is replaced, if the history depends on it.
@@ -101,7 +101,7 @@ class HistoryTruncator:
         turn.
         """
         try:
-            first, stored = self._history.first(live.id), self._cache.stored(live.id)
+            first, stored = self._history.first(live.id), self._cache.read_checkpoint(live.id)
             if stored is not None and _end_of(stored) == (live.epoch, live.index):
                 if live.pack or decode_head(stored).format != STUB_FORMAT:
                     return True
@@ -114,8 +114,8 @@ class HistoryTruncator:
             pass  # a later read of that history reports the corruption
         return False
 
-    def _put(self, document: DocumentId, place: StoredCommands, row: FirstRow, batch: Batch) -> None:
-        self._history.append(batch, document, place.epoch, place.first_index, place.count, encode_row(row))
+    def _put(self, document: DocumentId, boundary: StoredCommands, row: FirstRow, batch: Batch) -> None:
+        self._history.append(batch, document, boundary.epoch, boundary.first_index, boundary.count, encode_row(row))
 
 
 def first_record(cache: DocumentCache, history: HistoryStore, document: DocumentId) -> bytes:
@@ -127,13 +127,13 @@ def first_record(cache: DocumentCache, history: HistoryStore, document: Document
     record = None if first is None else decode_first_row(first.body).record
     if first is None or record != b"":
         return record or b""
-    stored = cache.stored(document)
+    stored = cache.read_checkpoint(document)
     return stored if stored is not None and stands_at(stored, first) else b""
 
 
-def stands_at(record: bytes, place: StoredCommands) -> bool:
+def stands_at(record: bytes, boundary: StoredCommands) -> bool:
     """Whether a checkpoint holds the document's state immediately after a row. A cold document's stub holds no state."""
-    return _end_of(record) == place.last and decode_head(record).format != STUB_FORMAT
+    return _end_of(record) == boundary.last and decode_head(record).format != STUB_FORMAT
 
 
 def _end_of(record: bytes) -> tuple[int, int]:

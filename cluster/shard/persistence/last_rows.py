@@ -82,7 +82,7 @@ def put_back(
     record: the checkpoint from the pack.
     """
     with suppress(StorageDamaged):  # a later read of that history reports the corruption
-        stored, last = cache.stored(document), history.last(document)
+        stored, last = cache.read_checkpoint(document), history.last(document)
         if stored is None or decode_head(stored).format != STUB_FORMAT or (last is not None and last.first >= row.first):
             return
         if decode_record(stored).chain != decode_record(record).chain:

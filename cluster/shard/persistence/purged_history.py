@@ -23,7 +23,7 @@ def drop_purged(cache: DocumentCache, history: HistoryStore, document: DocumentI
     """
     if not cache.owns(*document):
         return
-    if cache.stored(document) is None:
+    if cache.read_checkpoint(document) is None:
         history.delete(batch, document)
         return
     epochs = history.epochs(document)

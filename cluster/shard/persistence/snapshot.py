@@ -211,7 +211,7 @@ class StoredShard:
         self._replay_point = LogIndex(metadata.replay_point)
         self._records.put_metadata(turn.batch, msgspec.msgpack.encode(metadata))
 
-    def archived(self) -> ArchiveProgress:
+    def read_archive_progress(self) -> ArchiveProgress:
         """Return the archiving progress that this replica last stored. If it is unreadable, nothing counts as archived."""
         try:
             body = self._records.transfer_note(keys.SHARD_ARCHIVED)

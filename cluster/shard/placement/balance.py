@@ -51,15 +51,15 @@ class _MoveSearch:
         counts = [draft.replicas[node] for node in draft.targets]
         if not counts or max(counts) - min(counts) < 2:
             return  # the counts are even, so skip indexing thousands of shards
-        places = {place: list(at_rest) for place, at_rest in draft.at_rest.items()}
+        by_placement = {placement: list(at_rest) for placement, at_rest in draft.at_rest.items()}
         for shard in shards:
             if shard != SYSTEM_SHARD:
-                places.setdefault(draft.known[shard].place, []).append(shard)
-        for place, found in places.items():
+                by_placement.setdefault(draft.known[shard].place, []).append(shard)
+        for placement, found in by_placement.items():
             found.sort(reverse=True)
-            for voter in place.voters:
+            for voter in placement.voters:
                 if voter in self._held:
-                    self._held[voter][place] = found
+                    self._held[voter][placement] = found
 
     def next(self) -> Generator[None, None, tuple[ShardId, NodeId, NodeId] | None]:
         """Return the next useful move as (shard, source node, target node), or None."""
@@ -81,14 +81,14 @@ class _MoveSearch:
         """Return a shard whose replica may move between these nodes, preferring one that the source node does not lead."""
         draft = self._draft
         found = []
-        for place, shards in self._held[leaving].items():
+        for placement, shards in self._held[leaving].items():
             while shards and shards[-1] in draft.orders:
                 shards.pop()
-            assert place.leader is not None, "only leaders report"
-            if not shards or joining in place.members or not draft.room_to_send(place.leader):
+            assert placement.leader is not None, "only leaders report"
+            if not shards or joining in placement.members or not draft.room_to_send(placement.leader):
                 continue
-            if _keeps_distance(draft, place.voters, leaving, joining):
-                found.append((place.leader == leaving, shards[-1]))
+            if _keeps_distance(draft, placement.voters, leaving, joining):
+                found.append((placement.leader == leaving, shards[-1]))
         return min(found)[1] if found else None
 
 

@@ -234,7 +234,7 @@ def _notes(draft: Draft) -> dict[NodeId, NodeSummary]:
             why = _remaining(leads[node], "leaderships", unknown)
         elif view.liveness.away:
             why = "it appears dead"
-        elif draft.maintained(node):
+        elif draft.is_in_maintenance(node):
             why = "it is under maintenance"
         elif view.full:
             why = "its disk is full"

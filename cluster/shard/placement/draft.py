@@ -149,13 +149,13 @@ class Draft:
                     self._count(report.place, [shard])
                     self._count_learners(report)
             yield
-        for place, shards in at_rest.items():
-            self._count(place, shards)
-            assert place.leader is not None, "only leaders report"
-            if self.must_not_lead(place.leader) or not self.sound(place.voters):
+        for placement, shards in at_rest.items():
+            self._count(placement, shards)
+            assert placement.leader is not None, "only leaders report"
+            if self.must_not_lead(placement.leader) or not self.sound(placement.voters):
                 self.looked_at += shards
             else:
-                self.at_rest[place] = sorted(shards)
+                self.at_rest[placement] = sorted(shards)
             yield
         self.looked_at.sort()
 
@@ -164,19 +164,19 @@ class Draft:
         planned = [split.shard for split in self.view.splits]
         return {SYSTEM_SHARD, *self.view.settings.frozen_shards, *planned, *[shard for shard, _ in self.avoid]}
 
-    def _count(self, place: ShardNodes, shards: list[ShardId]) -> None:
+    def _count(self, placement: ShardNodes, shards: list[ShardId]) -> None:
         """Add shards with the same `ShardNodes` to the per-node counts."""
-        assert place.leader is not None, "only leaders report"
+        assert placement.leader is not None, "only leaders report"
         count = len(shards)
-        self.led[place.leader] += count
+        self.led[placement.leader] += count
         is_system = shards[0] == SYSTEM_SHARD
         if not is_system:
-            self.leads[place.leader] += count
-            for voter in place.voters:
+            self.leads[placement.leader] += count
+            for voter in placement.voters:
                 self.replicas[voter] += count
-                self._partners[voter].update(place.members)
-        if not is_system or len(place.members) < len(self.view.nodes):
-            for member in place.members:
+                self._partners[voter].update(placement.members)
+        if not is_system or len(placement.members) < len(self.view.nodes):
+            for member in placement.members:
                 self.holds[member] += count
 
     def _count_learners(self, report: ShardReport) -> None:
@@ -187,7 +187,7 @@ class Draft:
 
     def _under_maintenance(self) -> set[NodeId]:
         settings = self.view.settings
-        holder = settings.maintained(self.view.wall_ms)
+        holder = settings.maintenance_holder(self.view.wall_ms)
         if holder is not None:
             self.look_again(self.now_ms + settings.maintenance_until_ms - self.view.wall_ms)
         return {node for node, view in self.view.nodes.items() if covers(holder, node, view.host)}
@@ -205,7 +205,7 @@ class Draft:
             and node not in self._maintained
         )
 
-    def maintained(self, node: NodeId) -> bool:
+    def is_in_maintenance(self, node: NodeId) -> bool:
         """Return whether a node is under maintenance, in which case it should not lead and its replicas are not rebuilt."""
         return node in self._maintained
 
@@ -214,7 +214,7 @@ class Draft:
         view = self.view.nodes.get(node)
         return view is None or view.liveness.away
 
-    def gone(self, node: NodeId, observer: NodeId, voters: tuple[NodeId, ...]) -> tuple[bool, str]:
+    def should_replace(self, node: NodeId, observer: NodeId, voters: tuple[NodeId, ...]) -> tuple[bool, str]:
         """Return whether one of a shard's `voters` should be rebuilt elsewhere, and why. `observer` is the leader's node.
 
         Two observations must agree: gossip reports the node as dead, and the shard's leader cannot reach it. The node then gets
@@ -225,8 +225,9 @@ class Draft:
             return True, f"{node} is no longer a member of the cluster"
         if not view.liveness.away:
             return False, ""
-        if self.maintained(node):
+        if self.is_in_maintenance(node):
             return False, f"{node} is under maintenance"
+
         unheard_ms = self.view.unheard.get(observer, {}).get(node)
         if unheard_ms is None:
             return False, f"{node} appears dead, but the shard's leader {observer} can still reach it"
@@ -250,7 +251,7 @@ class Draft:
         view = self.view.nodes.get(node)
         if view is None:
             return f"{node} is no longer a member of the cluster"
-        if self.maintained(node):
+        if self.is_in_maintenance(node):
             return f"{node} is under maintenance"
         if view.standing is not MembershipState.ACTIVE:
             return f"{node} is {view.standing.name.lower()}"
@@ -258,12 +259,12 @@ class Draft:
             return f"{node} is suspected to be dead"
         return f"{node} rejects commands because its disk is full" if view.full else ""
 
-    def worse_clocks(self, place: ShardNodes) -> frozenset[NodeId]:
+    def worse_clocks(self, placement: ShardNodes) -> frozenset[NodeId]:
         """Return the voters of a `ShardNodes` that would immediately give up leadership because their clocks are wrong."""
-        if not self._clocks_ms or place.leader is None:
+        if not self._clocks_ms or placement.leader is None:
             return frozenset()
-        known_ms = {voter: self._clocks_ms[voter] for voter in place.voters if voter in self._clocks_ms}
-        return worse_clocks(known_ms, len(place.voters), place.leader)
+        known_ms = {voter: self._clocks_ms[voter] for voter in placement.voters if voter in self._clocks_ms}
+        return worse_clocks(known_ms, len(placement.voters), placement.leader)
 
     # -- limits and candidates ---------------------------------------------------------------------------------------
 

@@ -73,7 +73,7 @@ def blocks_decommission(
     found = []
     for shard, stay in _shards_with_voter_on(nodes, shards):
         voters = len(shard.replicas)
-        living = len(stay & others.alive) + sum(place.node in answering for place in shard.replicas)
+        living = len(stay & others.alive) + sum(placement.node in answering for placement in shard.replicas)
         wanted = min(others.replication_factor, voters)
         spare = others.able - stay
         if living < voters // 2 + 1:
@@ -91,9 +91,9 @@ def blocks_decommission(
 def _shards_with_voter_on(nodes: Set[NodeId], shards: Iterable[Shard]) -> list[tuple[Shard, frozenset[NodeId]]]:
     """The shards with a voter on one of the nodes, each with the nodes of its other voters."""
     return [
-        (shard, frozenset(place.node for place in shard.replicas if place.node not in nodes))
+        (shard, frozenset(placement.node for placement in shard.replicas if placement.node not in nodes))
         for shard in sorted(shards, key=lambda shard: shard.shard)
-        if any(place.node in nodes for place in shard.replicas)
+        if any(placement.node in nodes for placement in shard.replicas)
     ]
 
 

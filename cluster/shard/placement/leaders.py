@@ -148,8 +148,8 @@ def _possible_successors(draft: Draft, shards: list[ShardId]) -> Successors:
             for to in able:
                 successors[leader].setdefault(to, []).append(alike)
 
-    for place, at_rest in draft.at_rest.items():
-        add(place.leader, _able_to_lead(draft, draft.known[at_rest[0]]), at_rest[::-1])
+    for placement, at_rest in draft.at_rest.items():
+        add(placement.leader, _able_to_lead(draft, draft.known[at_rest[0]]), at_rest[::-1])
     others: dict[tuple[NodeId | None, tuple[NodeId, ...]], list[ShardId]] = {}
     for shard in sorted(shards, key=lambda shard: (_load(draft, shard), shard), reverse=True):
         report = draft.known[shard]

@@ -155,7 +155,7 @@ def _dead(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeI
     assert leader is not None
     found = None
     for voter in voters:
-        gone, why = draft.gone(voter, leader, voters)
+        gone, why = draft.should_replace(voter, leader, voters)
         if not gone:
             if why:
                 draft.explain(shard, State.WAITING, why)

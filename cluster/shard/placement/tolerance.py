@@ -76,22 +76,22 @@ class Tolerance:
         stopped = set(self.stopped)
         return {shard: why for shard, why in self._stopped_without(frozenset(nodes)).items() if shard not in stopped}
 
-    def places(self, places: Mapping[NodeId, str]) -> list[Loss]:
-        """Return the effect of losing each failure domain, sorted by name. `places` maps nodes to zones or hosts, or to ""."""
+    def domain_losses(self, domains: Mapping[NodeId, str]) -> list[Loss]:
+        """Return the effect of losing each failure domain, sorted by name. `domains` maps nodes to zones or hosts, or to ""."""
         nodes: dict[str, list[NodeId]] = {}
-        for node, place in sorted(places.items()):
-            if place:
-                nodes.setdefault(place, []).append(node)
-        return [self.loss(place, there) for place, there in sorted(nodes.items())]
+        for node, domain in sorted(domains.items()):
+            if domain:
+                nodes.setdefault(domain, []).append(node)
+        return [self.loss(domain, there) for domain, there in sorted(nodes.items())]
 
-    def loss(self, place: str, nodes: Sequence[NodeId]) -> Loss:
+    def loss(self, domain: str, nodes: Sequence[NodeId]) -> Loss:
         """Return the effect of losing the failure domain that consists of `nodes`."""
         there = self._alive.intersection(nodes)
         spares = [spare for voters, working, _ in self._sets if len(working & there) > (spare := _spare(voters, working))]
         stops = self._stopped_without(there)
-        return Loss(place, tuple(nodes), max(0, min(spares, default=len(there))), tuple(stops), next(iter(stops.values()), ""))
+        return Loss(domain, tuple(nodes), max(0, min(spares, default=len(there))), tuple(stops), next(iter(stops.values()), ""))
 
-    def misplaced(self, hosts: Mapping[NodeId, Hashable], able: Set[NodeId], factor: int) -> dict[Hashable, set[ShardId]]:
+    def find_misplaced(self, hosts: Mapping[NodeId, Hashable], able: Set[NodeId], factor: int) -> dict[Hashable, set[ShardId]]:
         """Return, by host, the shards that depend on it for their majority although another placement would depend on none.
 
         hosts: the host of each node. Any other node has a host of its own.

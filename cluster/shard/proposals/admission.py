@@ -469,13 +469,13 @@ class Admission:
             self._count(flow, [operation], 1)
         return flow is not None
 
-    def proposed(self, last: LogIndex) -> None:
+    def record_proposed(self, last: LogIndex) -> None:
         """Record that the commands of the last `take` were appended to the log, up to index `last`."""
         if self._taken_ms:
             self._ahead.append((last, self._taken_ms))
             self._taken_ms = 0.0
 
-    def applied(self, now_ms: float, took_ms: float, spaces: Iterable[str]) -> None:
+    def record_applied(self, now_ms: float, took_ms: float, spaces: Iterable[str]) -> None:
         """Record that an entry with commands for `spaces` took `took_ms` to apply."""
         # Duplicates and commands after a sequence gap do not run, so they yield no cost estimate. Unless the guess decays,
         # thousands of them would be rejected.
@@ -483,6 +483,7 @@ class Admission:
             self._guesses[name] = max(LEAST_MS, self._guesses.get(name, UNKNOWN_MS) / 2)
         if took_ms >= SLOW_MS:
             self._alert_until_ms = now_ms + ALERT_MS
+
         self._crowded_entries += 1
         if not self.commands:
             self._crowded_since_ms = None
@@ -494,6 +495,7 @@ class Admission:
         if self._ended_ms is not None and took_ms >= PACE_LEAST_MS:
             self._wall_ms = PACE_KEPT * self._wall_ms + min(now_ms - self._ended_ms, PACE_MAX * took_ms)
             self._took_ms = PACE_KEPT * self._took_ms + took_ms
+
         self._queue.resume(NEXT_ENTRY)
         self.wake(now_ms)
         self._ended_ms = now_ms if self.commands and self._queue.first() is not None else None
@@ -518,11 +520,11 @@ class Admission:
             return NO_ITEMS
         self._look_ms = now_ms + LOOK_MS
         pace, room_ms, spaces = self._pace, 0.0, []
-        for place, flows in enumerate(self._queue.by_space() if self.commands else ()):
+        for index, flows in enumerate(self._queue.by_space() if self.commands else ()):
             clients = [flow for flow in flows if isinstance(flow, _Commands) and _is_external(flow.principal)]
             waiting = [(flow.length, order, flow) for order, flow in enumerate(clients)]
             heapq.heapify(waiting)
-            spaces.append((sum(length for (length, _), _, _ in waiting), place, waiting))
+            spaces.append((sum(length for (length, _), _, _ in waiting), index, waiting))
             room_ms += spaces[-1][0]
         room_ms += WAIT_MS_MAX / pace
         if room_ms >= 0:
@@ -534,7 +536,7 @@ class Admission:
         heapq.heapify(spaces)
         cut: list[tuple[StreamKey, Operation, float]] = []
         while spaces and (self._overflows or (room_ms < 0 and not patient and self.commands > COMMANDS_KEPT)):
-            length, place, waiting = spaces[0]
+            length, index, waiting = spaces[0]
             if not waiting:
                 heapq.heappop(spaces)
                 continue
@@ -545,7 +547,7 @@ class Admission:
                 who.batches.pop()
             self._count(who, [cut[-1][1]], -1)
             room_ms += who.each_ms
-            heapq.heapreplace(spaces, (length + who.each_ms, place, waiting))
+            heapq.heapreplace(spaces, (length + who.each_ms, index, waiting))
             if who.commands:
                 heapq.heapreplace(waiting, (who.length, order, who))
             else:

@@ -93,21 +93,21 @@ class AskLeases:
             return pending.next_ask(principal, 0)[1]
         if known.pending != pending.serial:
             known.pending, known.places = pending.serial, {}
-        place = known.places.get(principal)
-        if place is None:
-            place = known.places[principal] = _ScanCursor()
-        while place.free:
-            ask, lease = pending.find_ask(place.free[0]), known.leases.get(place.free[0])
+        cursor = known.places.get(principal)
+        if cursor is None:
+            cursor = known.places[principal] = _ScanCursor()
+        while cursor.free:
+            ask, lease = pending.find_ask(cursor.free[0]), known.leases.get(cursor.free[0])
             if ask is not None and (lease is None or not lease.until_ms):
                 return ask
-            closed = place.free.popleft()
+            closed = cursor.free.popleft()
             if ask is None and lease is not None:
                 self._drop(name, known, closed)
         while True:
-            number, ask = pending.next_ask(principal, place.after)
+            number, ask = pending.next_ask(principal, cursor.after)
             if ask is None or (lease := known.leases.get(ask.id)) is None or not lease.until_ms:
                 return ask
-            place.after = number
+            cursor.after = number
 
     def take(
         self, name: Name, pending: Pending, ask: str, principal: str, stream: StreamKey, now_ms: float, lease_ms: int
@@ -155,9 +155,9 @@ class AskLeases:
 
     def _free(self, known: _Document, ask: str, lease: Lease) -> None:
         lease.stream, lease.until_ms = None, 0.0
-        place = known.places.get(lease.principal)
-        if place is not None:  # without a cursor, all asks are rescanned anyway
-            place.free.append(ask)
+        cursor = known.places.get(lease.principal)
+        if cursor is not None:  # without a cursor, all asks are rescanned anyway
+            cursor.free.append(ask)
 
     def _drop(self, name: Name, known: _Document, ask: str) -> None:
         """Remove the lease of an ask."""
@@ -177,14 +177,14 @@ class AskLeases:
             for ask in [ask for ask, lease in known.leases.items() if not lease.until_ms]:
                 self._drop(name, known, ask)
 
-    def held(self, now_ms: float) -> Iterator[tuple[Name, Lease]]:
+    def active_leases(self, now_ms: float) -> Iterator[tuple[Name, Lease]]:
         """Yield the leases that workers currently hold, each with its document."""
         for name, known in self._documents.items():
             for lease in known.leases.values():
                 if lease.stream is not None and lease.until_ms > now_ms:
                     yield name, lease
 
-    def retried(self, attempts_min: int) -> Iterator[tuple[Name, str, Lease]]:
+    def failing_asks(self, attempts_min: int) -> Iterator[tuple[Name, str, Lease]]:
         """Yield the document, ID and lease of each ask that has failed at least `attempts_min` times.
 
         For an interrupted ask, only the lost attempts count, because another ask may have crashed its worker.

@@ -104,7 +104,7 @@ class ColdStorageQueue(LeaderTask):
         taken, self.commands = self.commands[:count], self.commands[count:]
         return taken
 
-    def concluded(self, commands: list[LogCommand], replies: list[Reply], turn: ReadyBuilder) -> None:
+    def on_concluded(self, commands: list[LogCommand], replies: list[Reply], turn: ReadyBuilder) -> None:
         """Retry the operations that waited for these commands, which were applied or which Raft rejected."""
         if commands and commands[0].kind in COLD_STORAGE_KINDS:  # an entry that only advances the time has no commands
             self.retry(self._forget(commands))

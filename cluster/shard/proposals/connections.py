@@ -180,14 +180,14 @@ class Connections(LeaderTask):
     @staticmethod
     def waits(cache: DocumentCache) -> bool:
         """See LeaderTask."""
-        return any(live.waiting.connected for live in cache.unsaved.values()) or names_any(cache.connected)
+        return any(live.waiting.connected for live in cache.unsaved.values()) or names_any(cache.list_connected)
 
     # -- watches -----------------------------------------------------------------------------------------------------
 
     def lets_in(self, live: LiveDocument, stream: StreamKey, operation: Operation, who: Principal) -> bool:
         """Return whether this watch may be opened now. Raises Overloaded or Unavailable.
 
-        If not, the watch waits until its connect command is applied, and `concluded` then resumes it.
+        If not, the watch waits until its connect command is applied, and `on_concluded` then resumes it.
         """
         assert live.instance is not None
         self._take_departures()
@@ -233,8 +233,7 @@ class Connections(LeaderTask):
         if not behind:
             self._unsent[key] = None
 
-    def opened(self, live: LiveDocument, stream: StreamKey, operation: Operation) -> None:
-        """Record that a watch is now open."""
+    def on_watch_opened(self, live: LiveDocument, stream: StreamKey, operation: Operation) -> None:
         self._take_departures()
         key = _key_of(stream, operation)
         self._coming.pop(key, None)
@@ -339,7 +338,7 @@ class Connections(LeaderTask):
             cache = self._cache
             due_ms = now_ms + self._grace_ms if self.waits(cache) else _NEVER
             connected = partial(_connected_unsaved, cache)
-            self._sweep = PendingWorkScanner(cache, cache.connected, connected, due_ms)
+            self._sweep = PendingWorkScanner(cache, cache.list_connected, connected, due_ms)
         if self.deadline_ms > now_ms:
             return []
         self._take_departures()
@@ -437,7 +436,7 @@ class Connections(LeaderTask):
             if not known and key not in self._lost and key not in self._newly_lost:
                 self._note_gone(key)
 
-    def changed(self, live: LiveDocument, turn: ReadyBuilder) -> None:
+    def on_change(self, live: LiveDocument, turn: ReadyBuilder) -> None:
         """Handle a change to a document that tracks connections.
 
         If the document was recreated or upgraded, it receives connect commands for the watches that are already open.
@@ -445,6 +444,7 @@ class Connections(LeaderTask):
         instance = live.instance
         if instance is None or instance.connections is None:
             return
+
         name = live.id
         self._fanout.end_unheard(name, turn)
         seen = self._seen.get(name)
@@ -453,6 +453,7 @@ class Connections(LeaderTask):
         if not live.frozen and (seen is not None or self._swept):  # otherwise the sweep will reach it
             self._frozen.pop(name, None)
             self._miss(live, instance)
+
         self._take_departures()
         for viewer in self._fanout.viewers(name):
             key = (*name, viewer.connection)
@@ -463,10 +464,11 @@ class Connections(LeaderTask):
 
     # -- results of the commands -------------------------------------------------------------------------------------
 
-    def concluded(self, commands: list[LogCommand], replies: list[Reply], turn: ReadyBuilder) -> None:
+    def on_concluded(self, commands: list[LogCommand], replies: list[Reply], turn: ReadyBuilder) -> None:
         """Handle applied commands: reply to the refused watches, and resume those that may now be opened."""
         if not self._busy:
             return
+
         failures = {reply.id: reply.failure for reply in replies if reply.id < 0}
         ready: list[tuple[StreamKey, Operation]] = []
         for command in commands:
@@ -489,6 +491,7 @@ class Connections(LeaderTask):
                 ready.append((coming.stream, coming.operation))
             else:
                 ready += self._on_connect_result(key, coming, failures.get(coming.number), turn)
+
         for stream, watch in self._watches.take(ready):
             self._resume(stream, watch, turn)
 
@@ -513,7 +516,7 @@ class Connections(LeaderTask):
             assert coming.viewer is not None, "the watch was open"
             self._fanout.end_connection(key[:2], coming.viewer, failure, turn)
 
-    def refused(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> None:
+    def on_rejected(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> None:
         """Handle commands that Raft rejected. Clients must resend the waiting watches; everything else is retried later."""
         failure = failure_of(Unavailable("the shard is temporarily not accepting commands", retry_after_ms=20))
         for command in commands:

@@ -81,7 +81,7 @@ class DedupGC:
         """The number of outstanding responses."""
         self._crowded: OrderedDict[Name, _GcState] = OrderedDict()
 
-    def changed(self, live: LiveDocument) -> None:
+    def on_change(self, live: LiveDocument) -> None:
         """Start or stop collecting a document's table, after a command changed the document or the table overflowed."""
         name = live.id
         if name in self._crowded:
@@ -141,7 +141,7 @@ class DedupGC:
         else:
             crowded.stay += 1
 
-    def concluded(self, commands: list[LogCommand]) -> None:
+    def on_concluded(self, commands: list[LogCommand]) -> None:
         """Handle applied commands. Documents that still have too many senders continue immediately."""
         for command in commands if self._crowded else ():
             if command.kind == _FORGET and (command.space, command.key) in self._crowded:

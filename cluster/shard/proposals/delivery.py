@@ -114,7 +114,7 @@ class DeliveryStateMachine:
         self.fence = memory.fence
         return DeliveryAction.DELIVER
 
-    def answered(self, ending: DeliveryOutcome | None) -> DeliveryAction:
+    def on_response(self, ending: DeliveryOutcome | None) -> DeliveryAction:
         """Handle the response to CREATE or DELIVER. `ending` is None unless the response concludes the item."""
         if ending is not None:
             return self._conclude(ending)

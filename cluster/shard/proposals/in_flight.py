@@ -87,7 +87,7 @@ class InflightProposals:
         if proposed.grant is not None and self.permits is not None:
             self.permits.finish(proposed.grant, applied=applied)
 
-    def applied(self, proposed: InflightEntry) -> None:
+    def remove_applied(self, proposed: InflightEntry) -> None:
         """Remove the oldest proposal, which has been applied and replied to."""
         assert self._waiting[0] is proposed, "entries are applied in order"
         del self._waiting[0]

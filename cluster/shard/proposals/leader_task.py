@@ -53,7 +53,7 @@ class LeaderTask:
     __slots__ = ("_cache", "causes", "grants", "operations")
 
     occasion: ClassVar[Occasion] = Occasion.LOADED
-    """The lowest occasion on which `concerns` and `changed` are called."""
+    """The lowest occasion on which `concerns` and `on_change` are called."""
     restarts: ClassVar[bool] = False
     """Whether a new instance starts right after `end` if the replica is still the leader."""
 
@@ -108,7 +108,7 @@ class LeaderTask:
         """Whether the task holds operations that may include watches, which must end when their gateway is gone."""
         return False
 
-    def changed(self, live: LiveDocument, turn: ReadyBuilder) -> None:
+    def on_change(self, live: LiveDocument, turn: ReadyBuilder) -> None:
         """Handle a document that was loaded, used or changed. See `occasion`."""
 
     def step(self, now_ms: float, time_ms: int, turn: ReadyBuilder) -> None:
@@ -139,18 +139,18 @@ class LeaderTask:
         """Return whether a background command that has waited in the admission queue must be withdrawn."""
         return False
 
-    def arrived(self, events: list[Reply | Delta], now_ms: float) -> None:
+    def on_responses(self, events: list[Reply | Delta], now_ms: float) -> None:
         """Handle responses from the leaders of other documents."""
 
-    def concluded(self, commands: list[LogCommand], replies: list[Reply], turn: ReadyBuilder) -> None:
+    def on_concluded(self, commands: list[LogCommand], replies: list[Reply], turn: ReadyBuilder) -> None:
         """Handle applied commands, which may include commands that this task did not propose.
 
         replies: the replies to the leader's own commands.
         """
 
-    def refused(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> None:
+    def on_rejected(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> None:
         """Handle commands that Raft rejected, or that were withdrawn from the queue."""
-        self.concluded(commands, NO_ITEMS, turn)
+        self.on_concluded(commands, NO_ITEMS, turn)
 
     def end(self, error: ClusterError, leader: str, turn: ReadyBuilder) -> list[Waiting]:
         """Stop, because the replica no longer serves. Fail each waiting operation, or return it to be redirected.

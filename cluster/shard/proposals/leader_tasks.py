@@ -151,7 +151,7 @@ class LeaderTasks:
 
     # -- work ----------------------------------------------------------------------------------------------------------
 
-    def changed(self, live: LiveDocument, occasion: Occasion, turn: ReadyBuilder) -> None:
+    def on_change(self, live: LiveDocument, occasion: Occasion, turn: ReadyBuilder) -> None:
         """Notify the tasks of a document, starting any task that it needs."""
         started = tuple(map(type, self.running))
         for kind in _STARTED_BY_DOCUMENTS:
@@ -159,12 +159,12 @@ class LeaderTasks:
                 self.begin(kind)
         for task in self.running:
             if task.occasion <= occasion:
-                task.changed(live, turn)
+                task.on_change(live, turn)
 
-    def applied(self, live: LiveDocument, turn: ReadyBuilder) -> None:
+    def on_applied(self, live: LiveDocument, turn: ReadyBuilder) -> None:
         """Schedule the background work of a document that commands have changed, if this replica leads."""
         if self.alarms is not None:
-            self.changed(live, Occasion.APPLIED, turn)
+            self.on_change(live, Occasion.APPLIED, turn)
             if not live.code_revision and self._replica.fanout.shows(live.id):
                 self._replica.cache.touch_watched([live.id])  # it may have been thawed after missing a deployment
 
@@ -185,7 +185,7 @@ class LeaderTasks:
             if (live := cache.peek(*name)) is not None:
                 if name in self._replica.fanout.documents:  # a repair may have replaced it since its watches opened
                     live.show_files()
-                self.changed(live, Occasion.USED, turn)
+                self.on_change(live, Occasion.USED, turn)
         if len(self.running) == 1 and alarms.at_rest and not alarms.may_be_due(time_ms):
             return []
         return [job for task in self.running for job in task.take_jobs(now_ms, time_ms)]

@@ -150,7 +150,7 @@ class LinkGuard(LeaderTask):
         try:
             if (live := self._cache.find_or_halt(*name)) is not None:
                 self._absent.remove(name)
-                self._leader_tasks.changed(live, Occasion.LOADED, turn)
+                self._leader_tasks.on_change(live, Occasion.LOADED, turn)
         except StaleRoute:
             pass
         except StorageDamaged as error:
@@ -167,7 +167,7 @@ class LinkGuard(LeaderTask):
             self._fanout.end_viewers(name, stale_link(), turn, lost=True)
         subscribers = self._fanout.subscribers
         if subscribers is not None and subscribers.depends_on_links(name):
-            subscribers.changed(name)
+            subscribers.note_change(name)
 
         totals, key = self._cache.totals, name[1]
         if totals is None or (counted := totals.counted_links(name[0])) is None or not counted.sources:

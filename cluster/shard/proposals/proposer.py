@@ -160,7 +160,7 @@ class Proposer:
             replica.read_server.release(checked)
         if jobs and (permits := self._get_permits()) is not None:
             for job in jobs:
-                permits.made(job.command, now_ms)
+                permits.note_queued(job.command, now_ms)
         return jobs
 
     def _propose_admitted(
@@ -170,27 +170,29 @@ class Proposer:
         permits = self._get_permits() if jobs or arrived else None  # an idle leader allocates none
         grant = None if permits is None else permits.begin(now_ms)
         barrier = replica.leader_tasks.take_barrier()
-        made = self.batcher.make_entries(arrived, time_ms, turn, jobs, permits)
-        entries = made.entries
+        result = self.batcher.make_entries(arrived, time_ms, turn, jobs, permits)
+        entries = result.entries
         if barrier:
             entries.append(self.batcher.entry_of(barrier, time_ms))
-        if made.cold:
-            await_reloads(replica, made.cold, turn)
-        if made.unconfirmed:
-            await_links(replica, made.unconfirmed, turn)
-        admission = self._get_admission() if made.waiting or made.jobs_left else self.proposals.admission
-        if admission is not None and (made.left or made.waiting or made.jobs_left or jobs):
-            admission.put_back(made.left, now_ms, made.jobs_left)
-            admission.postpone(made.waiting, now_ms)
-        elif made.left:
-            replica.request_tracker.put_back(made.left)
-        for asker, wrong in made.refused:
+
+        if result.cold:
+            await_reloads(replica, result.cold, turn)
+        if result.unconfirmed:
+            await_links(replica, result.unconfirmed, turn)
+        admission = self._get_admission() if result.waiting or result.jobs_left else self.proposals.admission
+        if admission is not None and (result.left or result.waiting or result.jobs_left or jobs):
+            admission.put_back(result.left, now_ms, result.jobs_left)
+            admission.postpone(result.waiting, now_ms)
+        elif result.left:
+            replica.request_tracker.put_back(result.left)
+        for asker, wrong in result.refused:
             replica.read_server.await_confirmation(asker, wrong, turn)
         if jobs:
             replica.read_server.release([(job.command.space, job.command.key) for job in jobs])
         if not entries:
             replica.read_server.release(NO_ITEMS)
             return
+
         effects = replica.handle(Propose([payload for payload, _, _ in entries]), now_ms, turn)
         ticket = effects.ticket
         if ticket is None:
@@ -204,17 +206,20 @@ class Proposer:
                     turn.reply(stream, Reply(operation, 0, 0, b"", failure))
             self._refuse_waiting(refusal, now_ms, turn)
             return
+
         for index, (payload, origins, commands) in enumerate(entries, ticket.first):
             returned = grant if index == ticket.last else None
             self._get_proposals().add(InflightEntry(LogIndex(index), ticket.term, origins, commands, returned, len(payload)))
         if barrier:
             self._barrier = ticket.last
         if self.proposals.admission is not None:
-            self.proposals.admission.proposed(ticket.last)
+            self.proposals.admission.record_proposed(ticket.last)
         traces = replica.services.traces
         if traces.encoded:
-            places = replica.raft.configuration.places
-            traces.proposed(replica.id, ticket, [commands for _, _, commands in entries], [node for _, node in places])
+            replica_nodes = replica.raft.configuration.places
+            traces.record_proposed(
+                replica.id, ticket, [commands for _, _, commands in entries], [node for _, node in replica_nodes]
+            )
 
     def _get_proposals(self) -> InflightProposals:
         if self.proposals is NOTHING_PROPOSED:
@@ -231,7 +236,7 @@ class Proposer:
         """Return queued background commands to the tasks that made them."""
         if (permits := self.proposals.permits) is not None:
             for command in commands:
-                permits.dequeued(command)
+                permits.note_dequeued(command)
         if commands:
             self._tell_refused(commands, now_ms, turn)
 
@@ -240,7 +245,7 @@ class Proposer:
         self.batcher.handle_refused(commands)
         self._replica.read_server.release([(command.space, command.key) for command in commands])
         for task in self._replica.leader_tasks.running:
-            task.refused(commands, now_ms, turn)
+            task.on_rejected(commands, now_ms, turn)
 
     # -- admission control ---------------------------------------------------------------------------------------------
 
@@ -349,13 +354,13 @@ class Proposer:
 
     def finish_proposal(self, proposed: InflightEntry, turn: ReadyBuilder) -> None:
         """Finish a local proposal after its entry has been applied and its responses have been produced."""
-        self.proposals.applied(proposed)
+        self.proposals.remove_applied(proposed)
         self._account_for(proposed.commands)
         self.batcher.forget_creations(proposed.commands)
         replies = turn.replies.pop(NOBODY, NO_ITEMS)
-        self._replica.read_server.applied(proposed, replies, turn)
+        self._replica.read_server.on_applied(proposed, replies, turn)
         for task in self._replica.leader_tasks.running:
-            task.concluded(proposed.commands, replies, turn)
+            task.on_concluded(proposed.commands, replies, turn)
 
     def _account_for(self, commands: list[LogCommand]) -> None:
         """Charge the time spent on the applied commands to their senders."""
@@ -366,7 +371,7 @@ class Proposer:
         if not quick and self._replica.id != SYSTEM_SHARD:
             shares.charge(now_ms, took_ms, shares.costs())
             if self._replica.leads:
-                self._get_admission().applied(now_ms, took_ms, {command.space for command in commands})
+                self._get_admission().record_applied(now_ms, took_ms, {command.space for command in commands})
         shares.ran = NO_ITEMS  # allow the documents to be evicted
 
     # -- leadership ----------------------------------------------------------------------------------------------------

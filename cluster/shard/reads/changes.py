@@ -73,7 +73,7 @@ class Cursor(Struct, frozen=True, array_like=True):
         """The last log entry whose removals the consumer has received or does not need."""
         return max(self.index - 1, self.since)
 
-    def resumed(self, basis: int, last: int, purged: int, fork: int = 0) -> Cursor:
+    def resume_position(self, basis: int, last: int, purged: int, fork: int = 0) -> Cursor:
         """Return the position from which to continue on the leader's basis. Raises HistoryTrimmed.
 
         last: the last entry that can be delivered.
@@ -140,8 +140,8 @@ class Feed:
         if (pin := self._pins.pop(old.key, None)) is not None:
             self._pinned.remove(pin)
         if new is not NO_ENTRY and first_change > self.known_from:
-            place = (pin[0] if pin else old.position) if self._state_of(old) == self._state_of(new) else first_change
-            self._pins[new.key] = place, new.key, new.number
+            position = (pin[0] if pin else old.position) if self._state_of(old) == self._state_of(new) else first_change
+            self._pins[new.key] = position, new.key, new.number
             self._pinned.add(self._pins[new.key])
         if len(self._pins) > REMEMBERED_MAX:
             self._pinned.remove(self._pins.popitem(last=False)[1])
@@ -176,7 +176,7 @@ class Feed:
     def read(self, store: IndexStore, cursor: Cursor, last: int, end: int, fork: int) -> ChangePage:
         """Return the changes after a cursor and up to entry `last`. Raises HistoryTrimmed or IndexDamaged.
 
-        end, fork: see `ChangePage` and `Cursor.resumed`.
+        end, fork: see `ChangePage` and `Cursor.resume_position`.
         """
         stored = (each for each in store.changes(cursor.index, cursor.key) if each[1] not in self._pins)
         found: list[Raw] = []

@@ -74,7 +74,7 @@ class Creations:
         self._by_name[name] = self._last
         return Operation(self._last, Kind.CREATE.value, *name, MISSING_CHANNEL, NO_PARAMETERS, cause=operation.cause)
 
-    def concluded(self, replies: list[Reply]) -> list[tuple[Waiting, Failure | None]]:
+    def on_concluded(self, replies: list[Reply]) -> list[tuple[Waiting, Failure | None]]:
         """Handle replies to creations. Returns the reads that waited for them, each with its failure, or None if it can run."""
         found: list[tuple[Waiting, Failure | None]] = []
         for reply in replies:

@@ -40,11 +40,11 @@ def _standing_of(entry: Entry, name: str, aggregate: DeclaredAggregate) -> tuple
 class LiveQueryRegistry:
     """An index of the live queries on one space, with at most one query per stream."""
 
-    __slots__ = ("_by_place", "_by_stream", "_lengths")
+    __slots__ = ("_by_row", "_by_stream", "_lengths")
 
     def __init__(self) -> None:
         self._by_stream: dict[StreamKey, _LiveQuery] = {}
-        self._by_place: dict[_IndexRow, dict[StreamKey, _LiveQuery]] = {}
+        self._by_row: dict[_IndexRow, dict[StreamKey, _LiveQuery]] = {}
         self._lengths: dict[str, dict[int, int]] = {}
         """For each aggregate or index, the number of registered prefixes of each length."""
 
@@ -65,13 +65,13 @@ class LiveQueryRegistry:
         if before is not None and before.operation.id > operation.id:
             return
         self.drop(stream)
-        place = (operation.aggregate, reach.first)
-        question = self._by_stream[stream] = _LiveQuery(operation, place, reach)
-        if place not in self._by_place:
-            self._by_place[place] = {}
+        row = (operation.aggregate, reach.first)
+        question = self._by_stream[stream] = _LiveQuery(operation, row, reach)
+        if row not in self._by_row:
+            self._by_row[row] = {}
             lengths = self._lengths.setdefault(operation.aggregate, {})
             lengths[len(reach.first)] = lengths.get(len(reach.first), 0) + 1
-        self._by_place[place][stream] = question
+        self._by_row[row][stream] = question
 
     def drop(self, stream: StreamKey) -> None:
         """Remove a stream's query, if it has one."""
@@ -79,11 +79,11 @@ class LiveQueryRegistry:
         if question is None:
             return
         name, first = question.place
-        here = self._by_place[question.place]
+        here = self._by_row[question.place]
         del here[stream]
         if here:
             return
-        del self._by_place[question.place]
+        del self._by_row[question.place]
         lengths = self._lengths[name]
         lengths[len(first)] -= 1
         if not lengths[len(first)]:
@@ -112,7 +112,7 @@ class LiveQueryRegistry:
         """Remove and return the queries whose result may have changed because this index row was inserted or removed."""
         met = []
         for length in self._lengths.get(name, ()):
-            for stream, question in self._by_place.get((name, row[:length]), {}).items():
+            for stream, question in self._by_row.get((name, row[:length]), {}).items():
                 if question.reach.includes(row):
                     met.append((stream, question.operation))
         for stream, _ in met:
@@ -122,5 +122,5 @@ class LiveQueryRegistry:
     def take_all(self) -> list[Waiting]:
         """Remove and return all queries."""
         taken = [(stream, question.operation) for stream, question in self._by_stream.items()]
-        self._by_stream, self._by_place, self._lengths = {}, {}, {}
+        self._by_stream, self._by_row, self._lengths = {}, {}, {}
         return taken

@@ -95,7 +95,7 @@ class OutdatedDocuments:
         """Record whether a document is outdated, and return whether it can be upgraded now."""
         space, cache = self._space, self._cache
         self._keys.pop(key, None)
-        found = cache.peek_with_stubs(space.name, key) or cache.stored(DocumentId(space.name, key))
+        found = cache.peek_with_stubs(space.name, key) or cache.read_checkpoint(DocumentId(space.name, key))
         state = decode_record(found) if isinstance(found, bytes) else found
         if state is None or not state.alive or next_code(space, key, state, self._unlisted, self._programs) is None:
             return False

@@ -35,8 +35,8 @@ def connection_name(who: Principal, stream: StreamKey, watch: int, session: byte
 
     session: the session of a client that resumes its watches. The name is then also the same at every gateway.
     """
-    place = b"%b\0%d" % (session, watch) if session else f"{stream[0]}\0{stream[1]}\0{watch}".encode()
-    return f"{who}#{blake2b(place, person=b'moot.presence', digest_size=_TAG_BYTES).hexdigest()}"
+    identity = b"%b\0%d" % (session, watch) if session else f"{stream[0]}\0{stream[1]}\0{watch}".encode()
+    return f"{who}#{blake2b(identity, person=b'moot.presence', digest_size=_TAG_BYTES).hexdigest()}"
 
 
 class _Value(NamedTuple):

@@ -448,7 +448,7 @@ class Reader:
                 doorkeeper.not_opened(live, stream, operation)
             raise
         if doorkeeper is not None:
-            doorkeeper.opened(live, stream, operation)
+            doorkeeper.on_watch_opened(live, stream, operation)
         return Reply(operation.id, live.epoch, live.index)
 
     def _check_room_to_pin(self, live: LiveDocument) -> None:
@@ -523,10 +523,10 @@ class Reader:
             for key, body in pairs:
                 after = key
                 size += len(body)
-                stands = self._cache.peek_with_stubs(operation.space, key) or decode_record(body)
-                if stands.alive:
-                    epoch = epoch_after(stands, self._cache.lineage)
-                    documents.append({"key": key, "epoch": epoch, "index": stands.index})
+                current = self._cache.peek_with_stubs(operation.space, key) or decode_record(body)
+                if current.alive:
+                    epoch = epoch_after(current, self._cache.lineage)
+                    documents.append({"key": key, "epoch": epoch, "index": current.index})
                     if len(documents) == limit:
                         more = base64.urlsafe_b64encode(key.encode()).decode()
                         break
@@ -537,7 +537,7 @@ class Reader:
         space, key = operation.space, operation.key
         if key:
             self._cache.check_owned(space, key)
-            rows, last = [(key, self._cache.stored(DocumentId(space, key)) or b"")], True
+            rows, last = [(key, self._cache.read_checkpoint(DocumentId(space, key)) or b"")], True
         else:
             most = export_pages.PAGE_DOCUMENTS
             limit = operation.page_size if 0 < operation.page_size < most else most

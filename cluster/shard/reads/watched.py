@@ -239,14 +239,16 @@ class WatchedDocument:
             or self.tracks_connections
         ):
             return 0
-        place = (viewer.stream[0], viewer.sight)
-        group = self.watch_groups.get(place)
+
+        group_key = (viewer.stream[0], viewer.sight)
+        group = self.watch_groups.get(group_key)
         if group is None:
             if self._holders[viewer.sight] < limits.viewers_min:
                 return 0
-            group = self.watch_groups[place] = self._numbers.begin(viewer, (self.live.id.space, self.live.id.key))
+            group = self.watch_groups[group_key] = self._numbers.begin(viewer, (self.live.id.space, self.live.id.key))
         elif (group.epoch, group.index) != (viewer.epoch, viewer.index):
             return 0
+
         key = (viewer.stream, viewer.watch)
         self.members[key] = self.viewers.pop(key)
         viewer.watch_group = group

@@ -53,8 +53,8 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
     seen = set()
     for copy in sorted(_copies(sources), key=lambda each: (each.timeline, each.last), reverse=True):
         order = by_id.get(copy.shard)
-        if copy.shard != SYSTEM_SHARD and (place := bisect_right(starts, copy.start)) and copy.start < ranged[place - 1].end:
-            order = by_id[ranged[place - 1].shard]
+        if copy.shard != SYSTEM_SHARD and (index := bisect_right(starts, copy.start)) and copy.start < ranged[index - 1].end:
+            order = by_id[ranged[index - 1].shard]
         if order is not None and (copy.shard, copy.node) not in seen and _is_omitted(sources, copy, order):
             seen.add((copy.shard, copy.node))
             by_id[order.shard] = _add_warning(order, copy)
@@ -167,11 +167,11 @@ def _is_omitted(sources: Sources, copy: _Copy, order: ShardRecovery) -> bool:
 
 
 def _add_warning(order: ShardRecovery, copy: _Copy) -> ShardRecovery:
-    place = copy.node or "the archive"
+    holder = copy.node or "the archive"
     if copy.node in order.forfeited:
         return order
     if copy.shard != order.shard:
-        caution = f"{place} has entries of shard {copy.shard} in this range, up to {copy.last}: they are lost"
+        caution = f"{holder} has entries of shard {copy.shard} in this range, up to {copy.last}: they are lost"
         return order.with_warning(caution) if copy.node else order.abandoning(copy.shard, caution)
-    has = f"{place} has entries up to {copy.last}"
+    has = f"{holder} has entries up to {copy.last}"
     return order if f"{has}," in order.caution else order.with_warning(f"{has}, but they cannot be used")

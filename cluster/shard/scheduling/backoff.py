@@ -53,7 +53,7 @@ class Backoffs:
     def __init__(self) -> None:
         self.streaks: dict[Name, _Streak] = {}
 
-    def exhausted(self, document: Name, principal: str, cause: str, now_ms: float, took_ms: float) -> None:
+    def record_exhaustion(self, document: Name, principal: str, cause: str, now_ms: float, took_ms: float) -> None:
         """Record a run that has exhausted its budget after `took_ms`."""
         self._expire(now_ms - took_ms)
         before = self.streaks.pop(document, None)

@@ -93,13 +93,13 @@ class Permits:
 
     # -- background commands that have not been proposed ---------------------------------------------------------------
 
-    def made(self, command: LogCommand, now_ms: float) -> None:
+    def note_queued(self, command: LogCommand, now_ms: float) -> None:
         """Count a new background command."""
         count, since_ms = self.jobs.get((command.space, command.key), (0, now_ms))
         self.jobs[command.space, command.key] = (count + 1, since_ms)
         self.backlog[command.space] += 1
 
-    def dequeued(self, command: LogCommand) -> None:
+    def note_dequeued(self, command: LogCommand) -> None:
         """Count a background command that was proposed or withdrawn."""
         name = (command.space, command.key)
         count, since_ms = self.jobs.pop(name)

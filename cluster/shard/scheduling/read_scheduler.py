@@ -93,7 +93,7 @@ class ReadScheduler:
         took_ms = scheduler.record_read(document, what, now_ms, now_ms - self._began_ms)
         self._spent_ms += took_ms
         if took_ms >= EXPENSIVE_MS and METER.exhaustions != self._exhaustions and what == VIEWS:
-            scheduler.backoffs.exhausted(document, str(principal), what, now_ms, took_ms)
+            scheduler.backoffs.record_exhaustion(document, str(principal), what, now_ms, took_ms)
 
     def backoff_ms(self, document: Name, principal: object) -> float:
         """Return how much longer the document's views must not run for a principal, or 0."""

@@ -86,7 +86,7 @@ class Scheduler:
             cost = self.handlers[handler] = HandlerCost(background=background, bursts=background and kind not in _BY_DOCUMENTS)
         return cost
 
-    def deployed(self, space: str) -> None:
+    def forget_costs(self, space: str) -> None:
         """Forget what a space's earlier code cost."""
         for handler in [handler for handler in self.handlers if handler[0] == space]:
             self.handlers.pop(handler).known = NO_ENTRIES  # for the flows that still refer to it
@@ -134,7 +134,9 @@ class Scheduler:
             self.lane.note_expensive(now_ms, took_ms)
             exhausted = offset in outcomes and outcomes[offset].code is Code.BUDGET
             if exhausted and leads and cost.background and command.kind != _UPGRADE:  # a failed upgrade is not retried
-                self.backoffs.exhausted(name, command.principal, CommandKind(command.kind).name.lower(), now_ms, took_ms)
+                self.backoffs.record_exhaustion(
+                    name, command.principal, CommandKind(command.kind).name.lower(), now_ms, took_ms
+                )
         for cost, each_ms in batches.items():
             if sum(each_ms) > EXPENSIVE_MS:
                 cost.fit(len(each_ms), sum(each_ms))

@@ -47,7 +47,7 @@ class BundleStore:
             raise InvalidBundle(f"the bundle's contents do not match the hash {code_hash.hex()}", code_hash=code_hash.hex())
         batch.put(_BUNDLES, code_hash, body)
 
-    def named(self) -> set[bytes]:
+    def named_hashes(self) -> set[bytes]:
         """Return all code hashes recorded by `note_named`."""
         pairs = self._engine.scan(_BUNDLES, keys.NAMED_CODE, keys.after_prefix(keys.NAMED_CODE))
         return {key.removeprefix(keys.NAMED_CODE) for key, _ in pairs}

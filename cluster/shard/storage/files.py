@@ -76,7 +76,7 @@ class FileStore:
         self.has_orphans = False
         """Whether there are orphaned chunks for which no scan has started."""
 
-    def written(self) -> None:
+    def clear_pending(self) -> None:
         """Clear the cache of pending changes. The caller must write their batches before the next read from this store."""
         self._unwritten.clear()
         self._unwritten_parts.clear()

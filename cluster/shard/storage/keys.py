@@ -152,7 +152,7 @@ def aside(shard: ShardId) -> ShardId:
 def free_aside(shard: ShardId, used: Container[ShardId]) -> ShardId:
     """Return an unused storage ID for a retired copy. It is `aside(shard)` if possible."""
     further = map(ShardId, range(SHARD_MAX - 1, _ASIDE, -1))
-    return next(place for place in chain([aside(shard)], further) if place not in used)
+    return next(storage_id for storage_id in chain([aside(shard)], further) if storage_id not in used)
 
 
 def shard_meta(shard: ShardId, kind: int) -> bytes:

@@ -336,8 +336,8 @@ class ShardLog:
             if expected <= last and (expected - chunk_first) < SCAN_ENTRIES:
                 raise self._corruption_error(f"entry {expected} is missing")
 
-    def _corruption_error(self, what: str) -> StorageDamaged:
-        return StorageDamaged(f"the Raft log of shard {self._shard} is corrupt: {what}", shard=self._shard)
+    def _corruption_error(self, problem: str) -> StorageDamaged:
+        return StorageDamaged(f"the Raft log of shard {self._shard} is corrupt: {problem}", shard=self._shard)
 
 
 def last_stored_entry(engine: Engine, shard: ShardId) -> LogIndex:

@@ -274,7 +274,7 @@ class SystemProgram:
             # Shard IDs that the lost nodes may have allocated are skipped only once the recovery is recorded.
             raise InvalidSplit("no shard is split during a recovery: let moot shards recover finish, or run it again")
         elif isinstance(request, PlacementReport | SplitReport):
-            _check_places(request.replicas)
+            _check_placements(request.replicas)
         elif isinstance(request, recoveries.Recover):
             recoveries.check(request)
         elif isinstance(request, access.AccessRequest):
@@ -318,12 +318,12 @@ def _map_of(request: Construct) -> MapState:
         raise InvalidPayload(f"that is not a shard map: {error}") from error
 
 
-def _check_places(replicas: tuple[Placement, ...]) -> None:
+def _check_placements(replicas: tuple[Placement, ...]) -> None:
     """Validate a list of replica placements. Raises InvalidName or InvalidPayload."""
-    for place in replicas:
-        check_node(place.node)
-    ids = [place.replica for place in replicas]
-    if ids[0] < 1 or ids != sorted(set(ids)) or len({place.node for place in replicas}) != len(ids):
+    for placement in replicas:
+        check_node(placement.node)
+    ids = [placement.replica for placement in replicas]
+    if ids[0] < 1 or ids != sorted(set(ids)) or len({placement.node for placement in replicas}) != len(ids):
         raise InvalidPayload("replicas are sorted, each with an id and a node of its own")
 
 
@@ -382,6 +382,7 @@ class SystemInstance(Instance):
             placement = PlacementSettings(replication_factor=request.replication_factor)
             self.metadata = ClusterMetadata(1, _map_of(request), nodes=first, members_epoch=1, placement=placement)
             return {"version": 1}
+
         version = now.version + 1
         if isinstance(request, Part):
             return self._take_part(request, version)
@@ -390,11 +391,11 @@ class SystemInstance(Instance):
         if isinstance(request, Rollback | Retry):
             before = self._space(request.space)
             by, now_ms = str(invocation.sender), invocation.now_ms
-            after = spaces.roll_back(request, before, by, now_ms) if isinstance(request, Rollback) else before.retried()
+            after = spaces.roll_back(request, before, by, now_ms) if isinstance(request, Rollback) else before.with_retry()
             self._put(after, version)
             return {"version": version, "changed": True}
         if isinstance(request, PlacementReport):
-            return self._place(request, version)
+            return self._apply_placement(request, version)
         if isinstance(request, SplitRequest | SplitReport):
             return self._split(request, version)
         if isinstance(request, nodes.Register | nodes.SetStanding):
@@ -431,6 +432,7 @@ class SystemInstance(Instance):
             if request.protocol > now.protocol:
                 self.metadata = replace(now, version=version, protocol=request.protocol)
             return {"version": self.metadata.version, "changed": self.metadata is not now}
+
         assert isinstance(request, Isolate)
         if len(now.isolated) >= ISOLATED_MAX:
             raise ValueError(f"a cluster isolates at most {ISOLATED_MAX} commands")
@@ -482,20 +484,22 @@ class SystemInstance(Instance):
 
     def _put(self, space: Space, version: int) -> None:
         now = self.metadata
-        known = {each.name: each for each in now.spaces} | {space.name: space}
-        sorted_spaces = tuple(known[name] for name in sorted(known))
+        by_name = {each.name: each for each in now.spaces} | {space.name: space}
+        sorted_spaces = tuple(by_name[name] for name in sorted(by_name))
         self.metadata = replace(now, version=version, spaces=sorted_spaces)
 
-    def _place(self, request: PlacementReport, version: int) -> dict[str, Any]:
+    def _apply_placement(self, request: PlacementReport, version: int) -> dict[str, Any]:
         now = self.metadata
         if now.shard_map is None:
             raise ValueError(f"the map has no shard {request.shard}")
+
         shard, configured = ShardId(request.shard), LogIndex(request.configured)
         follows = RULES[now.semantics].follows_recoveries
         try:
             shard_map = with_replicas(now.shard_map, shard, configured, request.replicas, follows_recoveries=follows)
         except KeyError:
             raise ValueError(f"the map has no shard {request.shard}") from None
+
         changed = shard_map is not now.shard_map
         if changed:
             self.metadata = replace(now, version=version, shard_map=shard_map)

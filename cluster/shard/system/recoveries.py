@@ -40,8 +40,7 @@ class Row(Struct, forbid_unknown_fields=True, frozen=True):
     last_index: Number
     commit_index: Number
 
-    def kept(self) -> RecoveredShard:
-        """Return the row in its stored form."""
+    def to_stored(self) -> RecoveredShard:
         return RecoveredShard(
             ShardId(self.shard),
             NodeId(self.source),
@@ -77,7 +76,7 @@ def check(request: Recover) -> None:
 def decide(request: Recover, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
     """Return the metadata after a recovery. Propagates errors from `cluster.shard.map.nodes.without`."""
     lost = tuple([NodeId(node) for node in sorted(set(request.lost))])
-    rows = tuple([row.kept() for row in request.shards])
+    rows = tuple([row.to_stored() for row in request.shards])
     skipped = VERSIONS_SKIPPED if any(row.shard == SYSTEM_SHARD for row in rows) else 1
     registered = lost
     if request.version:
@@ -124,8 +123,8 @@ def _move_to_survivors(before: MapState, rows: tuple[RecoveredShard, ...], skipp
     for shard in before.shards:
         row = found.get(shard.shard)
         if row is not None:
-            places, configured = (Placement(row.replica, row.source),), LogIndex(row.last_index + 1)
-            shard = replace(shard, epoch=shard.epoch + 1, replicas=places, configured=configured)
+            placements, configured = (Placement(row.replica, row.source),), LogIndex(row.last_index + 1)
+            shard = replace(shard, epoch=shard.epoch + 1, replicas=placements, configured=configured)
         shards.append(shard)
     next_replica = max(before.next_replica, *[row.replica + 1 for row in found.values()], 0)
     return replace(before, version=before.version + skipped, next_replica=next_replica, shards=tuple(shards))

@@ -86,14 +86,14 @@ def deploy(
     if before is None:
         return space_of(request.space, deployment)
     if request.replaces is True:
-        return replace(before.deployed(deployment), timeline=(deployment,))
+        return replace(before.with_deployment(deployment), timeline=(deployment,))
     newest = before.walked[-1]
     if newest.code_hash == code_hash and not newest.withdrawn:
-        return before if newest.plan == deployment.plan else before.deployed(deployment)
+        return before if newest.plan == deployment.plan else before.with_deployment(deployment)
     again = any(each.code_hash == code_hash and each.withdrawn for each in before.walked)
     if not again and request.version < before.version_max + rises:
         raise version_stands(before, request.version)
-    return before.deployed(deployment)
+    return before.with_deployment(deployment)
 
 
 def version_stands(space: Space, version: int, other: str = "", *, file: str = "") -> InvalidBundle:

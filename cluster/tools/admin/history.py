@@ -37,14 +37,14 @@ CALL_TIMEOUT_S: Final = 5.0
 
 async def holders_of(addresses: Sequence[NodeRoute], target: DocumentId) -> tuple[dict[str, NodeRoute], list[str]]:
     """Return the route to each node, and the nodes that have a replica of the document, leader first."""
-    places = await gateways(addresses)
-    return places, await _holders_among(places, target)
+    routes = await gateways(addresses)
+    return routes, await _holders_among(routes, target)
 
 
-async def _holders_among(places: Mapping[str, NodeRoute], target: DocumentId) -> list[str]:
-    where = await ask_one(next(iter(places.values())), "Where", document={"space": target.space, "key": target.key})
+async def _holders_among(routes: Mapping[str, NodeRoute], target: DocumentId) -> list[str]:
+    where = await ask_one(next(iter(routes.values())), "Where", document={"space": target.space, "key": target.key})
     names = dict.fromkeys([where.shard.leader, *(replica.node_id for replica in where.shard.replicas)])
-    return [name for name in names if name in places]
+    return [name for name in names if name in routes]
 
 
 Ask = Callable[..., Awaitable[Any]]
@@ -56,19 +56,19 @@ async def holder_of(addresses: Sequence[NodeRoute], target: DocumentId) -> Ask:
     return await holder_among(await gateways(addresses), target)
 
 
-async def holder_among(places: Mapping[str, NodeRoute], target: DocumentId) -> Ask:
+async def holder_among(routes: Mapping[str, NodeRoute], target: DocumentId) -> Ask:
     """Like `holder_of`, for a caller that already has the routes to all nodes."""
-    return _caller(places[await _first_running(places, await _holders_among(places, target), target)])
+    return _caller(routes[await _first_running(routes, await _holders_among(routes, target), target)])
 
 
-def _caller(place: NodeRoute) -> Ask:
-    return functools.partial(ask_one, place, timeout_s=CALL_TIMEOUT_S)
+def _caller(route: NodeRoute) -> Ask:
+    return functools.partial(ask_one, route, timeout_s=CALL_TIMEOUT_S)
 
 
-async def _first_running(places: Mapping[str, NodeRoute], holders: Sequence[str], target: DocumentId) -> str:
+async def _first_running(routes: Mapping[str, NodeRoute], holders: Sequence[str], target: DocumentId) -> str:
     for node in holders:
         with contextlib.suppress(Unavailable, OutcomeUnknown):
-            await ask_one(places[node], "GetStatus")
+            await ask_one(routes[node], "GetStatus")
             return node
     raise Unreached(f"no node with a replica of {target} responded; tried {', '.join(holders)}", "moot status")
 
@@ -160,11 +160,11 @@ class _ReplicaHistory(Protocol):
 _R = TypeVar("_R", bound=_ReplicaHistory)
 
 
-async def _most_complete(places: Mapping[str, NodeRoute], target: DocumentId, read: Callable[[Ask], Awaitable[_R]]) -> _R:
+async def _most_complete(routes: Mapping[str, NodeRoute], target: DocumentId, read: Callable[[Ask], Awaitable[_R]]) -> _R:
     """Read from the leader, and from the other replicas too if something is missing. Replicas that lag are ignored."""
-    holders = await _holders_among(places, target)
-    asked = await _first_running(places, holders, target)
-    ask = _caller(places[asked])
+    holders = await _holders_among(routes, target)
+    asked = await _first_running(routes, holders, target)
+    ask = _caller(routes[asked])
     best, failure = None, None
     try:
         best = await read(ask)
@@ -174,7 +174,7 @@ async def _most_complete(places: Mapping[str, NodeRoute], target: DocumentId, re
     for node in holders[holders.index(asked) + 1 :]:
         if best is None or any(best.shortfall):
             with contextlib.suppress(ClusterError):
-                found = await read(_caller(places[node]))
+                found = await read(_caller(routes[node]))
                 if found.position >= current and (best is None or found.shortfall < best.shortfall):
                     best = found
     if best is None:
@@ -377,7 +377,7 @@ def can_start(exported: Mapping[str, Any]) -> bool:
 
 
 async def best_export(
-    places: Mapping[str, NodeRoute], target: DocumentId, back_to: tuple[int, int] | None = None, until: tuple[int, int] = (0, 0)
+    routes: Mapping[str, NodeRoute], target: DocumentId, back_to: tuple[int, int] | None = None, until: tuple[int, int] = (0, 0)
 ) -> Export:
     """Export a document's history from the replica that has the most of it. Raises UnknownDocument or ClusterError.
 
@@ -385,7 +385,7 @@ async def best_export(
     the nodes may have deleted that position. None accepts whatever the nodes have.
     until: the (epoch, index) that the history must lead to, where index 0 means the end of the epoch.
     """
-    return await _most_complete(places, target, lambda ask: export_from(ask, target, back_to, until))
+    return await _most_complete(routes, target, lambda ask: export_from(ask, target, back_to, until))
 
 
 async def export_from(
@@ -456,8 +456,8 @@ def archive_warning(trouble: str) -> str:
     return f"older commands are in the archive, which cannot be read now: {trouble}"
 
 
-def _position(place: Any) -> Position:
-    return Position(place.epoch, place.index)
+def _position(position: Any) -> Position:
+    return Position(position.epoch, position.index)
 
 
 def _ended(command: Any) -> bool:

@@ -41,8 +41,8 @@ async def isolate(
     Raises NotHalted, CommandApplied, IsolationUnsafe, Unavailable if the shard has no quorum, or OutcomeUnknown if the
     isolation has started but is not committed in time.
     """
-    places = await gateways(addresses)
-    answers = await ask_all(places, "ListHalted")
+    routes = await gateways(addresses)
+    answers = await ask_all(routes, "ListHalted")
     rows = {
         node: row
         for node, answer in answers.items()
@@ -63,7 +63,7 @@ async def isolate(
         raise ReleaseMismatch(f"{node} runs a release before 0.4; upgrade all nodes first")
     fields = {"shard_id": shard, "raft_index": index, "offset": offset, "cause": reason, "unsafe": unsafe}
     for _ in range(POLLS_MAX):
-        answer = await ask_one(places[node], "PoisonCommand", timeout_s=CALL_TIMEOUT_S, **fields)
+        answer = await ask_one(routes[node], "PoisonCommand", timeout_s=CALL_TIMEOUT_S, **fields)
         if not answer.pending:
             return IsolationResult(node, value_of(answer, "document"), answer.epoch)
         await asyncio.sleep(POLL_S)

@@ -57,8 +57,8 @@ async def links_of(addresses: Sequence[NodeRoute], target: DocumentId) -> tuple[
     free = asyncio.Semaphore(SOURCES_AT_ONCE)
 
     async def status(link: str) -> LinkStatus:
-        place, _, key = link.partition("/")
-        space, _, export = place.partition(".")
+        prefix, _, key = link.partition("/")
+        space, _, export = prefix.partition(".")
         source = DocumentId(space or target.space, key)
         received = links.received(link)
         held = received.value.decode() if received is not None and received.value else None
@@ -77,18 +77,18 @@ async def links_of(addresses: Sequence[NodeRoute], target: DocumentId) -> tuple[
 class _Copies:
     """Loads local copies of documents from their leaders.
 
-    places: the route to each node.
+    routes: the route to each node.
     """
 
-    def __init__(self, places: Mapping[str, NodeRoute]) -> None:
-        self._places = places
+    def __init__(self, routes: Mapping[str, NodeRoute]) -> None:
+        self._routes = routes
         self._programs: dict[bytes, Program] = {}
         """A cache of code by hash. Most sources of a document share their code, which can take seconds to compile."""
         self._fetching = asyncio.Lock()
 
     async def get(self, document: DocumentId) -> LiveDocument:
         """Load a copy of a document. A document that was never created has epoch 0. Raises ClusterError."""
-        ask = await holder_among(self._places, document)
+        ask = await holder_among(self._routes, document)
         inspected = await ask("InspectDocument", document={"space": document.space, "key": document.key}, with_record=True)
         record = decode_record(inspected.record)
         if not record.alive:

@@ -20,9 +20,9 @@ async def restore_bundles(addresses: Sequence[NodeRoute], candidates: Iterable[b
 
     Raises InvalidRequest if code is lost, but no candidate matches it.
     """
-    places = await gateways(addresses)
-    statuses = [each for each in (await ask_all(places, "GetStatus")).items() if not isinstance(each[1], ClusterError)]
-    lost = {each.code_hash: places[node] for node, status in statuses for each in status.code_lost}
+    routes = await gateways(addresses)
+    statuses = [each for each in (await ask_all(routes, "GetStatus")).items() if not isinstance(each[1], ClusterError)]
+    lost = {each.code_hash: routes[node] for node, status in statuses for each in status.code_lost}
     matches = {code_hash: bundle for bundle in candidates if (code_hash := bundle_hash(bundle)) in lost}
     if lost and not matches:
         hashes = ", ".join(each.hex()[:12] for each in sorted(lost))

@@ -35,9 +35,9 @@ This bundle contains the names of documents, spaces, users and machines, but no 
 
 async def support_files(addresses: Sequence[NodeRoute], local: Processes | None) -> dict[str, str]:
     """Return the contents of all files, by path. Raises Unreached, or the error with which the cluster rejected the caller."""
-    places = await gateways(addresses)
+    routes = await gateways(addresses)
     status, *nodes = await asyncio.gather(
-        overview_data(addresses, local), *[_files_of(node, place) for node, place in places.items()]
+        overview_data(addresses, local), *[_files_of(node, route) for node, route in routes.items()]
     )
     files = {"about.txt": ABOUT, "status.json": _json(status)}
     for found in nodes:
@@ -45,10 +45,10 @@ async def support_files(addresses: Sequence[NodeRoute], local: Processes | None)
     return files
 
 
-async def _files_of(node: str, place: NodeRoute) -> dict[str, str]:
+async def _files_of(node: str, route: NodeRoute) -> dict[str, str]:
     """Return the files of one node. If its release does not support one of the calls, the other files are still returned."""
     responses = await asyncio.gather(
-        *[ask_one(place, method, timeout_s=TIMEOUT_S) for method in ("GetDiagnostics", "GetCounters")], return_exceptions=True
+        *[ask_one(route, method, timeout_s=TIMEOUT_S) for method in ("GetDiagnostics", "GetCounters")], return_exceptions=True
     )
     files: dict[str, str] = {}
     missing = []

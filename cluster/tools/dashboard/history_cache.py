@@ -92,10 +92,10 @@ class CachedHistory:
     def why(self, path: str) -> list[Row]:
         """Return the commands that changed the value at a path, newest first. Raises InvalidRequest."""
         found = causes(self.exported, path)
-        place = {(row["position"]["epoch"], row["position"]["index"]): step for step, row in enumerate(self.commands, 1)}
+        step_at = {(row["position"]["epoch"], row["position"]["index"]): step for step, row in enumerate(self.commands, 1)}
         return [
             {
-                **_row(cause.row, place[cause.position.epoch, cause.position.index]),
+                **_row(cause.row, step_at[cause.position.epoch, cause.position.index]),
                 "before": None if cause.before is ABSENT else _short(cause.before),
                 "after": None if cause.after is ABSENT else _short(cause.after),
             }
@@ -106,11 +106,11 @@ class CachedHistory:
 class HistoryCache:
     """A cache of the histories of the most recently viewed documents.
 
-    places, find_gateway: see `MetricsPoller`.
+    routes, find_gateway: see `MetricsPoller`.
     """
 
-    def __init__(self, places: Callable[[], Sequence[NodeRoute]], find_gateway: Callable[[], Awaitable[NodeRoute]]) -> None:
-        self._places = places
+    def __init__(self, routes: Callable[[], Sequence[NodeRoute]], find_gateway: Callable[[], Awaitable[NodeRoute]]) -> None:
+        self._routes = routes
         self._find_gateway = find_gateway
         self._known: dict[DocumentId, CachedHistory] = {}
         self.running = asyncio.Lock()
@@ -168,24 +168,24 @@ class HistoryCache:
                     return past, inspected
             except ClusterError:
                 pass  # the document may have moved to another node
-        places = await gateways(self._places())
-        ask = await holder_among(places, target)
+        routes = await gateways(self._routes())
+        ask = await holder_among(routes, target)
         inspected = await ask("InspectDocument", document=_request_fields(target))
-        past = await _open_history(target, places, ask, inspected)
+        past = await _open_history(target, routes, ask, inspected)
         self._known[target] = past
         while len(self._known) > DOCUMENTS_KEPT_MAX:
             del self._known[next(iter(self._known))]
         return past, inspected
 
 
-async def _open_history(target: DocumentId, places: Mapping[str, NodeRoute], ask: Ask, inspected: Any) -> CachedHistory:
+async def _open_history(target: DocumentId, routes: Mapping[str, NodeRoute], ask: Ask, inspected: Any) -> CachedHistory:
     if inspected.position.index > COMMANDS_MAX:
         why_not = (
             f"its history has more than {COMMANDS_MAX:,} commands; for earlier states, use moot doc show {target} --at INDEX"
         )
         return await _recent(target, ask, why_not)
 
-    found = await best_export(places, target)
+    found = await best_export(routes, target)
     if isinstance(found.content, HistoryGap):
         past = await _recent(target, found.ask, found.content.message)
         past.has_gap = True

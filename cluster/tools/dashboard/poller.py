@@ -24,7 +24,7 @@ SAMPLES_KEPT: Final = 300
 SHARDS_PER_SECOND: Final = 2_000
 """A node scans all its shards to report its status, so clusters with more shards than this are polled less often."""
 COUNTERS_TIMEOUT_S: Final = 1.0
-WAYS_KEPT_S: Final = 10.0
+ROUTES_KEPT_S: Final = 10.0
 """How long an unresponsive node's address is retried before the addresses are resolved again."""
 ASK_AGAIN_S: Final = 60.0
 """The delay before polling a node again that rejected the counters call or does not implement it."""
@@ -51,7 +51,7 @@ class _CounterSnapshot:
 class MetricsPoller:
     """A poller that collects a cluster's status and metrics for the dashboard.
 
-    places: returns the seed gateways. It is called every round, because the gateways of a local cluster can change.
+    routes: returns the seed gateways. It is called every round, because the gateways of a local cluster can change.
     local: the node processes, if the cluster runs on this machine.
     changed: called when new data is available.
     looking: returns whether any browser has the dashboard open.
@@ -62,20 +62,20 @@ class MetricsPoller:
 
     def __init__(
         self,
-        places: Callable[[], Sequence[NodeRoute]],
+        routes: Callable[[], Sequence[NodeRoute]],
         local: Processes | None,
         changed: Callable[[], None],
         looking: Callable[[], bool],
     ) -> None:
-        self.places = places
+        self.routes = routes
         self._local = local
         self._changed = changed
         self._looking = looking
         self.status: Row = {}
         self.samples: deque[Row] = deque(maxlen=SAMPLES_KEPT)
         self.sampled = 0
-        self._ways: dict[str, NodeRoute] = {}
-        self._ways_until_s = 0.0
+        self._routes_by_node: dict[str, NodeRoute] = {}
+        self._routes_until_s = 0.0
         self._counted: dict[str, _CounterSnapshot] = {}
         self._mute: dict[str, tuple[float, str]] = {}
         """The nodes whose counters are temporarily not polled, each with the end of the pause and its reason."""
@@ -85,7 +85,7 @@ class MetricsPoller:
         while True:
             began_s = time.monotonic()
             if self._looking() or not self.status:
-                self.status = await overview_data(self.places(), self._local)
+                self.status = await overview_data(self.routes(), self._local)
                 self._changed()
             await self._rest(began_s)
 
@@ -103,17 +103,17 @@ class MetricsPoller:
 
     async def find_gateway(self) -> NodeRoute:
         """Return a responsive node. Raises ClusterError if there is none."""
-        heard = [self._ways[node] for node in self._counted if node in self._ways]
-        return heard[0] if heard else next(iter((await gateways(self.places())).values()))
+        heard = [self._routes_by_node[node] for node in self._counted if node in self._routes_by_node]
+        return heard[0] if heard else next(iter((await gateways(self.routes())).values()))
 
     # -- counters ----------------------------------------------------------------------------------------------------
 
     async def _sample(self) -> None:
-        ways = await self._find_ways()
-        answers = await asyncio.gather(*(self._count(node, place) for node, place in ways.items()))
+        routes = await self._find_routes()
+        answers = await asyncio.gather(*(self._count(node, route) for node, route in routes.items()))
         rows: dict[str, Row] = {}
         calls: dict[int, int] = {}
-        for node, now in zip(ways, answers, strict=True):
+        for node, now in zip(routes, answers, strict=True):
             before = self._counted.pop(node, None)
             if now is None:
                 continue
@@ -127,29 +127,31 @@ class MetricsPoller:
             for below, count in more.items():
                 calls[below] = calls.get(below, 0) + count
         total = {name: sum(row[name] for row in rows.values()) if rows else None for name in ("calls", "refused")}
-        silent = {node: why for node, (_, why) in self._mute.items() if node in ways}
+        silent = {node: why for node, (_, why) in self._mute.items() if node in routes}
         at_ms = time.time_ns() // 1_000_000
         self.sampled += 1
         self.samples.append({"at_ms": at_ms, **total, **_percentiles(calls), "nodes": rows, "silent": silent})
 
-    async def _find_ways(self) -> Mapping[str, NodeRoute]:
+    async def _find_routes(self) -> Mapping[str, NodeRoute]:
         """Return the gateway address of each node, refreshing the list if necessary."""
-        nodes = {row["node_id"] for row in self.status.get("nodes", ())} | self._ways.keys()
-        if not self._ways or (nodes - self._counted.keys() - self._mute.keys() and time.monotonic() >= self._ways_until_s):
-            self._ways_until_s = time.monotonic() + WAYS_KEPT_S
+        nodes = {row["node_id"] for row in self.status.get("nodes", ())} | self._routes_by_node.keys()
+        if not self._routes_by_node or (
+            nodes - self._counted.keys() - self._mute.keys() and time.monotonic() >= self._routes_until_s
+        ):
+            self._routes_until_s = time.monotonic() + ROUTES_KEPT_S
             try:
-                self._ways = await gateways(self.places())
+                self._routes_by_node = await gateways(self.routes())
             except ClusterError:
-                self._ways = {}
-        return self._ways
+                self._routes_by_node = {}
+        return self._routes_by_node
 
-    async def _count(self, node: str, place: NodeRoute) -> _CounterSnapshot | None:
+    async def _count(self, node: str, route: NodeRoute) -> _CounterSnapshot | None:
         until_s, _ = self._mute.get(node, (0.0, ""))
         if time.monotonic() < until_s:
             return None
         self._mute.pop(node, None)
         try:
-            answer = await ask_one(place, "GetCounters", timeout_s=COUNTERS_TIMEOUT_S)
+            answer = await ask_one(route, "GetCounters", timeout_s=COUNTERS_TIMEOUT_S)
         except (Unavailable, OutcomeUnknown):
             return None
         except ClusterError as error:

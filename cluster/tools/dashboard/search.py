@@ -26,7 +26,7 @@ AROUND: Final = 30
 """The number of context characters shown before and after a match."""
 
 
-async def search(places: Mapping[str, NodeRoute], names: Sequence[DocumentId], text: str, running: asyncio.Lock) -> Row:
+async def search(routes: Mapping[str, NodeRoute], names: Sequence[DocumentId], text: str, running: asyncio.Lock) -> Row:
     """Search documents for a string. The result has `found`, the first match in each document, and `read`, the number scanned.
 
     `running` is held while document code runs. Raises ClusterError.
@@ -38,7 +38,7 @@ async def search(places: Mapping[str, NodeRoute], names: Sequence[DocumentId], t
         name = names[read]
         read += 1
         named = {"space": name.space, "key": name.key}
-        leader = places.get((await ask_one(next(iter(places.values())), "Where", document=named)).shard.leader)
+        leader = routes.get((await ask_one(next(iter(routes.values())), "Where", document=named)).shard.leader)
         if leader is None:
             raise Unavailable(f"the shard of {name} has no reachable leader")
         inspected = await ask_one(leader, "InspectDocument", timeout_s=CALL_TIMEOUT_S, document=named, with_record=True)
@@ -51,28 +51,28 @@ async def search(places: Mapping[str, NodeRoute], names: Sequence[DocumentId], t
             async with running:
                 programs[record.code_hash] = await asyncio.to_thread(BundleLoader().load, brought.bundle)
         async with running:
-            place = await asyncio.to_thread(_first_place, programs[record.code_hash], name, record.state, text)
-        if place is not None:
-            found.append({"document": str(name), **place})
+            match = await asyncio.to_thread(_first_match, programs[record.code_hash], name, record.state, text)
+        if match is not None:
+            found.append({"document": str(name), **match})
     return {"found": found, "read": read}
 
 
-def _first_place(program: Program, name: DocumentId, state: bytes, text: str) -> Row | None:
+def _first_match(program: Program, name: DocumentId, state: bytes, text: str) -> Row | None:
     instance = program.load(name, state)
     if not isinstance(instance, DocumentInstance):
         return None
     declared = {field: value for field, value in instance.state().items() if not field.startswith("-")}
-    return next((place for field, value in declared.items() for place in places_of(text, value, f"/{field}")), None)
+    return next((match for field, value in declared.items() for match in find_matches(text, value, f"/{field}")), None)
 
 
-def places_of(text: str, value: Any, path: str) -> Iterator[Row]:
+def find_matches(text: str, value: Any, path: str) -> Iterator[Row]:
     """Yield the case-insensitive matches in a value's nested keys and values, each with its `path` and context (`around`)."""
     if isinstance(value, dict | list):
         for key, member in value.items() if isinstance(value, dict) else enumerate(value):
             below = f"{path}/{str(key).replace('~', '~0').replace('/', '~1')}"
             if isinstance(value, dict):
-                yield from places_of(text, key, below)
-            yield from places_of(text, member, below)
+                yield from find_matches(text, key, below)
+            yield from find_matches(text, member, below)
         return
     shown = value if isinstance(value, str) else json.dumps(value)
     if (at := shown.lower().find(text.lower())) >= 0:

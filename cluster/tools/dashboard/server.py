@@ -84,7 +84,7 @@ Call = Callable[[Request], Awaitable[Response]]
 class DashboardServer:
     """The HTTP server of the operator dashboard.
 
-    places: returns the cluster's gateways; called every polling round.
+    node_routes: returns the cluster's gateways; called every polling round.
     local: the node processes, if the cluster runs on this machine.
     key: the secret that clients must present; empty if every local user has full access to the cluster anyway.
     actions: the changes that the UI may make; None for a read-only dashboard.
@@ -92,18 +92,18 @@ class DashboardServer:
 
     def __init__(
         self,
-        places: Callable[[], Sequence[NodeRoute]],
+        node_routes: Callable[[], Sequence[NodeRoute]],
         local: Processes | None = None,
         key: str = "",
         actions: Actions | None = None,
     ) -> None:
         self._actions = actions
-        self._places = places
+        self._routes = node_routes
         self._key = key
         self._changed = asyncio.Event()
         self._streams = 0
-        self._readings = MetricsPoller(places, local, self._notify, lambda: self._streams > 0)
-        self._pasts = HistoryCache(places, self._readings.find_gateway)
+        self._readings = MetricsPoller(node_routes, local, self._notify, lambda: self._streams > 0)
+        self._pasts = HistoryCache(node_routes, self._readings.find_gateway)
         calls: dict[str, Call] = {
             "live": self._live,
             "shards": self._shards,
@@ -205,10 +205,10 @@ class DashboardServer:
         return JSONResponse(shards_page(listed, status, one(request, "find").strip(), SHOWN_MAX))
 
     async def _spaces(self, request: Request) -> Response:
-        ways = await gateways(self._places())
-        listed = (await ask_one(next(iter(ways.values())), "ListSpaces")).spaces
+        routes = await gateways(self._routes())
+        listed = (await ask_one(next(iter(routes.values())), "ListSpaces")).spaces
         asked = listed[:SPACES_WITH_ERRORS_MAX] if _number(request, "errors") else []
-        failed = await asyncio.gather(*(_errors(ways, space.name) for space in asked))
+        failed = await asyncio.gather(*(_errors(routes, space.name) for space in asked))
         errors = dict(zip([space.name for space in listed], failed, strict=False))
         rows = [
             {
@@ -235,7 +235,7 @@ class DashboardServer:
         if not text:
             raise InvalidRequest("the search text must not be empty")
         names, more = await self._list_documents(request)
-        found = await search(await gateways(self._places()), list(map(DocumentId.parse, names)), text, self._pasts.running)
+        found = await search(await gateways(self._routes()), list(map(DocumentId.parse, names)), text, self._pasts.running)
         return JSONResponse({**found, "more": more or found["read"] < len(names)})
 
     async def _list_documents(self, request: Request) -> tuple[list[str], bool]:
@@ -244,10 +244,10 @@ class DashboardServer:
         check_space(space)
 
         found: list[str] = []
-        token, place = "", await self._readings.find_gateway()
+        token, route = "", await self._readings.find_gateway()
         while len(found) <= DOCUMENTS_SHOWN_MAX:
             page = await ask_documents(
-                place, "List", space=space, key_prefix=prefix, page_size=DOCUMENTS_SHOWN_MAX + 1, page_token=token
+                route, "List", space=space, key_prefix=prefix, page_size=DOCUMENTS_SHOWN_MAX + 1, page_token=token
             )
             found += [f"{each.document.space}/{each.document.key}" for each in page.documents]
             token = page.next_page_token
@@ -300,9 +300,9 @@ class _ActionRequest(msgspec.Struct, forbid_unknown_fields=True):
     fields: dict[str, str]
 
 
-async def _errors(ways: dict[str, NodeRoute], space: str) -> list[Row] | None:
+async def _errors(routes: dict[str, NodeRoute], space: str) -> list[Row] | None:
     """Return a space's recent errors from all nodes, newest first; None if the caller is not authorized to see them."""
-    answers = await ask_all(ways, "ListSpaceErrors", space=space, limit=ERRORS_SHOWN_MAX)
+    answers = await ask_all(routes, "ListSpaceErrors", space=space, limit=ERRORS_SHOWN_MAX)
     if any(isinstance(answer, REFUSALS) for answer in answers.values()):
         return None
     found = {

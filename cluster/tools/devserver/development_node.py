@@ -198,7 +198,7 @@ class DevelopmentNode:
 
         `spaces` has the schema of each document class, and `schema` that of the first.
         """
-        schemas = {space: self._programs[space].described() for space in self._spaces}
+        schemas = {space: self._programs[space].declared_schema() for space in self._spaces}
         return {
             "path": str(self.path),
             "saves": self.saves,
@@ -374,10 +374,10 @@ class DevelopmentNode:
         """Evict a viewer that has no readers if the limit has been reached. Raises Overloaded if there is none to evict."""
         if len(self._viewers) < VIEWERS_MAX:
             return
-        for place, viewer in self._viewers.items():
+        for key, viewer in self._viewers.items():
             if viewer.readers == 0:
                 viewer.connection.drop()
-                del self._viewers[place]
+                del self._viewers[key]
                 return
         raise Overloaded(f"at most {VIEWERS_MAX} viewers can be connected; close a page")
 
@@ -421,7 +421,7 @@ class DevelopmentNode:
 
     def log(self, document: DocumentId) -> list[dict[str, Any]]:
         """Return a document's commands, oldest first. Raises InvalidRequest if the history is too long to show."""
-        return [_row(row, place) for place, row in enumerate(self._history(document)["commands"], 1)]
+        return [_row(row, number) for number, row in enumerate(self._history(document)["commands"], 1)]
 
     def past(
         self, document: DocumentId, step: int, whos: list[str], arguments: Mapping[str, Arguments] | None = None
@@ -435,8 +435,8 @@ class DevelopmentNode:
             self._arguments_of(str(principal), document) if arguments is None else msgspec.json.encode(arguments.get(who, {}))
             for who, principal in zip(whos, principals, strict=True)
         ]
-        for place, each in enumerate(steps(self._history(document)), 1):
-            if place != step:
+        for number, each in enumerate(steps(self._history(document)), 1):
+            if number != step:
                 continue
             views: list[dict[str, Any]] = []
             for principal, wanted in zip(principals, asked, strict=True):
@@ -454,7 +454,7 @@ class DevelopmentNode:
 
     def _arguments_of(self, who: str, document: DocumentId) -> bytes:
         viewer = self._viewers.get((who, document))
-        return b"" if viewer is None else viewer.asked()
+        return b"" if viewer is None else viewer.encode_arguments()
 
     def _history(self, document: DocumentId) -> dict[str, Any]:
         self.tick()

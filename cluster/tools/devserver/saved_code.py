@@ -37,7 +37,7 @@ class SavedProgram(DocumentProgram):
     def schema(self) -> dict[str, Any]:
         return super().schema() | {"version": self.save}
 
-    def described(self) -> dict[str, Any]:
+    def declared_schema(self) -> dict[str, Any]:
         """Return the schema with the version that the author declared."""
         return super().schema()
 

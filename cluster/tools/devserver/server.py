@@ -144,7 +144,7 @@ class DocumentRequests:
         self._node = node
         self._changed = changed
 
-    def traced(self, metadata: Fields) -> str:
+    def traceparent_of(self, metadata: Fields) -> str:
         """See gateway.http.Calls. The development server does not export traces."""
         return ""
 

@@ -57,7 +57,7 @@ class Viewer:
         if self.screen.ended is not None:
             if isinstance(self.screen.ended, InvalidArguments):
                 self.arguments = {}  # the new code no longer has these views
-            self.screen = self.connection.watch(self.asked())
+            self.screen = self.connection.watch(self.encode_arguments())
 
     def look(self, arguments: dict[str, Any]) -> None:
         """Replace all arguments for views and windows. Raises InvalidArguments, in which case nothing changes."""
@@ -66,8 +66,7 @@ class Viewer:
         self.arguments = arguments
         self.revision += 1
 
-    def asked(self) -> bytes:
-        """Return the arguments in their wire encoding."""
+    def encode_arguments(self) -> bytes:
         return msgspec.json.encode(self.arguments) if self.arguments else b""
 
     def state(self) -> dict[str, Any]:

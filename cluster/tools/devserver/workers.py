@@ -144,8 +144,8 @@ class DevelopmentWorkers(NodeTaskBackend):
 
     def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
         """See NodeTaskBackend."""
-        place: DocumentId = ask.document
-        reply = self._execute(Operation(0, Kind.ANSWER.value, place.space, place.key, who, "", payload))
+        document: DocumentId = ask.document
+        reply = self._execute(Operation(0, Kind.ANSWER.value, document.space, document.key, who, "", payload))
         return None if reply.failure is None else error_of(reply.failure)
 
     def give_back(self, ask: Ask, after: timedelta) -> None:

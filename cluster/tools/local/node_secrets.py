@@ -79,10 +79,10 @@ def _reachable(cluster: ClusterFile, node_id: str) -> str:
 
 def _listening_at(node: InitialNode) -> str | None:
     """Return the node's advertised address, or loopback if only that is reachable from this machine, as behind NAT."""
-    for place in ((node.host, node.client_port), ("127.0.0.1", node.client_port)):
+    for address in ((node.host, node.client_port), ("127.0.0.1", node.client_port)):
         try:
-            with socket.create_connection(place, PROBE_TIMEOUT_S):
-                return address_text(*place)
+            with socket.create_connection(address, PROBE_TIMEOUT_S):
+                return address_text(*address)
         except OSError:
             continue
     return None

@@ -104,14 +104,14 @@ def _from_npm(program: str, folder: Path, language: str, install: str) -> str:
 def _program_of_npm(program: str, folder: Path) -> str | None:
     """Find an npm executable in the source directory, the current directory, their ancestors, or on PATH."""
     folders = [each for start in (folder.resolve(), Path.cwd()) for each in (start, *start.parents)]
-    places = [each / "node_modules" / ".bin" / program for each in folders]
-    return next((str(place) for place in places if place.is_file()), None) or shutil.which(program)
+    candidates = [each / "node_modules" / ".bin" / program for each in folders]
+    return next((str(path) for path in candidates if path.is_file()), None) or shutil.which(program)
 
 
 def _componentize_py() -> str:
     """Find componentize-py in this Python environment, which need not be activated, or on PATH."""
-    places = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)))
-    found = shutil.which("componentize-py", path=places)
+    search_path = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)))
+    found = shutil.which("componentize-py", path=search_path)
     if found is None:
         raise _missing("Python in a sandbox", INSTALL_PYTHON)
     return found

@@ -69,7 +69,7 @@ class NodeWorkers:
         file = self.file.resolve()
         if shutil.which("node") is None:
             raise WrongUsage(f"{self.file} requires Node.js 20, but `node` was not found")
-        script = next((place / SCRIPT for place in file.parents if (place / SCRIPT).is_file()), None)
+        script = next((directory / SCRIPT for directory in file.parents if (directory / SCRIPT).is_file()), None)
         if script is None:
             raise WrongUsage(f"{self.file} requires the package moot-client of release 0.5 or later: npm install")
         settings = {"channel": channel, "file": str(file), "spaces": list(self.spaces), "concurrency": self.concurrency}

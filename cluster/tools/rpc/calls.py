@@ -59,7 +59,7 @@ class ClusterAccess:
         """A hook that runs before each call to an address. It raises ClusterError to prevent the call."""
 
     @property
-    def places(self) -> list[NodeRoute]:
+    def routes(self) -> list[NodeRoute]:
         """The nodes at `addresses`."""
         return [self.at(address) for address in self.addresses]
 
@@ -67,25 +67,25 @@ class ClusterAccess:
         """The caller's clock, in Unix milliseconds."""
         return int(time.time() * 1000)
 
-    async def call(self, place: NodeRoute, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
+    async def call(self, route: NodeRoute, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
         """Make one call over gRPC. The simulator overrides this and `wall_ms` to run the operator's commands."""
-        self.check(place.address)
+        self.check(route.address)
         credentials = _credentials(self)
         metadata = await credentials.metadata()
-        if place.node:
-            metadata = (*metadata, (NODE_METADATA, place.node))
+        if route.node:
+            metadata = (*metadata, (NODE_METADATA, route.node))
         kept = self.channels
-        channel = kept.get(place.address) if kept is not None else None
+        channel = kept.get(route.address) if kept is not None else None
         if channel is None:
-            channel = open_channel(place.address, credentials)
+            channel = open_channel(route.address, credentials)
             if kept is not None:
-                kept[place.address] = channel
+                kept[route.address] = channel
         path = f"/{method.containing_service.full_name}/{method.name}"
         decode = GetMessageClass(method.output_type).FromString
         try:
             return await channel.call(path, request.SerializeToString(), decode, metadata, timeout_s)
         except RpcError as failed:
-            error = await why_failed(failed, channel, place.address, credentials)
+            error = await why_failed(failed, channel, route.address, credentials)
             if isinstance(failed.__cause__, ConnectionRefusedError):  # the request was never sent
                 error.applied = Applied.NO
         finally:
@@ -114,36 +114,36 @@ class NodeRoute:
         return f"{self.address}/{self.node}" if self.node else self.address
 
 
-def start_advice(places: Sequence[NodeRoute]) -> str:
+def start_advice(routes: Sequence[NodeRoute]) -> str:
     """Return the next step if none of these nodes responds."""
-    return places[0].access.start_advice if places else START_NODES
+    return routes[0].access.start_advice if routes else START_NODES
 
 
-async def ask_one(place: NodeRoute, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
+async def ask_one(route: NodeRoute, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
     """Call an AdminService method on exactly this node. Raises ClusterError, or Unavailable if the node does not respond."""
-    return await _call(place, admin_pb2, "AdminService", method, fields, timeout_s)
+    return await _call(route, admin_pb2, "AdminService", method, fields, timeout_s)
 
 
-async def ask_documents(place: NodeRoute, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
+async def ask_documents(route: NodeRoute, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
     """Like `ask_one`, for DocumentService."""
-    return await _call(place, documents_pb2, "DocumentService", method, fields, timeout_s)
+    return await _call(route, documents_pb2, "DocumentService", method, fields, timeout_s)
 
 
-async def _call(place: NodeRoute, module: Any, service: str, method: str, fields: Mapping[str, Any], timeout_s: float) -> Any:
+async def _call(route: NodeRoute, module: Any, service: str, method: str, fields: Mapping[str, Any], timeout_s: float) -> Any:
     descriptor = module.DESCRIPTOR.services_by_name[service].methods_by_name[method]
-    return await place.access.call(place, descriptor, GetMessageClass(descriptor.input_type)(**fields), timeout_s)
+    return await route.access.call(route, descriptor, GetMessageClass(descriptor.input_type)(**fields), timeout_s)
 
 
-async def ask_all(places: Mapping[str, NodeRoute], method: str, **fields: Any) -> dict[str, Any]:
+async def ask_all(routes: Mapping[str, NodeRoute], method: str, **fields: Any) -> dict[str, Any]:
     """Call a method on all nodes concurrently, and return each node's response or ClusterError."""
 
-    async def one(place: NodeRoute) -> Any:
+    async def one(route: NodeRoute) -> Any:
         try:
-            return await ask_one(place, method, **fields)
+            return await ask_one(route, method, **fields)
         except ClusterError as error:
             return error
 
-    return dict(zip(places, await asyncio.gather(*map(one, places.values())), strict=True))
+    return dict(zip(routes, await asyncio.gather(*map(one, routes.values())), strict=True))
 
 
 def _credentials(access: ClusterAccess) -> Credentials:

@@ -35,15 +35,15 @@ async def gateways(addresses: Sequence[NodeRoute]) -> dict[str, NodeRoute]:
             continue
         others = [node for node in listed.nodes if node.node_id not in reached]
         cluster = statuses[address].cluster_id
-        places = await asyncio.gather(*(_place_of(node.node_id, node.gateway_address, address, cluster) for node in others))
-        return {**reached, **dict(zip([node.node_id for node in others], places, strict=True))}
+        routes = await asyncio.gather(*(_choose_route(node.node_id, node.gateway_address, address, cluster) for node in others))
+        return {**reached, **dict(zip([node.node_id for node in others], routes, strict=True))}
     for refusal in statuses.values():
         if isinstance(refusal, REFUSALS):
             raise refusal
     raise Unreached(f"no node answered ({'; '.join(tried)})", start_advice(addresses))
 
 
-async def _place_of(node: str, announced: str, through: NodeRoute, cluster: str) -> NodeRoute:
+async def _choose_route(node: str, announced: str, through: NodeRoute, cluster: str) -> NodeRoute:
     """Return a direct route to a node if it responds at its advertised address, or else a route via `through`.
 
     A different node may respond at that address: one of this cluster behind a load balancer, or one of another cluster on this

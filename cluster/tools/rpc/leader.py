@@ -48,7 +48,7 @@ async def lost_quorums(addresses: Sequence[NodeRoute]) -> list[Lost]:
     ]
 
 
-def way_out(missing: Sequence[str]) -> str:
+def recovery_advice(missing: Sequence[str]) -> str:
     """Describe an operator's options for missing nodes, and their consequences."""
     names = ", ".join(missing)
     return (
@@ -68,7 +68,7 @@ async def check_quorum(shard: int, addresses: Sequence[NodeRoute]) -> None:
     missing: list[str] = next((each["missing"] for each in await lost_quorums(addresses) if each["shard"] == shard), [])
     raise _no_leader(
         f"shard {shard} has no leader: no majority of its voters is alive",
-        way_out(missing) if missing else "moot shards list shows which nodes are missing",
+        recovery_advice(missing) if missing else "moot shards list shows which nodes are missing",
     )
 
 
@@ -80,15 +80,15 @@ def _no_leader(what: str, next_step: str) -> CommandFailed:
 class ShardLeader:
     """A client that calls the leader of one shard and follows leadership changes.
 
-    places: the route to every known node, by ID.
+    routes: the route to every known node, by ID.
     deadline: when to give up, in terms of `time.monotonic()`.
     """
 
-    def __init__(self, shard: int, places: dict[str, NodeRoute], deadline: float) -> None:
+    def __init__(self, shard: int, routes: dict[str, NodeRoute], deadline: float) -> None:
         self.shard = shard
-        self._places = places
+        self._routes = routes
         self._deadline = deadline
-        self._address = next(iter(places.values()))
+        self._address = next(iter(routes.values()))
         self._hinted = ""
         """The node that was named in the last leader hint, until it responds."""
         self._unreached: dict[str, str] = {}
@@ -120,10 +120,10 @@ class ShardLeader:
         except NotLeader as error:
             self._hinted = error.details.get("leader", "")
             self._leaderless_since = math.inf if self._hinted else min(self._leaderless_since, time.monotonic())
-            nobody = f"{self._address} does not lead shard {self.shard}, and no leader is known"
-            self.trouble = self._unreached.get(self._hinted, f"{self._hinted} reportedly leads" if self._hinted else nobody)
-            said = error.details.get("leader_gateway_address", "")
-            self._advance(self._places.get(self._hinted) or (self._address.access.at(said) if said else None))
+            no_leader = f"{self._address} does not lead shard {self.shard}, and no leader is known"
+            self.trouble = self._unreached.get(self._hinted, f"{self._hinted} reportedly leads" if self._hinted else no_leader)
+            hint = error.details.get("leader_gateway_address", "")
+            self._advance(self._routes.get(self._hinted) or (self._address.access.at(hint) if hint else None))
             return None
         except (Unavailable, OutcomeUnknown) as error:
             self._in_doubt |= error.applied is Applied.UNKNOWN and not fields.get("dry_run")
@@ -157,7 +157,7 @@ class ShardLeader:
             )
         if now - self._checked >= CHECK_EVERY_S:
             self._checked = now
-            await check_quorum(self.shard, list(self._places.values()))
+            await check_quorum(self.shard, list(self._routes.values()))
 
     async def ask(self, method: str, **fields: Any) -> Any:
         """Return the leader's response, retrying as needed. Raises ClusterError, or CommandFailed at the deadline."""
@@ -180,6 +180,6 @@ class ShardLeader:
         if hint and hint != self._address:
             self._address = hint
             return
-        addresses = list(self._places.values())
-        place = addresses.index(self._address) + 1 if self._address in addresses else 0
-        self._address = addresses[place % len(addresses)]
+        addresses = list(self._routes.values())
+        index = addresses.index(self._address) + 1 if self._address in addresses else 0
+        self._address = addresses[index % len(addresses)]

@@ -26,10 +26,10 @@ def merged_reports(reports: Iterable[Any]) -> list[Row]:
     """Deduplicate reports, preferring the node whose repair is most advanced, and return them newest first."""
     best: dict[tuple[str, str, int, int], Any] = {}
     for each in reports:
-        place = (each.document.space, each.document.key, each.position.epoch, each.position.index)
-        if place not in best or (each.remedy, each.next_epoch) > (best[place].remedy, best[place].next_epoch):
-            best[place] = each
-    return [row_of(best[place]) for place in sorted(best, key=lambda place: (-best[place].found_at_ms, place))]
+        key = (each.document.space, each.document.key, each.position.epoch, each.position.index)
+        if key not in best or (each.remedy, each.next_epoch) > (best[key].remedy, best[key].next_epoch):
+            best[key] = each
+    return [row_of(best[key]) for key in sorted(best, key=lambda key: (-best[key].found_at_ms, key))]
 
 
 def consequence(row: Row) -> str:

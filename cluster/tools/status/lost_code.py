@@ -19,20 +19,20 @@ async def find_lost(statuses: Mapping[NodeRoute, Any]) -> list[Row]:
     One node's report is not enough, because that node may be partitioned, or a peer may have received the code since.
     """
     reports: dict[bytes, dict[NodeRoute, Any]] = {}
-    for place, status in statuses.items():
+    for route, status in statuses.items():
         for each in status.code_lost:
-            reports.setdefault(each.code_hash, {})[place] = each
+            reports.setdefault(each.code_hash, {})[route] = each
     return [
-        row_of(max(by_place.values(), key=lambda each: each.current))
-        for code_hash, by_place in sorted(reports.items())
-        if not await _is_stored(code_hash, [place for place in statuses if place not in by_place])
+        row_of(max(by_route.values(), key=lambda each: each.current))
+        for code_hash, by_route in sorted(reports.items())
+        if not await _is_stored(code_hash, [route for route in statuses if route not in by_route])
     ]
 
 
-async def _is_stored(code_hash: bytes, places: Iterable[NodeRoute]) -> bool:
-    for place in places:
+async def _is_stored(code_hash: bytes, routes: Iterable[NodeRoute]) -> bool:
+    for route in routes:
         with suppress(ClusterError):
-            await ask_one(place, "GetBundle", code_hash=code_hash)
+            await ask_one(route, "GetBundle", code_hash=code_hash)
             return True
     return False
 

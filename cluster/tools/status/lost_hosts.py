@@ -12,8 +12,8 @@ from cluster.tools.rpc.rows import rows_of
 
 async def lost_hosts(addresses: Sequence[NodeRoute], names: Collection[str]) -> dict[str, list[str]]:
     """Return the nodes of each name that stands for a host. Raises ClusterError."""
-    places = await gateways(addresses)
-    listed = await ask_one(next(iter(places.values())), "ListNodes")
+    routes = await gateways(addresses)
+    listed = await ask_one(next(iter(routes.values())), "ListNodes")
     nodes = rows_of(listed.nodes)
     return {name: found for name in names if (found := _nodes_of(name, nodes))}
 

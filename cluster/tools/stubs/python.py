@@ -296,8 +296,8 @@ class _Writer:
         names = Names(("self", "argument_types", *USED))
         members = [(names.take(one["title"]), self._type(one, one["title"])) for one in given]
         parameters = [
-            f"{each}: {kind}" if place < required else f"{each}: {kind} | None = None"
-            for place, (each, kind) in enumerate(members)
+            f"{each}: {kind}" if index < required else f"{each}: {kind} | None = None"
+            for index, (each, kind) in enumerate(members)
         ]
         kinds = ", ".join(kind for _, kind in members)
         lines += ["", f"    argument_types = ({kinds},)"]

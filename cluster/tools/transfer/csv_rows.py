@@ -74,7 +74,7 @@ def csv_rows(text: TextIO, header: CsvHeader) -> Iterator[Row]:
 
     columns = header.columns
     reader = csv.reader(record_lines(), delimiter=header.delimiter, skipinitialspace=header.is_spaced, strict=True)
-    needed = max(place for place, name in enumerate(columns, 1) if name)
+    needed = max(index for index, name in enumerate(columns, 1) if name)
     while True:
         number = header.last_line + reader.line_num + 1
         record.clear()
@@ -99,21 +99,21 @@ def csv_rows(text: TextIO, header: CsvHeader) -> Iterator[Row]:
 
 def _cells(raw: str, texts: list[str], *, is_spaced: bool) -> Iterator[Cell]:
     """Find out which cells of a record were quoted. The `csv` module reports this only from Python 3.13."""
-    place = 0
+    index = 0
     for text in texts:
-        while is_spaced and raw.startswith(" ", place):
-            place += 1
-        is_quoted = raw.startswith('"', place)
-        place += len(text) + (text.count('"') + 2 if is_quoted else 0) + 1
+        while is_spaced and raw.startswith(" ", index):
+            index += 1
+        is_quoted = raw.startswith('"', index)
+        index += len(text) + (text.count('"') + 2 if is_quoted else 0) + 1
         yield Cell(text, is_quoted)
 
 
 def has_row_numbers(text: TextIO, header: CsvHeader) -> bool:
     """Whether the first column is unnamed, and all unnamed cells are the row numbers that pandas and R write there."""
     return not header.columns[0] and all(
-        bool(name) if place else not name and cell.text.isdecimal()
+        bool(name) if index else not name and cell.text.isdecimal()
         for row in csv_rows(text, header)
-        for place, (name, cell) in enumerate(row.values)
+        for index, (name, cell) in enumerate(row.values)
     )
 
 

@@ -48,10 +48,10 @@ async def code_records(admin: Admin, space: str, used: set[str]) -> AsyncIterato
 def _needed_suffix(timeline: list[Deployment], used: set[str]) -> list[Deployment]:
     """Return the shortest suffix that contains all used code, and starts with a deployment that applies to every key."""
     missing = set(used)
-    for place, each in reversed(list(enumerate(timeline))):
+    for index, each in reversed(list(enumerate(timeline))):
         missing.discard(each.code)
         if not missing and not each.withdrawn and plan_of(each).everybody:
-            return timeline[place:]
+            return timeline[index:]
     return timeline
 
 
@@ -92,8 +92,8 @@ async def _deploy(admin: Admin, space: str, text: TextIO, wanted: list[Deploymen
     if first == len(wanted):
         return
     bundles = {record.hash: record.bundle for _, record in records_of(text) if isinstance(record, Code)}
-    for place, each in enumerate(wanted[first:], first):
-        if place and wanted[place - 1].withdrawn and await _rollback_target(admin, space) == each.code:
+    for index, each in enumerate(wanted[first:], first):
+        if index and wanted[index - 1].withdrawn and await _rollback_target(admin, space) == each.code:
             await admin("RollbackSpace", space=space)  # not idempotent, so it is not retried
         plan = {"keys": each.keys, "prefix": each.prefix, "percent": each.percent}
         await insist(admin, "DeploySpace", space=space, bundle=bundles[each.code], plan=plan, force=True)

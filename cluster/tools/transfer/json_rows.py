@@ -131,15 +131,15 @@ class _Scanner:
         self._lines = lines_of(text)
         self._decoder = json.JSONDecoder()
         self._buffer = ""
-        self._place = 0
+        self._offset = 0
         self.line = 1
 
     def peek(self) -> str:
         """Skip white space, and return the next character, or "" at the end."""
         while True:
-            self._advance(self._after_space(self._place))
-            if self._place < len(self._buffer) or not self._fill():
-                return self._buffer[self._place : self._place + 1]
+            self._advance(self._after_space(self._offset))
+            if self._offset < len(self._buffer) or not self._fill():
+                return self._buffer[self._offset : self._offset + 1]
 
     def items(self, opening: str, closing: str) -> Iterator[int]:
         """Yield the line of each item of the array or object that fills the file. The caller consumes the item."""
@@ -153,12 +153,12 @@ class _Scanner:
             yield self.line
         self._expect(closing)
         if self.peek():
-            raise self._invalid(self._place, "expected the end of the file")
+            raise self._invalid(self._offset, "expected the end of the file")
 
     def name(self) -> str:
         """Consume the name of a member and its colon."""
         if self.peek() != '"':
-            raise self._invalid(self._place, "expected the name of a member")
+            raise self._invalid(self._offset, "expected the name of a member")
         name: str = json.loads(self.value())
         self._expect(":")
         return name
@@ -168,33 +168,33 @@ class _Scanner:
         self.peek()
         while True:
             try:
-                _, end = self._decoder.raw_decode(self._buffer, self._place)
+                _, end = self._decoder.raw_decode(self._buffer, self._offset)
             except json.JSONDecodeError as error:
                 if self._after_space(error.pos) == len(self._buffer) and self._fill():
                     continue
                 raise self._invalid(error.pos, error.msg) from None
             except (ValueError, RecursionError):
-                raise self._invalid(self._place, "the value is nested too deeply, or has too long a number") from None
+                raise self._invalid(self._offset, "the value is nested too deeply, or has too long a number") from None
             return self._advance(end)
 
     def _expect(self, character: str) -> None:
         if self.peek() != character:
-            raise self._invalid(self._place, f"expected {character!r}")
-        self._place += 1
+            raise self._invalid(self._offset, f"expected {character!r}")
+        self._offset += 1
 
-    def _after_space(self, place: int) -> int:
-        space = _SPACE.match(self._buffer, place)
+    def _after_space(self, offset: int) -> int:
+        space = _SPACE.match(self._buffer, offset)
         assert space is not None
         return space.end()
 
-    def _advance(self, place: int) -> str:
-        passed, self._place = self._buffer[self._place : place], place
+    def _advance(self, offset: int) -> str:
+        passed, self._offset = self._buffer[self._offset : offset], offset
         self.line += len(_LINE_END.findall(passed))
         return passed
 
     def _fill(self) -> bool:
         """Double the unread part of the buffer, so that a long value is parsed few times. Returns False at the end."""
-        rest = self._buffer[self._place :]
+        rest = self._buffer[self._offset :]
         if len(rest) > LINE_CHARACTERS_MAX:
             raise bad_input(f"the value on line {self.line} is longer than {LINE_CHARACTERS_MAX:,} characters")
         lines, size = [], 0
@@ -202,9 +202,9 @@ class _Scanner:
             lines.append(line)
             size += len(line)
         if lines:
-            self._buffer, self._place = rest + "".join(lines), 0
+            self._buffer, self._offset = rest + "".join(lines), 0
         return bool(lines)
 
-    def _invalid(self, place: int, cause: str) -> WrongUsage:
-        self._advance(place)
+    def _invalid(self, offset: int, cause: str) -> WrongUsage:
+        self._advance(offset)
         return bad_input(f"line {self.line}: invalid JSON: {cause}")

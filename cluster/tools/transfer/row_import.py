@@ -150,7 +150,7 @@ class _Source:
     def _check_header(self, header: CsvHeader, mapped: Collection[str]) -> None:
         if self._key and header.columns.count(self._key) > 1:
             raise bad_input(f"line {header.line}: the key column {self._key!r} appears twice")
-        named = [(name, place) for place, name in enumerate(header.columns) if name or name in mapped]
+        named = [(name, index) for index, name in enumerate(header.columns) if name or name in mapped]
         try:
             for each in self._columns:
                 self._match(Row(header.line, named), each)

@@ -76,9 +76,9 @@ class Columns:
         matched: dict[str, Any] = {}
         envelope = {}
         key = self.key_of(values)
-        for place, (column, value) in enumerate(flattened):
+        for index, (column, value) in enumerate(flattened):
             name = self.target(column)
-            if flattened is not values and column == KEY and place < len(values) - 1:
+            if flattened is not values and column == KEY and index < len(values) - 1:
                 envelope[name] = value  # the document's ID, which must not displace a member of `fields`
             elif name is not None:
                 if name in matched:

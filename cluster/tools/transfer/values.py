@@ -66,15 +66,15 @@ class ValueConverter:
         self._conventions = conventions
         self._delimiter = delimiter
         self._currencies: dict[str, str] = {}
-        self._place = ""
+        self._location = ""
 
     def convert(self, line: int, target: Parameter, value: Any) -> Any:
         """Convert a `Cell` or decoded JSON. Returns `Omitted.DEFAULT` for a cell without a value. Raises INVALID."""
-        self._place = f"line {line}: {target.name}"
+        self._location = f"line {line}: {target.name}"
         return self._cell(target, value) if isinstance(value, Cell) else self._json(target.type, value)
 
     def _sample(self, value: object) -> str:
-        return f"{self._place}: {str(value)[:40]!r}"
+        return f"{self._location}: {str(value)[:40]!r}"
 
     def _cell(self, target: Parameter, cell: Cell) -> Any:
         kind, text, nulls = target.type.without_none, cell.text.strip(), self._conventions.nulls
@@ -146,7 +146,7 @@ class ValueConverter:
             case _, dict():
                 return self._members(kind, value)
             case _, list():
-                return [self._inside(f"[{place}]", item_type(kind, place), each) for place, each in enumerate(value)]
+                return [self._inside(f"[{index}]", item_type(kind, index), each) for index, each in enumerate(value)]
             case DatetimeType(), str() | int() | Decimal() | datetime():
                 moment = instant(value, self._conventions, self._sample(value))
                 return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")

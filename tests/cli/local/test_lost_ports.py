@@ -21,7 +21,7 @@ async def test_up_fails_if_its_node_has_lost_its_port(tmp_path):
     try:
         loser.start(node, ("--config", str(gate)))
         winner.start(winner.nodes[0])
-        await wait_healthy(access_to_local(winner).places, 60, dead=lambda: describe_exit(winner))
+        await wait_healthy(access_to_local(winner).routes, 60, dead=lambda: describe_exit(winner))
         winner.check_listeners(*winner.nodes)
 
         with pytest.raises(AddressTaken, match=r"another cluster, .*winner"):

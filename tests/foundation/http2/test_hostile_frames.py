@@ -313,12 +313,12 @@ def test_random_frames_cost_a_bounded_amount_however_they_are_split(sent: list[b
             case 0:
                 connection.answer(event.stream, b"\x88", b"x" * random.randrange(90_000), b"\x88")
             case 1:
-                connection.consumed(event.stream, event.stream.unread)
+                connection.note_consumed(event.stream, event.stream.unread)
             case 2:
                 connection.reset(event.stream, ErrorCode.CANCEL)
             case _:
                 connection.receive(frames.window_update(0, random.randrange(1, 100_000)), 0.0)
     assert connection.unsent_bytes == sum(stream.unsent_bytes for stream in connection.streams.values())
     assert len(connection.streams) <= LIMITS.streams_max
-    connection.lost()
+    connection.on_connection_lost()
     assert (connection.unsent_bytes, connection.streams) == (0, {})

@@ -185,7 +185,7 @@ def test_the_token_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     tokens = [KEYCLOAK.token(NOW_S, sub=f"user{number}") for number in range(3)]
     for token in tokens:
         checking.verify(token, HERE, NOW_S)
-    assert [issued.remembered(token, NOW_S) is not None for token in tokens] == [False, True, True]
+    assert [issued.find_cached(token, NOW_S) is not None for token in tokens] == [False, True, True]
 
 
 @pytest.mark.parametrize(

@@ -194,7 +194,7 @@ class Shard(TallyLoader):
         self._learn(max(1, len(self.spaces) - behind))
 
     def deploy(self, bundle: bytes) -> None:
-        self.spaces.append(self.spaces[-1].deployed(Deployment(bundle_hash(bundle), 1, "operator@moot", 0)))
+        self.spaces.append(self.spaces[-1].with_deployment(Deployment(bundle_hash(bundle), 1, "operator@moot", 0)))
         self._learn(len(self.spaces))
 
     def _learn(self, count: int) -> None:

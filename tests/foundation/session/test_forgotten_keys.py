@@ -81,7 +81,7 @@ def test_under_the_old_rules_nothing_is_kept_and_the_record_is_as_before() -> No
     for number in range(SESSIONS + 2):
         run(table, chosen(number), 0)
     assert run(table, chosen(0), 0) is Verdict.RUN
-    assert table.stored().keys is None
+    assert table.to_stored().keys is None
 
 
 def test_forgotten_keys_survive_their_record_byte_for_byte() -> None:
@@ -89,9 +89,9 @@ def test_forgotten_keys_survive_their_record_byte_for_byte() -> None:
     for number in range(BLOCK + 100):
         run(table, chosen(number), 1_000 + number)
         run(table, made(number), 1_000 + number)
-    again = SessionTable(msgspec.msgpack.decode(msgspec.msgpack.encode(table.stored()), type=StoredTable))
+    again = SessionTable(msgspec.msgpack.decode(msgspec.msgpack.encode(table.to_stored()), type=StoredTable))
     assert {run(again, key(number), 9_000) for key in (chosen, made) for number in range(BLOCK)} == {Verdict.FORGOTTEN}
     for key in (chosen, made):
         run(again, key(BLOCK + 100), 9_000)
         run(table, key(BLOCK + 100), 9_000)
-    assert msgspec.msgpack.encode(again.stored()) == msgspec.msgpack.encode(table.stored())
+    assert msgspec.msgpack.encode(again.to_stored()) == msgspec.msgpack.encode(table.to_stored())

@@ -97,10 +97,10 @@ def test_answers_have_a_limit_in_bytes_and_the_least_recently_used_go_first(monk
     table, key, first, second = SessionTable(), b"\xff" * 16, session(1), session(2)
     for who, sequence in ((key, 0), (first, 1), (second, 1), (second, 2), (second, 3), (first, 2)):
         assert run(table, who, sequence) is Verdict.RUN
-    again = SessionTable(table.stored())
+    again = SessionTable(table.to_stored())
     for same in (table, again):
         same.limit_answers(bodies_alone=True)
-    assert again.stored() == table.stored()
+    assert again.to_stored() == table.to_stored()
     assert {run(table, who, sequence) for who, sequence in ((first, 1), (first, 2), (second, 3))} == {Verdict.REPEAT}
     assert {run(table, who, sequence) for who, sequence in ((second, 1), (second, 2))} == {Verdict.UNKNOWN}
     assert run(table, key, 0) is Verdict.FORGOTTEN
@@ -116,7 +116,7 @@ def test_many_short_answers_have_that_limit_too(monkeypatch: pytest.MonkeyPatch)
             run(table, session(number), sequence)
     assert table.answers == SESSIONS * WINDOW
     table.limit_answers()
-    assert table.answers == sum(len(each.answers) for each in table.stored().sessions) == 14, "there is room for more"
+    assert table.answers == sum(len(each.answers) for each in table.to_stored().sessions) == 14, "there is room for more"
     assert run(table, session(0), WINDOW) is Verdict.UNKNOWN
     assert run(table, session(SESSIONS - 1), WINDOW) is Verdict.REPEAT
     assert run(table, session(0), WINDOW + 1) is Verdict.RUN
@@ -152,9 +152,9 @@ def test_a_table_survives_its_record_byte_for_byte(steps: list[tuple[int, int, i
     table = SessionTable()
     for number, sequence, acked in steps:
         run(table, session(number), sequence, min(acked, sequence - 1))
-    stored = msgspec.msgpack.encode(table.stored())
+    stored = msgspec.msgpack.encode(table.to_stored())
     again = SessionTable(msgspec.msgpack.decode(stored, type=StoredTable))
-    assert msgspec.msgpack.encode(again.stored()) == stored
+    assert msgspec.msgpack.encode(again.to_stored()) == stored
     for number, sequence, _ in steps:
         digest = payload_digest(2, "add", b"{}")
         assert again.judge(session(number), sequence, digest) == table.judge(session(number), sequence, digest)
@@ -171,7 +171,7 @@ def test_a_table_decides_the_same_however_often_its_record_is_written(steps: lis
             often.encodable()
         assert run(often, who, sequence) is run(never, who, sequence)
         assert (len(often), often.answers, often.answers_bytes) == (len(never), never.answers, never.answers_bytes)
-    assert often.stored() == never.stored()
+    assert often.to_stored() == never.to_stored()
     assert msgspec.msgpack.encode(often.encodable()) == msgspec.msgpack.encode(never.encodable())
 
 
@@ -181,7 +181,7 @@ def test_a_negative_sequence_is_classified_and_never_runs() -> None:
     assert run(table, who, -1) is Verdict.INVALID
     run(table, who, 1)
     assert run(table, who, -1) is Verdict.INVALID
-    assert table.stored().sessions[0].last == 1
+    assert table.to_stored().sessions[0].last == 1
 
 
 def test_no_sequence_follows_an_idempotency_key() -> None:

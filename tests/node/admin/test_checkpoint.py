@@ -21,7 +21,7 @@ async def test_records_are_durable_although_the_storage_engine_stalled() -> None
     node = world.leader("a")
     cache = node.core.replicas[node.core.routing.shard_of("tally", "a")].cache
     record = cache.get("tally", "a").record()
-    assert cache.stored(DocumentId("tally", "a")) != record
+    assert cache.read_checkpoint(DocumentId("tally", "a")) != record
     loop = SimpleNamespace(turns=0, run_long=lambda work: work())
 
     def wake() -> None:
@@ -34,5 +34,5 @@ async def test_records_are_durable_although_the_storage_engine_stalled() -> None
     node.engine.refuse_writes(Overloaded("the storage engine stalls"))
     context = cast(AdminContext, SimpleNamespace(core=node.core, engine=node.engine, loop=loop))
     assert (await checkpoint(context, {"shard_id": None}))["records"] >= 1
-    assert cache.stored(DocumentId("tally", "a")) == record
+    assert cache.read_checkpoint(DocumentId("tally", "a")) == record
     assert node.unsynced_batches == 0

@@ -64,7 +64,7 @@ async def test_observers_see_which_field_differs_but_not_its_value(who: str, acc
     n1 = NodeId("n1")
     what = ("chat", "lobby", 1, 2, 3, 0, "join", ("state",), "members/ann@acme")
     report = Divergence(SHARD, *what, (), (n1,), n1, False, Resolution.HEALED, 1)
-    reports = SimpleNamespace(listed=lambda replica_of: [report])
+    reports = SimpleNamespace(list_for_display=lambda replica_of: [report])
     metadata = SimpleNamespace(current=SimpleNamespace(access=access))
     core = SimpleNamespace(
         node=n1, replica_set=SimpleNamespace(divergences=SimpleNamespace(reports=reports)), metadata=metadata

@@ -32,21 +32,21 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     for principal, took_s in (("ann@acme", 1.0), ("eve@acme", 3.0)):
         began_s, now_s = now_s, now_s + took_s
         work.read(began_s, ("burn", "hot"), principal)
-    work.turned(4.0)
+    work.record_turn(4.0)
     times.note(2.0, 98, monotonic_ms())
     times.note(2_000.0, 2, monotonic_ms())
     wall_ms = round(time.time() * 1000)
     failures = [HandlerFailure("e", DocumentId("burn", "hot"), 1, 1, "-alarm", "", at_ms, "") for at_ms in (0, wall_ms)]
     asks = SimpleNamespace(
         progress=lambda wall_ms: {("burn", "pay@acme"): Progress(1, 2.0, 3, 4.0)},
-        stalled=lambda wall_ms: [StalledAsk(("burn", "hot"), "pay@acme", 5.0, 3)],
+        find_stalled=lambda wall_ms: [StalledAsk(("burn", "hot"), "pay@acme", 5.0, 3)],
     )
     space = SimpleNamespace(deployed_ms=wall_ms - deployed_ago_ms, deployments=deployments)
     heard_ms = {"n2": monotonic_ms(), "n3": 1.0}
     looping = [LoopingDocument(("burn", str(key)), 1_500) for key in range(9)] + [LoopingDocument(("echo", "a"), 1_000)]
     scheduler = Scheduler()
     for key in ("once", "hot", "hot", "hot"):
-        scheduler.backoffs.exhausted(("burn", key), "eve@acme", "ring", 0.0, 100.0)
+        scheduler.backoffs.record_exhaustion(("burn", key), "eve@acme", "ring", 0.0, 100.0)
     core = SimpleNamespace(
         context=SimpleNamespace(work=work, scheduler=scheduler, chains=SimpleNamespace(looping=lambda: looping)),
         metadata=SimpleNamespace(current=SimpleNamespace(access=access), find_space=lambda name: space),

@@ -242,7 +242,7 @@ def test_nothing_is_deleted_while_another_history_exists(
         other = base._replace(shard=shard, timeline=timeline)
         folder.create(other.end, encode_end(CLUSTER, 1, other, decode_end(folder.read(base.end), CLUSTER, base)))
     else:
-        part = part_of(shard, UNFORKED.forked(5) if timeline else UNFORKED, 10, 9)
+        part = part_of(shard, UNFORKED.with_fork(5) if timeline else UNFORKED, 10, 9)
         folder.create(log_name(written.now_ms - DAYS * DAY_MS, "n9", 1, 1), encode_log(CLUSTER, 1, [(part, [])]))
     assert_refused(written, folder, f"shard {shard} in timeline {timeline}, which is unknown")
 

@@ -79,7 +79,7 @@ class History:
             del shard.log[self.random.randint(shard.floor, len(shard.log)) :]
             self.recoveries.append((self.now_ms, shard.id, len(shard.log)))
             shard.shipped, shard.based, shard.floor = len(shard.log), 0, len(shard.log) + 1
-            shard.lineage = shard.lineage.forked(shard.floor, next_timeline(shard.lineage.timeline, self.now_ms))
+            shard.lineage = shard.lineage.with_fork(shard.floor, next_timeline(shard.lineage.timeline, self.now_ms))
             shard.append(b"")
         elif event < 0.12:
             split = Split(shard.id, (shard.start + shard.end) // 2, len(self.shards))

@@ -120,7 +120,7 @@ def clocks_of(own_ms: int, others_ms: dict[str, int], round_trip_ms: float = 0.0
     clocks = Clocks()
     clocks.note(NOW_MS, TRUE_MS + own_ms)
     for node, ahead_ms in others_ms.items():
-        clocks.heard(NodeId(node), TRUE_MS + ahead_ms, NOW_MS - round_trip_ms, NOW_MS)
+        clocks.record_reading(NodeId(node), TRUE_MS + ahead_ms, NOW_MS - round_trip_ms, NOW_MS)
     return clocks
 
 
@@ -166,7 +166,7 @@ def test_a_timestamp_is_within_the_bound_of_the_true_median(own: int, others: li
     now_ms, true_ms = 50_000.0, 1_700_000_000_000
     clocks.note(now_ms, true_ms + own)
     for node, ahead, delay in zip(("n2", "n3"), others, delays, strict=True):
-        clocks.heard(NodeId(node), round(true_ms + ahead - delay), now_ms - delay, now_ms)
+        clocks.record_reading(NodeId(node), round(true_ms + ahead - delay), now_ms - delay, now_ms)
     stamped = clocks.stamp(replica, true_ms + own) - true_ms
     middle = median([own, *others])
     slack = max(delays) / 2 + 5

@@ -114,7 +114,7 @@ def test_a_time_between_two_clocks_is_announced_as_peers_may_not_know_both() -> 
     clocks = Clocks()
     time = ClusterTime(clocks, 0)
     clocks.note(5_000.0, 1_060_000)
-    clocks.heard(NodeId("n2"), 1_000_000, 5_000.0, 5_000.0)
+    clocks.record_reading(NodeId("n2"), 1_000_000, 5_000.0, 5_000.0)
     assert (time.read(5_000.0), time.news(5_000.0)) == (1_030_000, 1_030_000)
 
 

@@ -69,7 +69,7 @@ class Marker:
     def clear(self) -> None:
         self.active = False
 
-    def suspected(self, shard: int, index: int) -> int | None:
+    def suspected_offset(self, shard: int, index: int) -> int | None:
         return self.suspects.get((shard, index))
 
 

@@ -262,11 +262,11 @@ async def three_nodes(tmp_path: Path) -> AsyncIterator[Three]:
 async def test_secrets_are_rotated_online_without_stranding_a_node(tmp_path: Path, three: Three) -> None:
     n1, n2, n3 = three.running
     await three.stop(n3)
-    answer = await ask_one(three.way("n2").places[0], "RotateSecrets", timeout_s=20, reason="a year has passed")
+    answer = await ask_one(three.way("n2").routes[0], "RotateSecrets", timeout_s=20, reason="a year has passed")
     assert (answer.number, list(answer.nodes_lacking)) == (1, ["n3"])
     assert 29 < (answer.clients_until_ms / 1000 - time.time()) / 86_400 <= 30
     for name in ("n1", "n2"):
-        status = (await ask_one(three.way(name).places[0], "GetStatus", timeout_s=20)).secrets
+        status = (await ask_one(three.way(name).routes[0], "GetStatus", timeout_s=20)).secrets
         assert (status.number, status.wanted, status.made_by) == (1, 1, "n2"), "and old files still do"
     late = configured(
         tmp_path / "n4", "n4", secrets_file=str(tmp_path / "moot.secrets"), join=(f"127.0.0.1:{n1.config.peer_port}",)
@@ -287,10 +287,10 @@ async def test_a_stolen_node_is_fenced_with_all_its_credentials(tmp_path: Path, 
     credentials, before = load_credentials(thief), n2.core.metadata.current
     assert credentials is not None
     with pytest.raises(InvalidRequest, match="itself"):
-        await ask_one(three.way("n3").places[0], "DistrustNode", timeout_s=20, node_id="n3")
+        await ask_one(three.way("n3").routes[0], "DistrustNode", timeout_s=20, node_id="n3")
     async with connect(*three.way("n2").addresses, **three.way("n2").proof("")):
         assert secrets_of(n2).identity.streams
-        answer = await ask_one(three.way("n1").places[0], "DistrustNode", timeout_s=20, node_id="n3", reason="a laptop")
+        answer = await ask_one(three.way("n1").routes[0], "DistrustNode", timeout_s=20, node_id="n3", reason="a laptop")
         assert (answer.changed, list(answer.nodes_lacking)) == (True, [])
         assert "distrusted n3, and replaced the secrets" in [each.what for each in answer.recent]
         await comes(lambda: not secrets_of(n2).identity.streams)
@@ -300,17 +300,19 @@ async def test_a_stolen_node_is_fenced_with_all_its_credentials(tmp_path: Path, 
 
     old_token = three.way("n1").proof("") | {"ca": secrets_of(n1).admin.client_authority}
     with pytest.raises(Unauthenticated):
-        await ask_one(ClusterAccess(three.way("n1").addresses, lambda who: old_token).places[0], "GetStatus", timeout_s=20)
+        await ask_one(ClusterAccess(three.way("n1").addresses, lambda who: old_token).routes[0], "GetStatus", timeout_s=20)
     with pytest.raises(HandshakeFailed):
-        await ask_one(three.way("n1").places[0], "GetStatus", timeout_s=20)
+        await ask_one(three.way("n1").routes[0], "GetStatus", timeout_s=20)
 
     peer, store = f"127.0.0.1:{n1.config.peer_port}", known(n1, "n3").directory
-    shown = credentials.shown(n1.storage.cluster_id, "n3")
+    shown = credentials.for_introduction(n1.storage.cluster_id, "n3")
     for starting in (False, True):
         with pytest.raises(NodeRemoved, match="compromised"):
             await introduce_at(peer, configured(thief, "n3"), store, shown=shown, starting=starting)
     with pytest.raises(InvitationInvalid, match="secrets were rotated before"):
-        await introduce_at(peer, configured(thief, "n9"), bytes(16), shown=credentials.shown(n1.storage.cluster_id, "n9"))
+        await introduce_at(
+            peer, configured(thief, "n9"), bytes(16), shown=credentials.for_introduction(n1.storage.cluster_id, "n9")
+        )
     with pytest.raises(InvitationInvalid):
         await boot(configured(tmp_path / "n9", "n9", join=(peer,), invitation=invitation))
     assert [each.node for each in n1.core.metadata.current.nodes] == ["n1", "n2", "n3"]
@@ -345,7 +347,7 @@ async def test_secrets_that_no_node_has_are_replaced(tmp_path: Path) -> None:
         secrets = secrets_of(node)
         token = secrets.admin.signer.create("n1@node", 600, int(time.time()))
         proof = {"token": token, "ca": secrets.admin.client_authority}
-        (place,) = ClusterAccess([f"127.0.0.1:{node.config.client_port}"], lambda who: proof).places
+        (place,) = ClusterAccess([f"127.0.0.1:{node.config.client_port}"], lambda who: proof).routes
         told = (await ask_one(place, "GetStatus", timeout_s=20)).secrets
         assert (told.number, told.wanted, told.made_by, told.stolen) == (0, 1, "n9", True)
         answer = await ask_one(place, "RotateSecrets", timeout_s=20)

@@ -17,10 +17,10 @@ def operations(*ids: int) -> list[Operation]:
 def test_each_answer_is_counted_from_the_arrival_of_its_call() -> None:
     times = LatencyHistogram()
     calls = InFlightCalls(times)
-    calls.arrived(operations(1, 2), 100.0)
-    calls.arrived(operations(3), 108.0)
-    calls.answered([Delta(9, 1, 1, 1, 2), Reply(1), Reply(3)], 110.0)
-    calls.answered([Reply(2), Reply(7)], 200.0)
+    calls.record_calls(operations(1, 2), 100.0)
+    calls.record_calls(operations(3), 108.0)
+    calls.record_replies([Delta(9, 1, 1, 1, 2), Reply(1), Reply(3)], 110.0)
+    calls.record_replies([Reply(2), Reply(7)], 200.0)
     assert times.total_ms == 10.0 + 2.0 + 100.0
     found = times.ranges()
     assert [count for _, count in found] == [1, 1, 1]
@@ -32,8 +32,8 @@ def test_rejected_calls_are_counted_separately() -> None:
     """A cluster without a leader refuses in no time, and would look fast."""
     times = LatencyHistogram()
     calls = InFlightCalls(times)
-    calls.arrived(operations(1, 2), 100.0)
-    calls.answered([Reply(1, failure=failure_of(Unavailable())), Reply(2, failure=failure_of(HandlerRefused()))], 101.0)
+    calls.record_calls(operations(1, 2), 100.0)
+    calls.record_replies([Reply(1, failure=failure_of(Unavailable())), Reply(2, failure=failure_of(HandlerRefused()))], 101.0)
     assert (times.refused, [count for _, count in times.ranges()]) == (1, [1])
 
 
@@ -42,6 +42,6 @@ def test_every_duration_has_its_bucket(took_ms: float) -> None:
     times = LatencyHistogram()
     times.note(took_ms, 3, 0.0)
     assert [count for _, count in times.ranges()] == [3]
-    cumulated = list(times.cumulated())
+    cumulated = list(times.cumulative_buckets())
     assert cumulated[-1] == (float("inf"), 3)
     assert all(count == (3 if seconds >= took_ms / 1000 else 0) for seconds, count in cumulated)

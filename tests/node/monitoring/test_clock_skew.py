@@ -18,7 +18,7 @@ def compared(ahead_ms: int, *peers_ms: int) -> Clocks:
     clocks = Clocks()
     clocks.note(0.0, TRUE_MS + ahead_ms)
     for number, peer_ms in enumerate(peers_ms):
-        clocks.heard(NodeId(f"p{number}"), TRUE_MS + peer_ms, 0.0, 0.0)
+        clocks.record_reading(NodeId(f"p{number}"), TRUE_MS + peer_ms, 0.0, 0.0)
     return clocks
 
 

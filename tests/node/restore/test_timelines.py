@@ -46,7 +46,7 @@ def path(source) -> list[tuple[int, int, int, int]]:
 
 
 def test_the_parent_timeline_fills_no_gap_from_the_fork_on() -> None:
-    bucket, lineage = Bucket(), UNFORKED.forked(25, FIRST)
+    bucket, lineage = Bucket(), UNFORKED.with_fork(25, FIRST)
     log(bucket, 1, 60)
     log(bucket, 26, 40, lineage)
     assert bucket.missing() == "shard 1 is missing entries 1 to 25"
@@ -57,16 +57,16 @@ def test_the_parent_timeline_fills_no_gap_from_the_fork_on() -> None:
 def test_two_timelines_with_one_parent_never_mix() -> None:
     bucket = Bucket()
     log(bucket, 1, 30)
-    log(bucket, 5, 50, UNFORKED.forked(10, FIRST))
-    log(bucket, 20, 22, UNFORKED.forked(20, SECOND))
+    log(bucket, 5, 50, UNFORKED.with_fork(10, FIRST))
+    log(bucket, 20, 22, UNFORKED.with_fork(20, SECOND))
     assert path(bucket.source()) == [(1, 0, 1, 19), (1, SECOND, 20, 22)]
 
 
 def test_a_time_in_an_abandoned_timeline_is_restored_from_that_timeline() -> None:
     bucket = Bucket()
     log(bucket, 1, 30)
-    log(bucket, 25, 40, UNFORKED.forked(25, FIRST), day=1)
-    log(bucket, 10, 10, UNFORKED.forked(10, SECOND), payload=b"", day=2)
+    log(bucket, 25, 40, UNFORKED.with_fork(25, FIRST), day=1)
+    log(bucket, 10, 10, UNFORKED.with_fork(10, SECOND), payload=b"", day=2)
     catalog = read_catalog(Archive(bucket, CLUSTER), at_ms=NOON_MS + DAY_MS)
     catalog = catalog.before_recoveries([(1, 9)])
     assert path(catalog.sources()[0][1]) == [(1, 0, 1, 24), (1, FIRST, 25, 40)]
@@ -84,7 +84,7 @@ def test_a_time_in_an_abandoned_timeline_is_restored_from_that_timeline() -> Non
 def test_a_timeline_that_ends_before_its_fork_can_only_continue_its_parent(first: int, last: int, term: int, expected) -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
-    log(bucket, first, last, UNFORKED.forked(30, FIRST), term=term)
+    log(bucket, first, last, UNFORKED.with_fork(30, FIRST), term=term)
     source = bucket.source()
     assert (path(source), source.lineage, source.last) == (expected, UNFORKED, expected[-1][-1])
     runs = Archive(bucket, CLUSTER).entries(source.entries[-1])
@@ -95,7 +95,7 @@ def test_a_timeline_that_ends_before_its_fork_can_only_continue_its_parent(first
 def test_a_gap_before_the_entries_of_a_timeline_that_ends_before_its_fork_is_reported() -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
-    log(bucket, 23, 24, UNFORKED.forked(30, FIRST))
+    log(bucket, 23, 24, UNFORKED.with_fork(30, FIRST))
     assert bucket.missing() == "shard 1 is missing entries 21 to 22"
 
 
@@ -104,15 +104,15 @@ def test_a_timeline_that_ends_before_its_fork_does_not_hide_a_parent_that_ended_
     log(bucket, 1, 20)
     for day in (4, 5, 6):
         log(bucket, 1, 3, shard=0, day=day)
-        log(bucket, 1, 9, UNFORKED.forked(21, FIRST), day=day, payload=b"")
+        log(bucket, 1, 9, UNFORKED.with_fork(21, FIRST), day=day, payload=b"")
     assert path(bucket.source()) == [(1, 0, 1, 20)]
 
 
 def test_a_timeline_that_ends_before_its_fork_does_not_hide_one_that_has_begun() -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
-    log(bucket, 21, 22, UNFORKED.forked(21, FIRST))
-    log(bucket, 1, 25, UNFORKED.forked(30, SECOND))
+    log(bucket, 21, 22, UNFORKED.with_fork(21, FIRST))
+    log(bucket, 1, 25, UNFORKED.with_fork(30, SECOND))
     assert path(bucket.source()) == [(1, 0, 1, 20), (1, FIRST, 21, 22)]
 
 
@@ -121,13 +121,13 @@ def test_a_timeline_that_ends_before_its_fork_does_not_hide_one_that_has_begun()
     [
         pytest.param(24, UNFORKED, True, id="a sibling's base"),
         pytest.param(24, UNFORKED, False, id="a sibling's log after a gap"),
-        pytest.param(9, UNFORKED.forked(30, FIRST), True, id="a descendant's base"),
+        pytest.param(9, UNFORKED.with_fork(30, FIRST), True, id="a descendant's base"),
     ],
 )
 def test_a_partly_archived_second_recovery_keeps_the_state_before_it(shipped: int, parent: Lineage, is_base: bool) -> None:
-    bucket, second = Bucket(), parent.forked(35, SECOND)
+    bucket, second = Bucket(), parent.with_fork(35, SECOND)
     log(bucket, 1, 20)
-    log(bucket, 5, shipped, UNFORKED.forked(30, FIRST))
+    log(bucket, 5, shipped, UNFORKED.with_fork(30, FIRST))
     before = bucket.source()
     if is_base:
         bucket.base(40, 40, recovered=second.forks, timelines=second.timelines)
@@ -141,10 +141,10 @@ def test_a_partly_archived_second_recovery_keeps_the_state_before_it(shipped: in
 @pytest.mark.parametrize(
     ("first", "last", "lineage"),
     [
-        pytest.param(33, 40, UNFORKED.forked(30, FIRST), id="after the fork"),
-        pytest.param(27, 40, UNFORKED.forked(30, FIRST), id="before the fork"),
-        pytest.param(41, 40, UNFORKED.forked(30, FIRST), id="without entries"),
-        pytest.param(33, 40, UNFORKED.forked(30, FIRST).forked(35, SECOND), id="in a descendant"),
+        pytest.param(33, 40, UNFORKED.with_fork(30, FIRST), id="after the fork"),
+        pytest.param(27, 40, UNFORKED.with_fork(30, FIRST), id="before the fork"),
+        pytest.param(41, 40, UNFORKED.with_fork(30, FIRST), id="without entries"),
+        pytest.param(33, 40, UNFORKED.with_fork(30, FIRST).with_fork(35, SECOND), id="in a descendant"),
     ],
 )
 def test_a_stranded_timeline_that_resumes_after_a_gap_keeps_the_state_before_it(
@@ -152,7 +152,7 @@ def test_a_stranded_timeline_that_resumes_after_a_gap_keeps_the_state_before_it(
 ) -> None:
     bucket = Bucket()
     log(bucket, 1, 20, shard=0)
-    log(bucket, 5, 24, UNFORKED.forked(30, FIRST), shard=0)
+    log(bucket, 5, 24, UNFORKED.with_fork(30, FIRST), shard=0)
     before = bucket.source(0)
     log(bucket, first, last, lineage, shard=0)
     assert "is missing entries" in bucket.missing(0)
@@ -165,8 +165,8 @@ def test_a_stranded_timeline_that_resumes_after_a_gap_keeps_the_state_before_it(
 def test_a_stranded_timeline_fills_the_gap_of_a_sibling_only_if_the_terms_match(term: int, is_filled: bool) -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
-    log(bucket, 5, 24, UNFORKED.forked(30, FIRST))
-    log(bucket, 23, 28, UNFORKED.forked(27, SECOND), term=term)
+    log(bucket, 5, 24, UNFORKED.with_fork(30, FIRST))
+    log(bucket, 23, 28, UNFORKED.with_fork(27, SECOND), term=term)
     assert (1 in bucket.catalog().sources()[0]) == is_filled
 
 
@@ -174,8 +174,8 @@ def test_a_stranded_timeline_fills_the_gap_of_a_sibling_only_if_the_terms_match(
 def test_a_stranded_timeline_keeps_the_entries_that_a_later_recovery_abandoned(fork: int, term: int, last: int) -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
-    log(bucket, 5, 24, UNFORKED.forked(30, FIRST))
-    log(bucket, 1, 28, UNFORKED.forked(fork, SECOND), term=term)
+    log(bucket, 5, 24, UNFORKED.with_fork(30, FIRST))
+    log(bucket, 1, 28, UNFORKED.with_fork(fork, SECOND), term=term)
     assert bucket.catalog().timelines[1, 0].logged == last
     assert path(bucket.source(1)) == [(1, SECOND, 1, 28)]
 
@@ -183,7 +183,7 @@ def test_a_stranded_timeline_keeps_the_entries_that_a_later_recovery_abandoned(f
 def test_entries_that_a_child_inherits_are_not_its_own_history() -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
-    log(bucket, 1, 9, UNFORKED.forked(21, FIRST), shard=2)
+    log(bucket, 1, 9, UNFORKED.with_fork(21, FIRST), shard=2)
     assert not bucket.catalog().timelines.of(2)
 
 
@@ -193,14 +193,14 @@ def test_a_base_of_the_parent_timeline_serves_among_entries_that_were_shipped_ag
 ) -> None:
     bucket = Bucket()
     bucket.base(point, point)
-    log(bucket, 9, 25, UNFORKED.forked(21, FIRST), term=term)
+    log(bucket, 9, 25, UNFORKED.with_fork(21, FIRST), term=term)
     source = bucket.catalog().sources()[0].get(1)
     assert (source and path(source)) == ([(1, FIRST, 13, 25)] if is_used else None)
 
 
 def lost_split() -> tuple[Bucket, Lineage]:
     """Shard 2 was split off at entry 15 and went on. Then shard 1 was recovered from a log that ended with entry 9."""
-    bucket, lineage = Bucket(), UNFORKED.forked(10, FIRST)
+    bucket, lineage = Bucket(), UNFORKED.with_fork(10, FIRST)
     log(bucket, 1, 14)
     split(bucket, 15)
     log(bucket, 16, 20, shard=2)
@@ -213,7 +213,7 @@ def test_a_child_that_ships_all_its_entries_again_keeps_its_base() -> None:
     split(bucket, 15)
     log(bucket, 16, 20, shard=2)
     bucket.base(18, 18, shard=2)
-    log(bucket, 16, 22, UNFORKED.forked(21, FIRST), shard=2)
+    log(bucket, 16, 22, UNFORKED.with_fork(21, FIRST), shard=2)
     assert path(bucket.source(2)) == [(2, FIRST, 19, 22)]
 
 
@@ -238,16 +238,16 @@ def test_a_split_without_voters_narrows_the_parent_and_is_no_origin() -> None:
 
 @pytest.mark.parametrize("recoveries", ["one", "another before", "another after"])
 def test_a_later_recovery_from_before_a_split_does_not_hide_the_entries_that_a_child_inherited(recoveries: str) -> None:
-    bucket, lineage = Bucket(), UNFORKED.forked(2, SECOND)
+    bucket, lineage = Bucket(), UNFORKED.with_fork(2, SECOND)
     log(bucket, 1, 8)
     split(bucket, 9)
     log(bucket, 2, 3, lineage, shard=2, payload=b"", day=2)
     expected = [(1, 0, 1, 8), (1, 0, 9, 9)]
     if recoveries == "another before":
-        log(bucket, 10, 11, UNFORKED.forked(11, FIRST), shard=2, payload=b"")
+        log(bucket, 10, 11, UNFORKED.with_fork(11, FIRST), shard=2, payload=b"")
         expected.append((2, FIRST, 10, 11))
     elif recoveries == "another after":
-        log(bucket, 4, 20, lineage.forked(20, SECOND + 1), shard=2, payload=b"", day=2)
+        log(bucket, 4, 20, lineage.with_fork(20, SECOND + 1), shard=2, payload=b"", day=2)
     catalog = read_catalog(Archive(bucket, CLUSTER), at_ms=NOON_MS + 1_000)
     catalog = catalog.before_recoveries([(2, 1)])
     assert path(catalog.sources()[0][2]) == expected

@@ -110,11 +110,11 @@ class Shops:
     def call(self, operation: Operation, parent: str) -> Reply:
         """Run an operation whose caller has a trace."""
         self.calls.follow({operation.id: parent} if parent else {})
-        self.calls.arrived([operation], self.world.now_ms)
+        self.calls.record_calls([operation], self.world.now_ms)
         self.client.submit_all(operation)
         self.world.run_until(lambda: operation.id in self.client.replies)
         (reply,) = self.client.replies[operation.id]
-        self.calls.answered([reply], self.world.now_ms)
+        self.calls.record_replies([reply], self.world.now_ms)
         return reply
 
     def spans(self) -> list[ReadableSpan]:

@@ -479,7 +479,7 @@ async def test_a_newer_process_silences_the_former_one_even_if_it_was_dialled_fi
         await former.events.until(lambda: bool(former.events.connected))
         n1.connect(newer)
         await n1.events.until(lambda: bool(n1.events.connected))
-        assert n1.transport._inbound.connected() == set()
+        assert n1.transport._inbound.connected_lanes() == set()
         await former.events.until(lambda: "replaced, says n1" in former.events.order)
 
 
@@ -566,7 +566,7 @@ async def test_disconnect_closes_the_lanes_and_stops_dialling() -> None:
         assert not n1.transport.send(n2.name, Lane.RAFT, b"x")
         await asyncio.sleep(3 * RETRY_FIRST_MS / 1000)
         assert n1.events.order == ["connected n2 1"]
-        await eventually(lambda: not n2.transport._inbound.connected())
+        await eventually(lambda: not n2.transport._inbound.connected_lanes())
 
 
 async def test_the_lane_of_heartbeats_is_dialled_before_the_others() -> None:

@@ -15,12 +15,12 @@ def die_while_running(directory: Path, index: int) -> None:
 
 def test_a_command_that_crashed_the_process_twice_is_a_suspect(tmp_path: Path) -> None:
     die_while_running(tmp_path, 7)
-    assert PageMarker(tmp_path).suspected(3, 7) is None
+    assert PageMarker(tmp_path).suspected_offset(3, 7) is None
     die_while_running(tmp_path, 7)
     marker = PageMarker(tmp_path)
-    assert marker.suspected(3, 7) == 1
+    assert marker.suspected_offset(3, 7) == 1
     assert marker.suspects() == [(3, 7, 1)]
-    assert marker.suspected(3, 8) is None
+    assert marker.suspected_offset(3, 8) is None
 
 
 def test_two_different_commands_are_no_suspects(tmp_path: Path) -> None:

@@ -14,10 +14,10 @@ def test_only_a_power_loss_is_remembered(tmp_path, first, stops, second, lost_be
     detector = PowerLossDetector(tmp_path, 1, first)
     assert detector.lost_before == 0
     if stops:
-        detector.stopped()
+        detector.record_shutdown()
     detector = PowerLossDetector(tmp_path, 2, second)
     assert detector.lost_before == lost_before
-    detector.stopped()
+    detector.record_shutdown()
     assert PowerLossDetector(tmp_path, 3, "c").lost_before == lost_before
 
 

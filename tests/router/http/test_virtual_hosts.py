@@ -204,7 +204,7 @@ async def test_sessions_use_only_the_space_of_their_page_and_those_that_allow_it
 
 async def test_a_space_admits_the_pages_of_the_spaces_that_it_lists() -> None:
     index, elsewhere = SettingsIndex(0), f"http://{QUIZ}:5173"
-    index.decided((SpaceSettings("scores", page_spaces=("quiz",)), SpaceSettings("vault", page_spaces=("scores", "shop"))))
+    index.adopt((SpaceSettings("scores", page_spaces=("quiz",)), SpaceSettings("vault", page_spaces=("scores", "shop"))))
     known = hosting(open_to_pages=index.open_to_pages)
     async with serving(dependencies=lambda: known) as caller:
         async with session(caller.port, host=f"{QUIZ}:8080", origin=f"http://{QUIZ}:8080") as page:

@@ -51,7 +51,7 @@ def test_a_batch_is_charged_to_the_principals_whose_handlers_ran() -> None:
 def test_old_work_is_forgotten() -> None:
     measured = Measured()
     measured.run(HOT, 1.0, {"eve@acme": 1_000_000})
-    measured.work.turned(1.0)
+    measured.work.record_turn(1.0)
     measured.now_s += (SLICES - 1) * SLICE_S
     measured.read(CALM, 0.1, "ann@acme")
     found = measured.work.summary()

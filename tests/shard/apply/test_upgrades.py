@@ -41,7 +41,7 @@ class Leader:
         assert [(each.code_hash, each.sequence, each.acked_through) for each in commands] == [(code, 0, 0) for code in path]
         for command in commands:
             self.parts.apply(command)
-            upgrades.concluded(command)
+            upgrades.on_concluded(command)
             assert (live.upgraded_index, live.upgrade_failed) == (live.index, 0)
         assert (live.code_hash, upgrades.due(live)) == (target, False)
 
@@ -95,7 +95,7 @@ def test_unlisted_code_of_the_latest_version_needs_a_confirmation(monkeypatch: p
 def test_unlisted_code_is_not_upgraded_before_both_programs_are_compared() -> None:
     leader = Leader(SECOND)
     unlisted, programs, absent = leader.parts.metadata.unlisted, leader.parts.programs, bundle_hash(THIRD)
-    space = leader.space.deployed(Deployment(absent, 3, "", 1)).retried()
+    space = leader.space.with_deployment(Deployment(absent, 3, "", 1)).with_retry()
     assert [unlisted.target(space, "a", code, programs, directly=True) for code in (TALLY, bytes(32))] == [absent, None]
     assert (unlisted.is_lossless(TALLY, absent), list(programs.compilations.wanted), space.deployments) == (False, [absent], 3)
 

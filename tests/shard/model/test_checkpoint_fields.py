@@ -146,7 +146,7 @@ def test_only_consecutive_heals_lose_no_command() -> None:
 
 
 def test_a_recovery_gives_the_same_epoch_in_memory_on_loading_and_in_a_replay() -> None:
-    lineage = Lineage().forked(10).forked(20, 5)
+    lineage = Lineage().with_fork(10).with_fork(20, 5)
     for epoch, applied in [(3, 9), (EPOCHS_SKIPPED + 3, 10), (EPOCHS_SKIPPED + 3, 19)]:
         copies = [document(epoch=epoch, applied_through=applied, upgraded_index=2, parting=(ITEM,)) for _ in range(3)]
         in_memory, loaded, replayed = copies

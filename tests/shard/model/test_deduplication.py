@@ -37,7 +37,7 @@ def test_only_the_completion_of_its_last_message_evicts_a_sender() -> None:
     table.forget([("a", EARLIER), ("b", NEXT), ("unknown", LAST)])
     assert (len(table), table.forgets) == (3, 0)
     table.forget([("a", LAST), ("b", LAST)])
-    assert (table.stored(), table.forgets, table.size_bytes) == (table_of("c").stored(), 1, MEMORY_BYTES + len(b"null"))
+    assert (table.to_stored(), table.forgets, table.size_bytes) == (table_of("c").to_stored(), 1, MEMORY_BYTES + len(b"null"))
 
 
 def test_senders_are_ordered_by_their_last_message() -> None:

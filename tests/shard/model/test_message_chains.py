@@ -29,7 +29,7 @@ class Echo:
         command = LogCommand(int(kind), *NAME, "", json.encode(DeliveryResult((1, self.index, 0), 0)), SENDER, b"", 0, 0, b"")
         self.index += 1
         idle, ran = SimpleNamespace(id=("s", "idle"), sends=False), ExecutedBatch(1, self.index, 0, b"", [0], [command])
-        self.chains.applied([(idle, ran), (SimpleNamespace(id=NAME, sends=True), ran)])
+        self.chains.count_hops([(idle, ran), (SimpleNamespace(id=NAME, sends=True), ran)])
         return self.send(self.index)
 
     def send(self, index: int) -> int:
@@ -37,11 +37,11 @@ class Echo:
         others = [Operation(2, kind, *NAME, SENDER) for kind in (Kind.READ, Kind.QUERY)]
         self.chains.sending([message, *others])
         assert self.chains.active
-        self.chains.arrived([message, *others])
+        self.chains.record_arrival([message, *others])
         return message.hops
 
     def receive(self, hops: int) -> int:
-        self.chains.arrived([Operation(1, Kind.DELIVER, *NAME, SENDER, credit=hops)])
+        self.chains.record_arrival([Operation(1, Kind.DELIVER, *NAME, SENDER, credit=hops)])
         assert self.chains.active
         return self.run(CommandKind.DELIVER)
 

@@ -65,7 +65,7 @@ def test_a_recovery_is_complete_once_its_lost_nodes_are_removed() -> None:
 
 def test_the_maintenance_lock_excludes_others_until_it_expires() -> None:
     lock = PlacementSettings(maintenance="n1", maintenance_until_ms=10)
-    assert [lock.maintained(at) for at in (9, 10, 11)] == ["n1", None, None]
+    assert [lock.maintenance_holder(at) for at in (9, 10, 11)] == ["n1", None, None]
     lock.check_maintenance("n1", 9)
     with pytest.raises(UnderMaintenance):
         lock.check_maintenance("n2", 9)
@@ -78,11 +78,11 @@ def test_the_cache_reflects_only_the_newest_metadata() -> None:
     a, b, c = (Space(name, name.encode(), 1, "", 0) for name in "abc")
     first, second = (IsolatedCommand(1, 2, offset, "", "") for offset in (3, 4))
     assert cache.absorb(ClusterMetadata(1, None, (a, b, c), (first,), deleted_spaces=("z",), hosts=(("old.test", "c"),)))
-    newest = ClusterMetadata(2, None, (a, b.retried()), (first, second), deleted_spaces=("c", "z"), hosts=(("a.test", "a"),))
+    newest = ClusterMetadata(2, None, (a, b.with_retry()), (first, second), deleted_spaces=("c", "z"), hosts=(("a.test", "a"),))
     assert cache.absorb(newest)
     assert not any(cache.absorb(ClusterMetadata(version)) for version in (1, 2))
     assert (deployed, cache.codes, cache.hosts) == (["b", "c"], {b"a", b"b"}, {"a.test": "a"})
-    assert (cache.newly_isolated, cache.isolated(1, 2, 3), cache.isolates(1, 3)) == ([second], first, False)
+    assert (cache.newly_isolated, cache.isolation_at(1, 2, 3), cache.isolates(1, 3)) == ([second], first, False)
     for name, message in [("c", "was deleted"), ("d", "deployed: a, b")]:
         with pytest.raises(UnknownSpace, match=message):
             cache.code_for(name, "key")
@@ -92,7 +92,7 @@ def test_a_space_overrides_the_history_retention_of_its_nodes() -> None:
     for default_ms, days in product([5, math.inf], [None, 0, 2]):
         index = SettingsIndex(default_ms)
         assert index.cuts_history == (default_ms == 5)
-        index.decided((SpaceSettings("s", history_days=days),))
+        index.adopt((SpaceSettings("s", history_days=days),))
         kept_ms = [{None: default_ms, 0: math.inf, 2: 2 * DAY_MS}[days], default_ms]
         assert [index.kept_ms("s"), index.kept_ms("other")] == kept_ms
         assert (index.kept_ms_max, index.cuts_history) == (max(kept_ms), min(kept_ms) < math.inf)
@@ -100,10 +100,10 @@ def test_a_space_overrides_the_history_retention_of_its_nodes() -> None:
 
 def test_the_index_of_settings_forgets_what_is_reset() -> None:
     index, shared = SettingsIndex(5), {"http_origins": ("site",), "page_spaces": ("p",)}
-    index.decided((SpaceSettings("a", 7, page_policy="x", **shared), SpaceSettings("b", None, 8, asks_bytes_max=9, **shared)))
+    index.adopt((SpaceSettings("a", 7, page_policy="x", **shared), SpaceSettings("b", None, 8, asks_bytes_max=9, **shared)))
     assert index.limits == {"a": Limits(7, 0, 0), "b": Limits(0, 8, 9)}
     assert (index.sites, index.open_to_pages, index.page_policies) == ({"site": {"a", "b"}}, {"p": {"a", "b"}}, {"a": "x"})
-    index.decided((SpaceSettings("a"),))
+    index.adopt((SpaceSettings("a"),))
     assert index.limits == index.sites == index.open_to_pages == index.page_policies == {}
 
 

@@ -14,6 +14,6 @@ def test_an_entry_that_is_proposed_again_at_its_index_gets_spans_of_its_own() ->
     for term in (Term(1), Term(3)):
         commands = []
         traces.encoded.append((commands, [(0, bytes(CONTEXT_BYTES))]))
-        traces.proposed(shard, Ticket(term, index, index), [commands], [traces.node])
-        traces.stored(shard, term, index, traces.node)
+        traces.record_proposed(shard, Ticket(term, index, index), [commands], [traces.node])
+        traces.record_stored(shard, term, index, traces.node)
     assert len({span.id for span in traces.spans}) == len(traces.spans) == 2

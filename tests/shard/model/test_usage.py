@@ -19,7 +19,7 @@ from tests.seeds import chance
 
 def with_balance(*, limited: bool = True, daily: int = 0) -> Usage:
     usage = Usage()
-    usage.decided([Balance("s", 10, limited, daily=daily)])
+    usage.adopt_balances([Balance("s", 10, limited, daily=daily)])
     return usage
 
 
@@ -70,7 +70,7 @@ def test_a_payment_or_another_daily_minimum_reopens_a_balance() -> None:
     for paid, daily in product([10, 11], [4, 5, 6]):
         usage = with_balance(daily=5)
         usage.leases["s"].empty_at = 10
-        usage.decided([Balance("s", paid, daily=daily)])
+        usage.adopt_balances([Balance("s", paid, daily=daily)])
         assert usage.closed("s") == ((paid, daily) == (10, 5))
 
 
@@ -88,6 +88,6 @@ def test_erased_documents_and_deleted_spaces_leave_no_names() -> None:
 
 def test_a_new_lease_has_no_steps_and_asks_for_some() -> None:
     usage = Usage()
-    usage.decided([Balance("s", 0)])
+    usage.adopt_balances([Balance("s", 0)])
     lease = usage.leases["s"]
     assert (lease.used, lease.granted, lease.last, lease.daily, lease.closed, lease.wanting) == (0, 0, 0, 0, False, True)

@@ -63,7 +63,7 @@ def test_a_document_is_listed_as_frozen_if_the_index_and_its_checkpoint_agree(in
     parts.records.put(batch, parts.cache.generation, A, live.record())  # as releases before 0.4 do: without the index
     parts.engine.write(batch)
     parts.cache.discard()
-    assert parts.cache.frozen(10) == ([A] if indexed and recorded else [])
+    assert parts.cache.list_frozen(10) == ([A] if indexed and recorded else [])
 
 
 def test_a_checkpoint_is_written_when_the_commands_since_outweigh_it() -> None:

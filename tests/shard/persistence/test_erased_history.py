@@ -83,7 +83,7 @@ def erased_and_offloaded() -> tuple[Parts, LogCommand]:
     parts.replay(offload_command(live.id, decode_record(live.record()), "cold/1", b"", row.first))
     drop(parts)
     assert history_of(parts) == []
-    stub = parts.cache.stored(live.id)
+    stub = parts.cache.read_checkpoint(live.id)
     assert stub is not None
     away.cache.switch_generation(1, Lineage())
     away.records.put(batch := Batch(), 1, live.id, stub)

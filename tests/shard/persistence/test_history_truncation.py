@@ -109,7 +109,7 @@ def test_a_history_never_begins_with_a_state_that_other_replicas_have_replaced()
 def test_the_earlier_state_is_viewable_if_a_new_shard_uses_the_document_before_its_history_arrives(earlier: bool) -> None:
     """Within one batch, neither shard sees what the other one writes."""
     parts = resting()
-    before = parts.cache.stored(A)
+    before = parts.cache.read_checkpoint(A)
     assert before is not None
     parts.apply(parts.add("a", 1))
     theirs, history = parts.records.beside(HEIR), parts.history.beside(HEIR)

@@ -53,7 +53,7 @@ def test_a_failure_domain_is_expendable_if_every_shard_would_run_without_it(
 ) -> None:
     shards, alive = case
     places = dict(zip(NODES, where, strict=True))
-    for loss in Tolerance(enumerate(shards), alive).places(places):  # type: ignore[arg-type]
+    for loss in Tolerance(enumerate(shards), alive).domain_losses(places):  # type: ignore[arg-type]
         there = [node for node in NODES if places[node] == loss.place]
         assert loss.nodes == tuple(there)
         assert loss.stops == tuple(shard for shard, each in enumerate(shards) if not runs(each, alive - set(there)))
@@ -96,7 +96,7 @@ def test_ten_thousand_shards_cost_as_much_as_their_different_sets_of_nodes(monke
     def looks(shards: int) -> int:
         looked_at.clear()
         tolerance = Tolerance(((ShardId(number), sets[number % 30]) for number in range(shards)), nodes)
-        losses = tolerance.places({node: f"zone-{place % 3}" for place, node in enumerate(nodes)})
+        losses = tolerance.domain_losses({node: f"zone-{place % 3}" for place, node in enumerate(nodes)})
         assert (tolerance.failures, len(losses)) == (min(len(each[0]) // 2 for each in sets), 3)
         return len(looked_at)
 
@@ -120,4 +120,4 @@ def test_a_shard_is_misplaced_only_if_the_hosts_allow_better(
     shard: int, placed: str, able: str, factor: int, blamed: str
 ) -> None:
     tolerance, hosts = Tolerance([(ShardId(shard), voters(placed))], NODES), dict(zip(NODES, "xxyyzz", strict=True))
-    assert tolerance.misplaced(hosts, set(map(NodeId, able)), factor) == {host: {shard} for host in blamed}
+    assert tolerance.find_misplaced(hosts, set(map(NodeId, able)), factor) == {host: {shard} for host in blamed}

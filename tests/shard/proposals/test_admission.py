@@ -71,7 +71,7 @@ class Leader:
             self.admission.put_back(left, self.now_ms)
         entry = [operation for _, operations in taken[: self.batches_max] for operation in operations]
         self._last += 1
-        self.admission.proposed(LogIndex(self._last))
+        self.admission.record_proposed(LogIndex(self._last))
         self.entries.append(entry)
         ran: Counter[tuple[str, str]] = Counter()
         steps: Counter[tuple[str, str]] = Counter()
@@ -88,7 +88,7 @@ class Leader:
         self.applied_ms.update(dict.fromkeys([operation.id for operation in entry], self.now_ms))
         if ran:
             self.shares.charge(self.now_ms, took_ms, {payer: (ran[payer], steps[payer]) for payer in ran})
-        self.admission.applied(self.now_ms, took_ms, {operation.space for operation in entry})
+        self.admission.record_applied(self.now_ms, took_ms, {operation.space for operation in entry})
 
     def run(self, for_ms: float) -> None:
         ends_ms = self.now_ms + for_ms
@@ -356,7 +356,7 @@ def test_a_single_command_may_exceed_that_size():
 def test_the_size_of_unapplied_proposals_is_bounded():
     proposals, entry = InflightProposals(), InflightEntry(LogIndex(1), Term(1), [], [None], size_bytes=BYTES_WAITING_MAX // 2)
     full = []
-    for change in (proposals.add, proposals.add, proposals.applied):
+    for change in (proposals.add, proposals.add, proposals.remove_applied):
         change(entry)
         full.append(proposals.full)
     assert full == [False, True, False]
@@ -414,7 +414,7 @@ def test_commands_bypass_the_queue_only_if_it_would_release_all_of_them_at_once(
     assert not bypasses(*["ann"] * 4_000), "more than a slice"
     for index in (3, 4):
         assert bypasses(*["ann"] * 2_000)
-        leader.admission.proposed(LogIndex(index))
+        leader.admission.record_proposed(LogIndex(index))
     assert not bypasses("ann"), "the log has more than a slice of unapplied work"
 
 

@@ -33,7 +33,7 @@ class Bank:
             heard = DedupTable(DedupEntry(f"purse/{key}{number}", (1, 2, 1), 0, b"") for number in range(senders))
             live: Any = SimpleNamespace(id=DocumentId("bank", key), heard=heard, program=program, frozen="", code_hash=b"")
             self.documents["bank", key] = live
-            self.dedup_gc.changed(live)
+            self.dedup_gc.on_change(live)
 
     def peek(self, space: str, key: str) -> Any:
         return self.documents.get((space, key))

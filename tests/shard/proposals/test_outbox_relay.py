@@ -69,7 +69,7 @@ class Purses:
         return [(operation.id, operation.key) for operation in operations]
 
     def answer(self, asked: list[tuple[int, str]], **reply: Any) -> None:
-        self.relay.arrived([Reply(number, **reply) for number, _ in asked], self.now_ms)
+        self.relay.on_responses([Reply(number, **reply) for number, _ in asked], self.now_ms)
 
 
 @pytest.fixture(autouse=True)

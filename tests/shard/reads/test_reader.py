@@ -111,7 +111,7 @@ def test_a_page_ends_when_enough_bytes_of_checkpoints_are_read_and_the_next_one_
     keys = [f"k{number}" for number in range(7)]
     for key in keys:
         parts.apply(parts.create(key))
-    record_bytes = len(parts.cache.stored(DocumentId("tally", "k0")) or b"")
+    record_bytes = len(parts.cache.read_checkpoint(DocumentId("tally", "k0")) or b"")
     monkeypatch.setattr(reading, "LIST_BYTES_MAX", 3 * record_bytes)
     assert listed(parts, page=1000) == [keys[:3], keys[3:6], keys[6:]]
 

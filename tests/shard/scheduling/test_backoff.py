@@ -10,7 +10,7 @@ def delays(backoffs, count, now_ms=0.0, who="ann@acme"):
     found = []
     for _ in range(count):
         now_ms += 1_000
-        backoffs.exhausted(GAME, who, "alarm", now_ms, 1_000)
+        backoffs.record_exhaustion(GAME, who, "alarm", now_ms, 1_000)
         found.append(backoffs.until_ms(GAME, who) - now_ms)
         now_ms += found[-1]
     return found, now_ms

@@ -177,22 +177,22 @@ def test_waiting_documents_are_indexed_by_time_asked_principal_and_connection(en
     assert store.asking(0, "chat", "bob@acme", "", 9) == ["asks", "soon"]
     assert store.asking(0, "chat", "bob@acme", "asks", 9) == ["soon"]
     assert store.asking(0, "chat", "bob@acm", "", 9) == []
-    assert store.connected(0, b"", 9) == [b"chat\0asks", b"chat\0soon"]
-    assert store.connected(0, b"chat\0asks", 9) == [b"chat\0soon"]
-    assert store.connected(0, b"", 1) == [b"chat\0asks"]
+    assert store.list_connected(0, b"", 9) == [b"chat\0asks", b"chat\0soon"]
+    assert store.list_connected(0, b"chat\0asks", 9) == [b"chat\0soon"]
+    assert store.list_connected(0, b"", 1) == [b"chat\0asks"]
     batch.clear()
     store.index(batch, 0, DocumentId("chat", "soon"), waiting["soon"], PendingWork(20, ("eve@acme",), connected=True))
     store.index(batch, 0, DocumentId("chat", "same"), waiting["same"], NOT_WAITING)
     store.index(batch, 0, DocumentId("chat", "asks"), waiting["asks"], PendingWork(None, ("bob@acme",)))
     engine.write(batch)
-    assert store.connected(0, b"", 9) == [b"chat\0soon"]
+    assert store.list_connected(0, b"", 9) == [b"chat\0soon"]
     assert due(b"", 900) == [(1, "a"), (20, "soon"), (900, "late")]
     assert store.asking(0, "chat", "bob@acme", "", 9) == ["asks"]
     batch.clear()
     erase_checkpoints(SHARD, batch)
     engine.write(batch)
     assert due(b"", 900) == []
-    assert store.connected(0, b"", 9) == []
+    assert store.list_connected(0, b"", 9) == []
     assert len(list(engine.scan(Family.WAITS, b"", b"\xff" * 9))) == 2
 
 

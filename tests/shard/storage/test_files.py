@@ -36,7 +36,7 @@ class Disk:
         batch = Batch()
         change(batch, *arguments)
         self.engine.write(batch)
-        self.store.written()
+        self.store.clear_pending()
 
     def begin(self, number):
         self.write(self.store.begin, receipt(number))

@@ -97,7 +97,7 @@ def test_only_one_node_at_a_time_is_under_maintenance() -> None:
     assert taken("n2", 0)
     assert taken("n3", 4), "which is over at once"
     assert taken("n1", 99)
-    assert instance.metadata.placement.maintained(5) == "n1"
+    assert instance.metadata.placement.maintenance_holder(5) == "n1"
 
 
 @pytest.mark.parametrize(

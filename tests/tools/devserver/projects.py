@@ -12,7 +12,7 @@ from tests.cli.scripted import ScriptedNode
 
 
 def places_of(nodes: list[ScriptedNode]) -> list[NodeRoute]:
-    return ClusterAccess([node.address for node in nodes], lambda who: {"principal": "olga@staff"}).places
+    return ClusterAccess([node.address for node in nodes], lambda who: {"principal": "olga@staff"}).routes
 
 
 HEAD = "from cluster import Command, Document, anyone, field, on\n"

@@ -75,7 +75,7 @@ async def test_the_page_gets_each_problem_and_the_command_that_fixes_it() -> Non
 
 async def test_a_cluster_that_does_not_answer_is_a_finding_too() -> None:
     way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
-    async with dashboard(lambda: way.places) as page:
+    async with dashboard(lambda: way.routes) as page:
         status = await page.until("status")
         (found,) = status["findings"]
         assert (status["state"], found["severity"]) == ("unreachable", "error")
@@ -131,11 +131,11 @@ async def test_only_queries_reach_the_cluster() -> None:
 
 def test_search_finds_text_in_values_and_keys_with_its_context() -> None:
     value = {"a/b": [7, {"text": f"{'x' * 40} the Cellar"}], "cellar": 4711}
-    assert list(search.places_of("cellar", value, "")) == [
+    assert list(search.find_matches("cellar", value, "")) == [
         {"path": "/a~1b/1/text", "around": f"…{'x' * 25} the Cellar"},
         {"path": "/cellar", "around": "cellar"},
     ]
-    assert list(search.places_of("471", value, "")) == [{"path": "/cellar", "around": "4711"}]
+    assert list(search.find_matches("471", value, "")) == [{"path": "/cellar", "around": "4711"}]
 
 
 def test_a_percentile_is_the_longest_duration_of_its_share() -> None:
@@ -254,7 +254,7 @@ async def test_a_long_history_lists_its_retained_commands() -> None:
 
 async def test_pages_of_other_sites_get_nothing() -> None:
     way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
-    async with dashboard(lambda: way.places) as page:
+    async with dashboard(lambda: way.routes) as page:
         for headers in ({"host": "evil.example"}, {"origin": "http://evil.example"}, {"sec_fetch_site": "cross-site"}):
             for path in ("/", "/api/live", "/api/spaces?errors=0"):
                 assert (await page.get(path, **headers)).status == 403, (headers, path)
@@ -268,7 +268,7 @@ async def test_pages_of_other_sites_get_nothing() -> None:
 
 async def test_in_a_secure_cluster_only_a_client_with_the_full_url_sees_anything() -> None:
     way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
-    async with dashboard(lambda: way.places, key="sesame") as page:
+    async with dashboard(lambda: way.routes, key="sesame") as page:
         for path in ("live", "shards?find=", "spaces?errors=0", "documents?space=a&prefix=", "document?name=a/b&after=0"):
             for headers in ({}, {"authorization": "Bearer sesam"}):
                 assert (await page.get(f"/api/{path}", **headers)).status == 401, path
@@ -278,7 +278,7 @@ async def test_in_a_secure_cluster_only_a_client_with_the_full_url_sees_anything
 
 async def test_invalid_queries_are_rejected_with_their_cause() -> None:
     way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
-    async with dashboard(lambda: way.places) as page:
+    async with dashboard(lambda: way.routes) as page:
         for path, told in (
             ("document?name=lobby&after=0", "space/key"),
             ("document?name=chat/lobby&after=-1", "after must be a number"),

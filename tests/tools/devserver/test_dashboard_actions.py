@@ -65,7 +65,7 @@ async def test_only_the_page_itself_may_run_actions_and_a_read_only_page_may_not
     (tmp_path / "random.py").write_text("raise SystemExit('a file of the working directory ran')")
     monkeypatch.chdir(tmp_path)
     order = {"action": "send", "fields": {"document": "chat/lobby", "channel": "say"}}
-    async with dashboard(lambda: NOWHERE.places, key="sesame", actions=Actions(["--address", "127.0.0.1:9"])) as page:
+    async with dashboard(lambda: NOWHERE.routes, key="sesame", actions=Actions(["--address", "127.0.0.1:9"])) as page:
         known = {"authorization": "Bearer sesame"}
         for path in ("/api/line", "/api/do"):
             assert (await page.post(path, order)).status == 401
@@ -77,7 +77,7 @@ async def test_only_the_page_itself_may_run_actions_and_a_read_only_page_may_not
         assert (failed.status, failed.reason) == (409, "UNAVAILABLE")
         assert "nothing changed" in failed.json["error"]["message"]
         assert failed.headers["x-accel-buffering"] == "no", "nginx must pass on events at once"
-    async with dashboard(lambda: NOWHERE.places) as page:
+    async with dashboard(lambda: NOWHERE.routes) as page:
         refused = await page.post("/api/do", order)
         assert (refused.status, refused.reason) == (403, "PERMISSION_DENIED")
 

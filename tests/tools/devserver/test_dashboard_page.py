@@ -118,7 +118,7 @@ async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_
         await live.deploy("chat", example("chat"))
         way = access_to_local(live.local)
         async with (
-            dashboard(lambda: way.places, live.local, actions=Actions(["--data", str(live.local.folder)])) as page,
+            dashboard(lambda: way.routes, live.local, actions=Actions(["--data", str(live.local.folder)])) as page,
             browsing(page.url, tmp_path, ready="document.querySelectorAll('#shards tbody tr').length === 3") as tab,
         ):
             await tab.run(TYPE)

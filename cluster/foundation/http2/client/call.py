@@ -112,7 +112,7 @@ class Call:
                 return
         self._wake()
 
-    def drained(self) -> None:
+    def on_drained(self) -> None:
         """Wake the writer once the stream's send queue is empty."""
         if self._room is not None:
             self._room.set()
@@ -121,7 +121,7 @@ class Call:
         """Record the call's final status. Messages that were already received can still be read."""
         self.outcome = outcome
         self._wake()
-        self.drained()
+        self.on_drained()
 
 
 class StreamCall(Call):
@@ -216,7 +216,7 @@ class StreamCall(Call):
 
     async def _ensure_stream(self) -> Stream[ResponseHead]:
         if self.outcome is None:
-            link = await self._channel.connected()
+            link = await self._channel.ensure_connected()
             if self.outcome is None and self._stream is None:  # a reader and a writer may race to start the call
                 self.begin(link, self._head())
         if self._stream is None:

@@ -87,7 +87,7 @@ class Http2Channel:
         while True:
             link = self._link
             if link is None or link.connection.leaving:
-                link = await self.connected(deadline_s)
+                link = await self.ensure_connected(deadline_s)
             call = Call()
             call.begin(link, head, data)
             if timeout_s is not None:
@@ -120,12 +120,13 @@ class Http2Channel:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def connected(self, deadline_s: float = math.inf) -> ClientLink:
+    async def ensure_connected(self, deadline_s: float = math.inf) -> ClientLink:
         """Return the connection for the next call, and open one if necessary. Raises RpcError."""
         if self._closed:
             raise RpcError(*CLOSED)
         if self._link is not None and not self._link.connection.leaving:
             return self._link
+
         if self._opening is None:
             self._opening = asyncio.get_running_loop().create_task(self._open())
         opening = self._opening
@@ -136,6 +137,7 @@ class Http2Channel:
             raise RpcError(StatusCode.DEADLINE_EXCEEDED, f"timed out connecting to {self._address}") from None
         if opening.cancelled():  # by `close`, before the task started
             raise RpcError(*CLOSED)
+
         opened = opening.result()
         if isinstance(opened, OSError):
             raise RpcError(StatusCode.UNAVAILABLE, f"cannot connect to {self._address}: {reason_of(opened)}") from opened

@@ -104,13 +104,13 @@ class ClientConnection(Endpoint[ResponseHead]):
         """Send a frame that has no effect, except that the peer attends to the connection."""
         self._output.append(frames.frame(frames.SETTINGS, 0, 0))
 
-    def lost(self) -> list[Stream[ResponseHead]]:
+    def on_connection_lost(self) -> list[Stream[ResponseHead]]:
         """Handle the loss of the socket, and return the open streams and the queued requests."""
         waiting = list(self._waiting)
         self._waiting.clear()
         for stream in waiting:
             self._forget(stream)
-        return super().lost() + waiting
+        return super().on_connection_lost() + waiting
 
     def _number(self, stream: Stream[ResponseHead]) -> None:
         number = stream.id = self._last_id = self._next_id

@@ -99,7 +99,7 @@ class ClientLink(Link):
     def close(self) -> None:
         """Close the connection and cancel its calls. Pending output is flushed first."""
         self._write()
-        for stream in self.connection.lost():
+        for stream in self.connection.on_connection_lost():
             end_call(stream, CLOSED)
         self._stop()
         self.wants_to_write()
@@ -130,7 +130,7 @@ class ClientLink(Link):
             elif type(event) is ResponseEnded:
                 end_call(stream, outcome_of(stream.head, event.trailers))
             elif type(event) is StreamDrained:
-                call.drained()
+                call.on_drained()
             elif type(event) is StreamReset:
                 end_call(stream, self._reset_outcome(event.code))
         if self.connection.over:
@@ -152,7 +152,7 @@ class ClientLink(Link):
         """Fail all calls because the connection has ended."""
         self.why = self.why or self.connection.farewell or why or "the server closed it"
         outcome = Outcome(StatusCode.UNAVAILABLE, f"the connection to {self._address} has ended: {self.why}")
-        for stream in self.connection.lost():
+        for stream in self.connection.on_connection_lost():
             end_call(stream, outcome)
         self._stop()
         self.wants_to_write()

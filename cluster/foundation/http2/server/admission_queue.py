@@ -85,7 +85,7 @@ class AdmissionQueue:
         """Enqueue, with priority, a request whose body has arrived or a call whose message has arrived."""
         self._back[request] = None
 
-    def made(self, request: AdmittedRequest, *, is_wanted: bool) -> None:
+    def release_reservation(self, request: AdmittedRequest, *, is_wanted: bool) -> None:
         """Release a request's reservation, because all or part of its response is ready, or because there will be none."""
         self.backlog.hold(request, 0)
         if is_wanted:

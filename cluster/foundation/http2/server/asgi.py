@@ -128,7 +128,7 @@ class Request:
         if self._arrived is not None:
             self._arrived.set()
 
-    def drained(self) -> None:
+    def on_drained(self) -> None:
         """Wake the application once the stream's send queue is empty."""
         if self._room is not None:
             self._room.set()
@@ -165,7 +165,7 @@ class Request:
         if self._parts and self._parts[-1][1]:
             body = b"".join([data for data, _ in self._parts])
             if self._protocol.server.direct(self._scope(), body, self):
-                self._protocol.connection.consumed(self._stream, len(body))
+                self._protocol.connection.note_consumed(self._stream, len(body))
                 return
         self.go_on(self._run())
 
@@ -212,7 +212,7 @@ class Request:
             self._step_aside()
             await self._arrived.wait()
         data, ended = self._parts.popleft()
-        self._protocol.connection.consumed(self._stream, len(data))
+        self._protocol.connection.note_consumed(self._stream, len(data))
         self._protocol.wants_to_write()
         if ended:
             self._parts.append((b"", True))  # later calls return the same end marker
@@ -250,7 +250,7 @@ class Request:
 
     def _release_reservation(self) -> None:
         if self._line is not None:
-            self._line.made(self, is_wanted=not self._stream.closed)
+            self._line.release_reservation(self, is_wanted=not self._stream.closed)
         self._protocol.wants_to_write()
 
     def _step_aside(self) -> None:

@@ -251,7 +251,7 @@ class Call:
         elif self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
-    def drained(self) -> None:
+    def on_drained(self) -> None:
         """Wake the writer once the stream's send queue is empty."""
         if self._room is not None and not self._room.done():
             self._room.set_result(None)

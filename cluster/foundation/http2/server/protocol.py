@@ -232,7 +232,7 @@ class Http2Protocol(Link):
     def connection_lost(self, exc: Exception | None) -> None:
         """Cancel all streams and release the connection's resources."""
         self.server.forget(self)
-        for stream in self.connection.lost():
+        for stream in self.connection.on_connection_lost():
             if stream.owner is not None:
                 stream.owner.cancel()
                 stream.owner = None
@@ -281,7 +281,7 @@ class Http2Protocol(Link):
                 if not stream.closed:
                     owner.take(event.data, event.ended)
             elif type(event) is StreamDrained:
-                owner.drained()
+                owner.on_drained()
             else:
                 owner.cancel()
                 stream.owner = None

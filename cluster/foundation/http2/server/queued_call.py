@@ -55,7 +55,7 @@ class QueuedCall(Call):
         self._release_reservation()
 
     def _release_reservation(self) -> None:
-        self._line.made(self._turn, is_wanted=not self._stream.closed)
+        self._line.release_reservation(self._turn, is_wanted=not self._stream.closed)
         self._protocol.wants_to_write()
 
 

@@ -142,4 +142,4 @@ class Backlog:
         self._closed = True
         self.stalled = 0
         self.wakes.clear()
-        self.transport.lost()
+        self.transport.on_connection_lost()

@@ -25,7 +25,7 @@ FILES_LOOKED_UP_MAX: Final = 16
 
 async def incomplete_replicas(core: NodeCore, voters: Iterable[tuple[ShardId, Voters]]) -> list[Row]:
     """Return `GetStatusResponse.replicas_incomplete`. voters: the voters of each shard."""
-    awaited = core.files.awaited()
+    awaited = core.files.awaited_files()
     heirs = _heirs(core)
     groups: dict[tuple[str, frozenset[NodeId]], list[ShardId]] = {}
     async for shard, halves in in_pieces(voters):

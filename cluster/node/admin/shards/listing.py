@@ -95,12 +95,12 @@ def _replica_rows(core: NodeCore, shard: Shard, leader: str) -> list[Row]:
     if status is None or not status.members:
         return [
             {
-                "replica_id": place.replica,
-                "node_id": place.node,
-                "role": _role(leads=place.node == leader, votes=True),
+                "replica_id": placement.replica,
+                "node_id": placement.node,
+                "role": _role(leads=placement.node == leader, votes=True),
                 "match_index": 0,
             }
-            for place in shard.replicas
+            for placement in shard.replicas
         ]
     return [
         {

@@ -99,7 +99,7 @@ def _stage(core: NodeCore, status: ConfigurationStatus, step: Step, leaving: Nod
 def _map_names_voters(core: NodeCore, status: ConfigurationStatus) -> bool:
     """Whether the shard map lists the voters of this configuration. The leader updates the map periodically."""
     nodes = {member.replica: member.node for member in status.members}
-    named = [(place.replica, place.node) for place in core.routing.map.shard(status.shard).replicas]
+    named = [(placement.replica, placement.node) for placement in core.routing.map.shard(status.shard).replicas]
     return named == [(voter, nodes[voter]) for voter in status.voters]
 
 
@@ -161,7 +161,7 @@ def _best_successor(context: AdminContext, status: ConfigurationStatus) -> NodeI
 
 def _not_to_lead(context: AdminContext) -> frozenset[NodeId]:
     metadata = context.core.metadata.current
-    return not_to_lead(metadata.nodes, metadata.placement.maintained(context.wall_ms()))
+    return not_to_lead(metadata.nodes, metadata.placement.maintenance_holder(context.wall_ms()))
 
 
 async def _wait_for_transfer(context: AdminContext, shard: ShardId) -> None:

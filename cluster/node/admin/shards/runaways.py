@@ -23,7 +23,7 @@ async def frozen_documents(core: NodeCore) -> list[Row]:
     async for replica in in_pieces(list(core.replicas.values())):
         if replica.leads and replica.health.may_read and len(found) < FROZEN_LISTED_MAX:
             with suppress(StorageDamaged):  # ListHalted must succeed despite corruption
-                found += replica.cache.frozen(FROZEN_LISTED_MAX - len(found))
+                found += replica.cache.list_frozen(FROZEN_LISTED_MAX - len(found))
     return [_document_row(each) for each in found]
 
 
@@ -34,7 +34,9 @@ def parked_rows(core: NodeCore) -> Iterator[Row]:
         if replica is None or not replica.leads:
             continue
         for document, inquiry in inquiries.items():
-            if core.now_ms - inquiry.since_ms >= REPLY_MS and (awaited := core.replica_set.aborts.awaited(replica, document)):
+            if core.now_ms - inquiry.since_ms >= REPLY_MS and (
+                awaited := core.replica_set.aborts.blocking_nodes(replica, document)
+            ):
                 yield {
                     "shard_id": shard,
                     "raft_index": inquiry.query.index,
@@ -50,7 +52,7 @@ def isolate_parked(core: NodeCore, replica: ShardReplica, parked: ParkedState, r
     """Start isolating a parked document's command. Raises IsolationUnsafe or Unavailable, in which case nothing is changed."""
     if not replica.leads:
         raise Unavailable(f"{core.node} does not lead shard {replica.id}", retry_after_ms=500)
-    if awaited := core.replica_set.aborts.awaited(replica, parked.id):  # otherwise the leader resolves it automatically
+    if awaited := core.replica_set.aborts.blocking_nodes(replica, parked.id):  # otherwise the leader resolves it automatically
         if not unsafe:
             raise IsolationUnsafe(
                 f"{', '.join(awaited)} may have acknowledged the command; isolation would lose the command and all later "

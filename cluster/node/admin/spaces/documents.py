@@ -187,20 +187,20 @@ def _history_rows(epoch: int, first: int, row: HistoryRow, start: int, end: int)
     skipped = max(start - first, 0)
     return [
         {
-            "position": {"epoch": epoch, "index": first + place},
+            "position": {"epoch": epoch, "index": first + offset},
             "kind": CommandKind(command.kind).public_name,
             "sender": command.principal,
             "channel": command.channel,
             "payload": command.payload,
             "time_ms": row.now_ms,
-            "code": _CODE_NAMES[row.codes[place]],
-            "answer": row.answers[place],
+            "code": _CODE_NAMES[row.codes[offset]],
+            "answer": row.answers[offset],
             "code_hash": command.code_hash,
-            "seed": command_seed(row.seed, row.offsets[place]),
-            "starts_chain": not place and row.before == NO_CHAIN_MARK,
+            "seed": command_seed(row.seed, row.offsets[offset]),
+            "starts_chain": not offset and row.before == NO_CHAIN_MARK,
             **({} if row.limits is None else msgspec.structs.asdict(row.limits)),
         }
-        for place, command in enumerate(row.commands[skipped : max(end - first, 0)], skipped)
+        for offset, command in enumerate(row.commands[skipped : max(end - first, 0)], skipped)
     ]
 
 
@@ -322,8 +322,8 @@ def _expected_position(request: Row) -> tuple[int, int] | None:
 async def _fork_order(context: AdminContext, document: DocumentId, request: Row) -> ForkOrder:
     """Build the payload of a fork. Raises InvalidRequest if its code was never deployed to the document's space."""
     position = request["position"] or {"epoch": 0, "index": 0}
-    place = (position["epoch"], position["index"])
-    order = ForkOrder(request["source"], place, request["seen_by"], request["code_hash"].hex(), request["state"])
+    revision = (position["epoch"], position["index"])
+    order = ForkOrder(request["source"], revision, request["seen_by"], request["code_hash"].hex(), request["state"])
     metadata = context.core.metadata
     if deployed_code(order, document.space, metadata) is None:
         await context.system_document.catch_up()  # the code may have just been deployed through another node

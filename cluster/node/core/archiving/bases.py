@@ -349,12 +349,12 @@ class BaseWriter:
 
     def _hand_out(self, base: Base) -> None:
         """Upload the buffered checkpoints as the base's next object."""
-        place = (base.name, base.objects)
-        encode = partial(encode_records, self._cluster, self._context.metadata.semantics, *place, base.records, base.rows)
+        identity = (base.name, base.objects)
+        encode = partial(encode_records, self._cluster, self._context.metadata.semantics, *identity, base.records, base.rows)
         base.objects += 1
         base.on_its_way += 1
         base.records, base.rows, base.size = [], [], 0
-        self._uploads.add(Upload(base.name.records(place[1]), encode), partial(self._on_part_stored, base))
+        self._uploads.add(Upload(base.name.records(identity[1]), encode), partial(self._on_part_stored, base))
 
     def _on_part_stored(self, base: Base, now_ms: float) -> None:
         base.on_its_way -= 1

@@ -40,7 +40,7 @@ class CodeShipper:
         """Called after each uploaded bundle."""
         self._there = {SYSTEM_CODE}
         """The bundles that this process knows to be archived. The system code ships with each release."""
-        self._on_its_way: set[bytes] = set()
+        self._in_flight: set[bytes] = set()
         self._lost: set[bytes] | None = None
         """The bundles that the last audit did not find and that have not been uploaded since; None before the first audit."""
         self._required: set[bytes] = set()
@@ -56,7 +56,7 @@ class CodeShipper:
     @property
     def busy(self) -> bool:
         """Whether any bundle is in flight."""
-        return bool(self._on_its_way)
+        return bool(self._in_flight)
 
     def start_over(self) -> None:
         """Forget all uploads, because the store now contains a different archive."""
@@ -91,14 +91,14 @@ class CodeShipper:
 
     def ship(self, codes: Set[bytes]) -> bool:
         """Upload the bundles that are not archived yet, a few at a time. Returns whether all are archived."""
-        for code_hash in sorted(codes - self._there - self._on_its_way):
-            if len(self._on_its_way) >= AT_ONCE_MAX:
+        for code_hash in sorted(codes - self._there - self._in_flight):
+            if len(self._in_flight) >= AT_ONCE_MAX:
                 break
             bundle = self._bundle(code_hash)
             if bundle is None:
                 self._missing.add(code_hash)
             else:
-                self._on_its_way.add(code_hash)
+                self._in_flight.add(code_hash)
                 upload = Upload(code_name(code_hash), partial(encode_code, self._cluster, bundle))
                 self._uploads.add(upload, partial(self._on_stored, code_hash))
         return codes <= self._there
@@ -108,7 +108,7 @@ class CodeShipper:
         return {code_hash for code_hash in codes if code_hash in self._there or self._bundle(code_hash) is not None}
 
     def _on_stored(self, code_hash: bytes, now_ms: float) -> None:
-        self._on_its_way.discard(code_hash)
+        self._in_flight.discard(code_hash)
         self._there.add(code_hash)
         if self._lost:
             self._lost.discard(code_hash)

@@ -40,7 +40,7 @@ class Downloads:
         taken, self.outgoing = self.outgoing, []
         return taken
 
-    def answered(self, download: Download, content: object, now_ms: float) -> None:
+    def deliver(self, download: Download, content: object, now_ms: float) -> None:
         """Deliver the result of a request: the decoded object, or an exception."""
         for arrived in self._waiting.pop((download.cluster, download.name), ()):
             arrived(content, now_ms)

@@ -22,9 +22,9 @@ def notes_of(cluster: str, pieces: list[Piece], replicas: Mapping[ShardId, Shard
     """Yield a marker for each erasure in `pieces`. Erasures are rare, so each entry is searched before it is decoded."""
     for part, runs in pieces:
         for run in runs:
-            for place, payload in enumerate(run.payloads):
+            for position, payload in enumerate(run.payloads):
                 if _MARK in payload and payload[0] != SPLIT_MARK:
-                    entry = LogIndex(run.first_index + place)
+                    entry = LogIndex(run.first_index + position)
                     for offset, document in _erased_by(payload, entry, replicas.get(part.shard)):
                         name = str(ErasureMarkerName(part.shard, part.timeline, entry, offset))
                         yield Upload(name, partial(encode_erased, cluster, document))

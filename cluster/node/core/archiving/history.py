@@ -58,26 +58,26 @@ class HistoryShipper:
         """Forget the progress on the current document, because the store may not have its earlier objects."""
         self._document = None
 
-    def has(self, history: HistoryStore, wall_ms: float, document: DocumentId, place: StoredCommands) -> bool:
-        """Whether a document's history before the row `place` is archived. If not, start uploading the next part.
+    def has(self, history: HistoryStore, wall_ms: float, document: DocumentId, boundary: StoredCommands) -> bool:
+        """Whether a document's history before the row `boundary` is archived. If not, start uploading the next part.
 
         Raises StorageDamaged.
         """
-        if row_time_ms(place.body) < wall_ms - self._keep_ms:
+        if row_time_ms(boundary.body) < wall_ms - self._keep_ms:
             return True
         first = history.first(document)
         assert first is not None, "there is a value"
         if self._document != document or self._until < first.first:
             self._document, self._until = document, first.first
-        while self._until < place.first and not self.waits and not self._uploads.ended:
-            self._ship(history, document, place)
-        return self._until >= place.first
+        while self._until < boundary.first and not self.waits and not self._uploads.ended:
+            self._ship(history, document, boundary)
+        return self._until >= boundary.first
 
-    def _ship(self, history: HistoryStore, document: DocumentId, place: StoredCommands) -> None:
+    def _ship(self, history: HistoryStore, document: DocumentId, boundary: StoredCommands) -> None:
         """Upload the next object's worth of rows, or skip them if they lead up to a gap."""
-        values = history.between(document, self._until, place.first, OBJECT_BYTES)
+        values = history.between(document, self._until, boundary.first, OBJECT_BYTES)
         rows = [value for value in values if value.epoch == values[0].epoch]
-        (epoch, index), behind = rows[-1].last, (place.epoch, place.first_index + 1)
+        (epoch, index), behind = rows[-1].last, (boundary.epoch, boundary.first_index + 1)
         following = history.between(document, (epoch, index + 1), behind, 0)[0]
         until = following.first
         gaps = [number for number, pair in enumerate(pairwise([*rows, following]), 1) if not _joined(*pair)]

@@ -123,7 +123,7 @@ class LogShipper:
         """Whether an object is being assembled."""
         self.deadline_ms = 0.0
         """When to start the next object. An empty object is not uploaded."""
-        self._on_its_way = False
+        self._in_flight = False
         self._hurried = False
         self._number = 0
         self._called_ms = -math.inf
@@ -149,7 +149,7 @@ class LogShipper:
 
     def hurry(self, now_ms: float) -> None:
         """Start the next object without waiting for the interval."""
-        if self.busy or self._on_its_way:
+        if self.busy or self._in_flight:
             self._hurried = True
         else:
             self.deadline_ms = min(self.deadline_ms, now_ms)
@@ -160,7 +160,7 @@ class LogShipper:
             if now_ms >= self.deadline_ms:
                 self._hand_out(self._held, now_ms)
             return
-        if self.behind and not (self.busy or self._on_its_way):
+        if self.behind and not (self.busy or self._in_flight):
             self.deadline_ms = min(self.deadline_ms, now_ms + self._every_ms)
         if now_ms >= self.deadline_ms:
             self.deadline_ms = math.inf
@@ -241,7 +241,7 @@ class LogShipper:
             self.deadline_ms = self._called_ms + ROLL_CALL_MS
             return
         self._number += 1
-        self._on_its_way = True
+        self._in_flight = True
         replicas = [self._replicas[part.shard] for part, _ in pieces if part.shard in self._replicas]
         at_ms = max([self._stamp(replica, wall_ms) for replica in replicas], default=wall_ms)  # restores read the newest days
         name = log_name(at_ms, self._node, self._boot, self._number)
@@ -285,7 +285,7 @@ class LogShipper:
     def _finish_upload(self, shipped: LogObject, next_ms: float, now_ms: float) -> None:
         """Finish an object's upload. If the object was full, the next one starts immediately."""
         next_ms = now_ms if self._hurried else next_ms
-        self._on_its_way = self._hurried = False
+        self._in_flight = self._hurried = False
         self._arrived(shipped, now_ms)
         self.deadline_ms = max(now_ms, next_ms if self.behind else self._called_ms + ROLL_CALL_MS)
 

@@ -37,7 +37,7 @@ class MetadataWatermark:
         self.look_at(system)
         return self._metadata.current.shard_map is not None and self._index <= system.archive.archived.through
 
-    def mapped(self, replicas: list[ShardReplica]) -> list[ShardReplica]:
+    def filter_mapped(self, replicas: list[ShardReplica]) -> list[ShardReplica]:
         """Return the replicas whose hash range matches the shard map. The map records a split later than the shards do."""
         ranges = _ranges(self._metadata.current)
         return [replica for replica in replicas if (replica.id, *replica.cache.interval) in ranges]

@@ -78,7 +78,7 @@ class Uploads:
             taken = [upload for upload in taken if upload.name.startswith(NODES)]
         return taken
 
-    def stored(self, name: str, now_ms: float) -> None:
+    def on_stored(self, name: str, now_ms: float) -> None:
         """Handle a successful upload."""
         self.trouble, self._failures = "", 0
         waiting = self._waiting.pop(name, None)
@@ -87,7 +87,7 @@ class Uploads:
         elif waiting is not None:
             waiting.stored(now_ms)
 
-    def failed(self, name: str, why: str, now_ms: float) -> None:
+    def on_failed(self, name: str, why: str, now_ms: float) -> None:
         """Schedule a retry of an upload that failed or whose outcome is unknown."""
         if name not in self._waiting:
             return
@@ -98,9 +98,9 @@ class Uploads:
             self.deadline_ms = now_ms + min(RETRY_MS_MAX, RETRY_MS * 2**self._failures)
             self._failures = min(self._failures + 1, 16)
 
-    def damaged(self, name: str, now_ms: float) -> None:
+    def on_corrupt(self, name: str, now_ms: float) -> None:
         """Schedule a retry of an upload whose name belongs to a corrupt object, which the operator must delete."""
-        self.failed(name, f"{name} is damaged in the store; delete it, and the node will upload it again", now_ms)
+        self.on_failed(name, f"{name} is damaged in the store; delete it, and the node will upload it again", now_ms)
 
     def taken_by_another(self, name: str) -> None:
         """Handle a name that already exists in the store with different bytes.
@@ -109,13 +109,13 @@ class Uploads:
         markers and hints have the same bytes from every writer, so for them the stored object must be corrupt.
         """
         if name == IDENTITY:  # another node won the race
-            self.stored(name, self._now_ms)
+            self.on_stored(name, self._now_ms)
         elif name.startswith((ERASED, HINTS)):
             # Retrying would block the log of every shard. A hint is never read, and a marker follows its log object, which has
             # the erasure too. A restore that does need a corrupt marker fails.
-            self.stored(name, self._now_ms)
+            self.on_stored(name, self._now_ms)
         elif name.startswith((CODE, FILES)):
-            self.damaged(name, self._now_ms)
+            self.on_corrupt(name, self._now_ms)
         elif name.startswith(NODES):
             self.on_other_registration()
         else:

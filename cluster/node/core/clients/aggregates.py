@@ -132,8 +132,8 @@ class Aggregates:
             self._begin(question, self._waiting.pop(question), now_ms)
 
     def _admit(self, number: int, query: Operation, now_ms: float) -> None:
-        """Queue a request for the next round, or ask for its permit. Raises Overloaded, or an error from `admitted`."""
-        question = self.admitted(query)
+        """Queue a request for the next round, or ask for its permit. Raises Overloaded, or an error from `authorize`."""
+        question = self.authorize(query)
         code_hash = self._metadata.space(question.space).code_hash
         if question.scope is None:
             self._enqueue(question, code_hash, (number, query.id, None))
@@ -168,7 +168,7 @@ class Aggregates:
             self._permits.release(permit)
             self._streams.handle_responses(number, self._node, [], [reply], now_ms)
 
-    def admitted(self, query: Operation) -> QueryKey:
+    def authorize(self, query: Operation) -> QueryKey:
         """Authorize a query and return its identity.
 
         Raises PermissionDenied, or an error from `find` or `DeclaredAggregate.page`.

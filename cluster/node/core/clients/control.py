@@ -32,7 +32,7 @@ class ControlCalls:
         taken, self._waiting = self._waiting, []
         return taken
 
-    def arrived(self, stream: StreamKey, operations: list[Operation]) -> list[Operation]:
+    def take_requests(self, stream: StreamKey, operations: list[Operation]) -> list[Operation]:
         """Queue the admin requests among `operations`, and return the other operations."""
         for operation in operations:
             if operation.kind != Kind.CONTROL:

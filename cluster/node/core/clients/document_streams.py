@@ -61,7 +61,7 @@ class DocumentStreams:
         self._streams = streams
         self._close = close
         self._open: dict[ShardId, dict[type[LeaderTask], _Stream]] = {}
-        self._places: dict[int, tuple[ShardId, type[LeaderTask]]] = {}
+        self._owners: dict[int, tuple[ShardId, type[LeaderTask]]] = {}
         """The shard and the type of leader task for each stream number."""
         self.partition: Partition | None = None
 
@@ -80,9 +80,9 @@ class DocumentStreams:
         stream = self._open.get(shard, NO_ENTRIES).get(type(leader_task))
         if stream is None:
             stream = self._open.setdefault(shard, {})[type(leader_task)] = _Stream(
-                self._streams.open(self.arrived, FOLLOWS_MAX), leader_task
+                self._streams.open(self.deliver, FOLLOWS_MAX), leader_task
             )
-            self._places[stream.number] = (shard, type(leader_task))
+            self._owners[stream.number] = (shard, type(leader_task))
         operations, leader_task.operations = leader_task.operations, []
         if self.partition is not None:
             operations, leader_task.operations = self.partition.leaving(stream.number, operations)
@@ -99,25 +99,26 @@ class DocumentStreams:
         for kind in list(self._open.get(shard, ())):
             self._end(shard, kind)
 
-    def arrived(self, number: int, events: list[Reply | Delta], now_ms: float) -> None:
+    def deliver(self, number: int, events: list[Reply | Delta], now_ms: float) -> None:
         """Deliver a stream's replies and deltas to its leader task."""
-        place = self._places.get(number)
-        if place is None:
+        owner = self._owners.get(number)
+        if owner is None:
             return
-        (shard, kind), replica = place, self._replicas.get(place[0])
+        (shard, kind), replica = owner, self._replicas.get(owner[0])
         leader_task = None if replica is None else replica.leader_tasks.find(kind)
         if replica is None or leader_task is None or leader_task is not self._open[shard][kind].leader_task:
             self._end(shard, kind)
             return
+
         if self.partition is not None:
             events = self.partition.arriving(number, events)
         with self._work_for(replica):
-            leader_task.arrived(events, now_ms)
+            leader_task.on_responses(events, now_ms)
         self._schedule.ready[shard] = None
 
     def _end(self, shard: ShardId, kind: type[LeaderTask]) -> None:
         number = self._open[shard].pop(kind).number
         if not self._open[shard]:
             del self._open[shard]
-        del self._places[number]
+        del self._owners[number]
         self._close(number)

@@ -38,11 +38,11 @@ class InflightOperations:
         self._standing: dict[NodeId, _AwaitedReplies] = {}
         self._looked_at_ms = 0.0
 
-    def sent(self, node: NodeId, number: int, shard: ShardId, operations: list[Operation], now_ms: float) -> None:
+    def record_sent(self, node: NodeId, number: int, shard: ShardId, operations: list[Operation], now_ms: float) -> None:
         """Record that operations of a stream were sent to a peer."""
         # a live query is always sent alone
-        stands = len(operations) == 1 and operations[0].kind == Kind.QUERY and operations[0].stays
-        owed = (self._standing if stands else self._by_node).setdefault(node, {})
+        is_live_query = len(operations) == 1 and operations[0].kind == Kind.QUERY and operations[0].stays
+        owed = (self._standing if is_live_query else self._by_node).setdefault(node, {})
         for operation in operations:
             if operation.kind != Kind.UNWATCH:
                 owed.pop((number, operation.id), None)  # keep the order by age: a reopened watch moves to the end

@@ -276,7 +276,7 @@ class LiveQueries:
     def _join(self, asker: Requester, operation: Operation, now_ms: float) -> None:
         """Subscribe a viewer that opens a watch, resumes it over a new connection, or changes its page.
 
-        Raises TooLarge, Overloaded, or an error from `Aggregates.admitted`.
+        Raises TooLarge, Overloaded, or an error from `Aggregates.authorize`.
         """
         number, watch = asker
         old = self._watched[number][watch]
@@ -286,7 +286,7 @@ class LiveQueries:
                 raise InvalidArguments(f"no watch {watch} is open")
             operation.aggregate, operation.principal = old.question.name, old.watchers[asker].principal
         operation.page = normalize_query(operation.page or b"{}") if "." in operation.aggregate else b""
-        question = self._aggregates.admitted(operation)
+        question = self._aggregates.authorize(operation)
         if len(self._watched[number]) > WATCHES_PER_STREAM_MAX:
             raise TooLarge("too many watches on one stream", limit="watches_per_stream_max")
         live = self._lives.get(question)

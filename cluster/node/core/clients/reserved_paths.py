@@ -39,14 +39,14 @@ class ReservedPaths:
         known = self._metadata.find_space(space)
         if known is None:
             return False
-        predated = self._predated(known.code_for(key))
+        predated = self._predated_paths(known.code_for(key))
         if name not in predated:
             return False
         # Older code has no signed webhooks, so its path parameters may match too, unless documents kept code that was
         # rolled back. The gateway's other services also work for older code, and yield only to a handler that names them.
         return predated[name] or (name == WEBHOOK and not any(deployment.withdrawn for deployment in known.walked))
 
-    def _predated(self, code_hash: bytes) -> dict[str, bool]:
+    def _predated_paths(self, code_hash: bytes) -> dict[str, bool]:
         if code_hash not in self._known:
             data = self._bundle(code_hash)
             if data is None:

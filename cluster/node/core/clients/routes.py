@@ -92,7 +92,7 @@ class Routes:
         configuration = replica.raft.configuration
         if replica.replica in configuration.voters or replica.replica in configuration.outgoing:
             return replica.leader_node
-        vouched = self._liveness.vouched(replica.id, self._connected)
+        vouched = self._liveness.leader_and_term(replica.id, self._connected)
         return vouched[1] if vouched is not None and vouched[0] >= replica.raft.term else None
 
     @property
@@ -177,11 +177,12 @@ class Routes:
         elif self.full_nodes and not self.commits(replica):
             full = f"too few replicas of shard {shard} have free disk space; full nodes: {', '.join(sorted(self.full_nodes))}"
             operations = self._refuse_commands(stream, operations, full)
+
         self._used(shard)
         if not are_commands(operations) and any(operation.stays for operation in operations):
             self._schedule.watches(shard, stream)
         if operations and is_document(operations[0].principal):  # documents and clients never share a stream
-            self._chains.arrived(operations)
+            self._chains.record_arrival(operations)
         replica.submit(stream, operations)
         self._schedule.ready[shard] = None
         self._schedule.moved[shard] = None

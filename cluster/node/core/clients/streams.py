@@ -180,11 +180,11 @@ class Streams:
 
     def watches_held(self) -> Counter[str]:
         """Count client watches by principal. All watches of a stream are attributed to the principal of its first watch."""
-        held: Counter[str] = Counter()
+        counts: Counter[str] = Counter()
         for stream in self._streams.values():
             if stream.watches and stream.owner is None:
-                held[next(iter(stream.watches.values())).operation.principal] += len(stream.watches)
-        return held
+                counts[next(iter(stream.watches.values())).operation.principal] += len(stream.watches)
+        return counts
 
     def answer_here(self, kind: Kind, take: Callable[[int, Operation], None]) -> None:
         """Register `take` as the local handler for all operations of a kind. It also receives the stream number."""
@@ -322,7 +322,7 @@ class Streams:
         if stream is None:
             return
         if self._routes.reaches(node):
-            self._inflight.sent(node, number, NO_SHARD, [operation], now_ms)
+            self._inflight.record_sent(node, number, NO_SHARD, [operation], now_ms)
             self._routes.forward(node, SYSTEM_SHARD, number, [operation])
             return
         error = Unavailable(f"{self._routing.node} has no connection to {node}")
@@ -345,8 +345,8 @@ class Streams:
     def connection(self, number: int, principal: str, watch: int) -> str:
         """Return the name under which a document knows one of a stream's watches."""
         stream = self._streams.get(number)
-        known = stream.watches.get(watch) if stream else None
-        session = b"" if known is None else known.operation.session
+        open_watch = stream.watches.get(watch) if stream else None
+        session = b"" if open_watch is None else open_watch.operation.session
         return connection_name(Principal.parse(principal), (self._routing.node, number), watch, session)
 
     def grant(self, number: int, watch: int, credit_bytes: int) -> None:
@@ -355,17 +355,17 @@ class Streams:
             self._schedule.parts_called = True
             self.live.grant(number, watch, credit_bytes)
             return
-        known = stream.watches.get(watch) if stream else None
-        if known is None:
+        open_watch = stream.watches.get(watch) if stream else None
+        if open_watch is None:
             return
-        known.credit_bytes += max(credit_bytes, 0)
-        if known.opening:
-            known.withheld_bytes += credit_bytes
-        elif known.node is not None:
-            if not known.starved:
-                self._routes.grant(known.node, known.shard, number, watch, credit_bytes)
-            elif known.credit_bytes > 0:
-                self._failover.add(number, known, self._ticked_ms)
+        open_watch.credit_bytes += max(credit_bytes, 0)
+        if open_watch.opening:
+            open_watch.withheld_bytes += credit_bytes
+        elif open_watch.node is not None:
+            if not open_watch.starved:
+                self._routes.grant(open_watch.node, open_watch.shard, number, watch, credit_bytes)
+            elif open_watch.credit_bytes > 0:
+                self._failover.add(number, open_watch, self._ticked_ms)
 
     def deliveries(self, now_ms: float) -> list[tuple[int, list[Event]]]:
         """Return the events that became ready for clients since the last call, with deltas before replies.
@@ -398,7 +398,7 @@ class Streams:
         """Handle deltas and replies from the leader on `node`, which may be local, for a stream or a shard's watch groups."""
         if number <= 0:
             self._schedule.parts_called = True
-            self._watch_groups.arrived(node, ShardId(group_stream_of(number)), deltas)
+            self._watch_groups.queue_deltas(node, ShardId(group_stream_of(number)), deltas)
             return
 
         stream = self._streams.get(number)
@@ -495,8 +495,8 @@ class Streams:
         A watch that runs out of credit leaves the group.
         """
         key = (number, watch.operation.id)
-        lacking = self._watch_groups.take(key, watch)
-        for delta in lacking:
+        missed = self._watch_groups.take(key, watch)
+        for delta in missed:
             if watch.node is None:
                 break
             if watch.credit_bytes <= 0:
@@ -508,7 +508,7 @@ class Streams:
                 break
             self._on_delta(number, self._streams[number], watch.node, delta, now_ms)
             self._touched[number] = None
-        return len(lacking)
+        return len(missed)
 
     def _give_back(self, node: NodeId, number: int, watch: Watch, delta: Delta) -> None:
         """Refund the credit for a delta that the leader has charged for but that the client will never see or grant back."""
@@ -729,7 +729,7 @@ class Streams:
         if group and group[0].stays:  # empty if the frame closed every watch that it opened
             self._watch_at(stream, node)
         if node != self._routing.node:
-            self._inflight.sent(node, number, shard, group, now_ms)
+            self._inflight.record_sent(node, number, shard, group, now_ms)
         self._routes.forward(node, shard, number, group)
 
     def _watch_at(self, stream: LocalStream, node: NodeId) -> None:

@@ -128,7 +128,7 @@ class TallyCoalescer:
             self._merge(number, operation)
         if self._ready:
             ready, self._ready = self._ready, {}
-            self._step(Submitted([self._intent(place) for place in ready]))
+            self._step(Submitted([self._intent(tally_key) for tally_key in ready]))
         elif self._machine is not None:
             self._step(TimerFired())
 
@@ -151,12 +151,12 @@ class TallyCoalescer:
             error = InvalidPayload(f"an increment must be between 1 and {ADDED_MAX}", field="by")
             self._streams.reply(number, Reply(operation.id, failure=failure_of(error)))
             return
-        place, who = (operation.space, operation.key, operation.channel, operation.pin), operation.principal
-        sums = self._sums.get(place)
+        tally_key, who = (operation.space, operation.key, operation.channel, operation.pin), operation.principal
+        sums = self._sums.get(tally_key)
         if sums is None:
-            sums = self._sums[place] = deque([_Sum()])
-            self._ready[place] = None
-        elif (len(sums) == 1 and place not in self._ready) or not sums[-1].takes(who, amount):
+            sums = self._sums[tally_key] = deque([_Sum()])
+            self._ready[tally_key] = None
+        elif (len(sums) == 1 and tally_key not in self._ready) or not sums[-1].takes(who, amount):
             sums.append(_Sum())  # the first sum is in flight, or the last one is full
         newest = sums[-1]
         newest.by[who] = newest.by.get(who, 0) + amount
@@ -170,22 +170,22 @@ class TallyCoalescer:
         """
         self._streams.submit(number, [msgspec.structs.replace(operation, kind=Kind.SEND.value)], self._now_ms)
 
-    def _intent(self, place: _TallyKey) -> Intent:
+    def _intent(self, tally_key: _TallyKey) -> Intent:
         self._last_ticket += 1
-        self._sent[self._last_ticket] = place
-        space, key, tally, pin = place
-        payload = encode_additions(IncrementBatch(tally, self._sums[place][0].by))
+        self._sent[self._last_ticket] = tally_key
+        space, key, tally, pin = tally_key
+        payload = encode_additions(IncrementBatch(tally, self._sums[tally_key][0].by))
         return Intent(self._last_ticket, Kind.SEND.value, space, key, ADDED_CHANNEL, payload, epoch=pin)
 
     def _finish_sum(self, ticket: int, reply: Reply) -> None:
         """Respond to the clients of a completed sum, and release the next sum."""
-        place = self._sent.pop(ticket)
-        sums = self._sums[place]
+        tally_key = self._sent.pop(ticket)
+        sums = self._sums[tally_key]
         done = sums.popleft()
         if sums:
-            self._ready[place] = None
+            self._ready[tally_key] = None
         else:
-            del self._sums[place]
+            del self._sums[tally_key]
 
         if reply.failure is not None:
             missing = reply.failure.reason == UnknownDocument.reason

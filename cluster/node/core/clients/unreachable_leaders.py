@@ -143,7 +143,9 @@ class UnreachableLeaders:
             self._awaited.clear()
             witnesses = self._connected
         else:
-            replicas = {place.node for shard in filter(None, map(self._routing.map.get, shards)) for place in shard.replicas}
+            replicas = {
+                placement.node for shard in filter(None, map(self._routing.map.get, shards)) for placement in shard.replicas
+            }
             # Each node starts after its own name, which spreads both queries and redirected clients.
             others = sorted(heard - replicas, key=lambda node: (node < self._node, node))
             witnesses = (replicas & self._connected).union(others[:NAMED_MAX])
@@ -185,19 +187,19 @@ class UnreachableLeaders:
     def _hears(self, shard: ShardId, heard: set[NodeId]) -> tuple[Term, NodeId] | None:
         """Return the term and leader of a shard, if the leader is this node or one of the peers in `heard`."""
         own = self._liveness.leads(shard)
-        found = self._liveness.vouched(shard, heard)
+        found = self._liveness.leader_and_term(shard, heard)
         return (own, self._node) if own is not None and (found is None or own > found[0]) else found
 
     def _judge(self, shard: ShardId, missed: _RedirectState, heard: set[NodeId], now_ms: float) -> None:
         """Decide whether and where to redirect the shard's clients."""
-        said = {node: reply for node, reply in missed.replies.items() if now_ms - reply[3] <= 1.5 * self._patience_ms}
-        missed.replies = said
-        if not said:
+        replies = {node: reply for node, reply in missed.replies.items() if now_ms - reply[3] <= 1.5 * self._patience_ms}
+        missed.replies = replies
+        if not replies:
             others = [node for node in self._peers if node not in heard]
             alone = 2 * (len(self._peers) - len(others) + 1) <= len(self._peers) + 1
             missed.failures = self._build_redirects("", [others]) if alone and self._waited(missed.since_ms, now_ms) else []
             return
-        term, leader = max((term, leader) for term, leader, _, _ in said.values())
+        term, leader = max((term, leader) for term, leader, _, _ in replies.values())
         if leader == self._node:
             return  # stale reply: this node no longer leads the shard
         if leader in self._liveness.reachable(self._connected):
@@ -208,7 +210,7 @@ class UnreachableLeaders:
         if not self._waited(min(missed.since_ms, heard_ms), now_ms):
             return
         ranks: dict[int, list[NodeId]] = {}
-        for node, (reported_term, _, unheard, _) in said.items():
+        for node, (reported_term, _, unheard, _) in replies.items():
             if reported_term == term and node != leader:
                 ranks.setdefault(unheard, []).append(node)
         # Prefer gateways that reach the most nodes. The leader is last, because it may have other failed links.

@@ -101,7 +101,7 @@ class WatchMultiplexer:
             del self._by_stream[key[0]]
         self._mark_caught_up(key, group)
 
-    def arrived(self, node: NodeId, shard: ShardId, deltas: list[Delta]) -> None:
+    def queue_deltas(self, node: NodeId, shard: ShardId, deltas: list[Delta]) -> None:
         """Queue deltas that a leader has sent for its watch groups."""
         for delta in deltas:
             name = WatchGroupName(node, shard, delta.watch)

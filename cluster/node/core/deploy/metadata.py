@@ -99,11 +99,11 @@ class MetadataSync:
     def _tell_parts(self, shard_map: ShardMap | None) -> None:
         """Update all local state that depends on the cluster metadata."""
         self._schedule.parts_called = True
-        known = self._routing.map
-        if shard_map is not None and (shard_map.version > known.version or shard_map.state == known.state):
+        current_map = self._routing.map
+        if shard_map is not None and (shard_map.version > current_map.version or shard_map.state == current_map.state):
             self._routing.adopt(shard_map)
             self._lifecycle.map_changed()
-        self._splits.decided()
+        self._splits.adopt_plans()
         self._compilations.schedule_new_code()
         for replica in self._replicas.values():
             if replica.metadata_changed(self._metadata.newly_isolated):

@@ -135,7 +135,7 @@ class DivergenceDetector:
         elif leader is not None and node in self._connected and replica.digest.reported != replica.digest.index:
             turn.send_now(node, replica.tell_applied(leader))
 
-    def reconnected(self, node: NodeId) -> list[ShardId]:
+    def on_reconnect(self, node: NodeId) -> list[ShardId]:
         """Handle a reconnected peer, whose responses may resolve open reports. Sums sent to leaders on it may have been lost.
 
         Returns the shards whose next housekeeping pass must resend their sums.
@@ -612,5 +612,5 @@ class DivergenceDetector:
 
     def _peers(self, replica: ShardReplica) -> dict[ReplicaId, NodeId]:
         """The other replicas whose nodes are connected."""
-        places = replica.raft.configuration.places
-        return {peer: node for peer, node in places if peer != replica.replica and node in self._connected}
+        replica_nodes = replica.raft.configuration.places
+        return {peer: node for peer, node in replica_nodes if peer != replica.replica and node in self._connected}

@@ -61,10 +61,10 @@ class FollowerComparer:
 
     def answer(self, turn: ReadyBuilder, work_for: FaultBoundary) -> None:
         """Answer the queries that have become answerable. A query that hits a fault is dropped, and the leader retries."""
-        for place, question in list(self._waiting.items()):
+        for key, question in list(self._waiting.items()):
             replica = self._replicas.get(question.shard)
             if replica is None:
-                del self._waiting[place]
+                del self._waiting[key]
                 continue
             # The next read will detect and report any corruption.
             with work_for(replica), suppress(CodeMissing, ApplyHalted, StorageDamaged):

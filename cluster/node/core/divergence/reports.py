@@ -81,7 +81,7 @@ class DivergenceReports:
         """The open reports, then the settled ones, newest first."""
         return [*self.open.values(), *reversed(self._settled)]
 
-    def listed(self, replica_of: Callable[[Name], ShardReplica | None]) -> Iterator[Divergence]:
+    def list_for_display(self, replica_of: Callable[[Name], ShardReplica | None]) -> Iterator[Divergence]:
         """Like `all`, but for display to operators. Raises StorageDamaged.
 
         Only a replica of a frozen document knows whether it has been thawed since, so other nodes omit its report.
@@ -140,8 +140,8 @@ class DivergenceReports:
         channel = ""
         found = divergence.row_at(replica, live.id, live.epoch, index) if index else None
         if found is not None:
-            row, place = found
-            log_index, offset, channel = row.log_index, row.offsets[place], row.commands[place].channel
+            row, row_offset = found
+            log_index, offset, channel = row.log_index, row.offsets[row_offset], row.commands[row_offset].channel
             code, answer = divergence.outcome_at(replica, live.id, live.epoch, index)
             mismatches = [
                 what for what, other in (("code", code != against.code), ("answer", answer != against.answer)) if other
@@ -202,10 +202,15 @@ class DivergenceReports:
             return counted
         nodes = dict(replica.raft.configuration.places)
         if not known.right:
-            said = {node: side.chain for side in known.sides for node in side.nodes}
-            away = [voter for voter in replica.raft.configuration.voters if voter not in chains and nodes[voter] in said]
+            chain_by_node = {node: side.chain for side in known.sides for node in side.nodes}
+            away = [
+                voter for voter in replica.raft.configuration.voters if voter not in chains and nodes[voter] in chain_by_node
+            ]
             held = {chain[:CHAIN_MARK_BYTES]: chain for chain in counted.values()}
-            return {**counted, **{voter: held[said[nodes[voter]]] for voter in away if said[nodes[voter]] in held}}
+            return {
+                **counted,
+                **{voter: held[chain_by_node[nodes[voter]]] for voter in away if chain_by_node[nodes[voter]] in held},
+            }
         agreed = {chain for peer, chain in counted.items() if nodes[peer] in known.right}
         anew = [each for each in answers.values() if each.chain != live.chain and not divergence.missed_heal(live, each)]
         if len(agreed) != 1 or {(live.epoch, each.parts_at) for each in anew} - {(known.epoch, known.index)}:
@@ -282,7 +287,7 @@ class DivergenceReports:
         self.equal.pop((shard, name), None)
         self._announced.pop((shard, name), None)
 
-    def divided(self, replica: ShardReplica, heir: ShardId) -> None:
+    def move_to_child(self, replica: ShardReplica, heir: ShardId) -> None:
         """After a split, move the open reports for documents that left to the new shard, if it has a local replica.
 
         The parent replica is marked healthy again if those documents were its only divergence.
@@ -304,9 +309,9 @@ class DivergenceReports:
 
     def end_of(self, report: Divergence) -> Divergence | None:
         """Return the settled version of a report that another replica still has open, or None if there is none."""
-        place = (report.shard, report.name, report.epoch, report.index)
+        key = (report.shard, report.name, report.epoch, report.index)
         settled = reversed(self._settled)
-        return next((each for each in settled if (each.shard, each.name, each.epoch, each.index) == place), None)
+        return next((each for each in settled if (each.shard, each.name, each.epoch, each.index) == key), None)
 
     def taken_over(self, report: Divergence) -> None:
         """Record that this node has installed the majority's state. The report stays open until all voters have it."""

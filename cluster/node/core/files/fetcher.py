@@ -228,7 +228,7 @@ class FileFetcher:
             files.found_damaged(item.hash, self._turn.batch)
         self._turn.send_bulk(node, reply)
 
-    def disconnected(self, node: NodeId, now_ms: float) -> None:
+    def on_disconnect(self, node: NodeId, now_ms: float) -> None:
         """Expire the requests that are outstanding to a disconnected node, so that they are retried."""
         for receipt in self._open.values():
             if receipt.source == node:

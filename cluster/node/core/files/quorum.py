@@ -155,7 +155,7 @@ class FileQuorumTracker:
         if item.hold is None:
             self._files.unknown.setdefault(upload, set()).add(node)
             return
-        self._files.heard(node, item.upload)
+        self._files.note_holder(node, item.upload)
         if self._files.find(*upload) is None:
             self._files.keep(item.hold, self._turn.batch)
             self._fetcher.fetch(item.hold, node)

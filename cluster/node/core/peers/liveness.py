@@ -107,15 +107,15 @@ class Fenced(Struct, frozen=True, array_like=True, tag=3):
 
     known_store_id: bytes
 
-    def why(self, teller: NodeId, node: NodeId) -> str:
-        """Return the error message for the fenced `node`. `teller` is the peer that sent this message."""
+    def why(self, reporter: NodeId, node: NodeId) -> str:
+        """Return the error message for the fenced `node`. `reporter` is the peer that sent this message."""
         if self.known_store_id:
             return (
-                f"{teller} has a different data directory on record for the name {node}, so this node cannot use that name; "
+                f"{reporter} has a different data directory on record for the name {node}, so this node cannot use that name; "
                 "start it under a new name"
             )
         return (
-            f"node {node} was declared permanently lost, according to {teller}, and its shards were recovered without it; "
+            f"node {node} was declared permanently lost, according to {reporter}, and its shards were recovered without it; "
             "data that only this node has is no longer in the cluster: keep its data directory if you may need that data, "
             "and start the node under a new name in another directory"
         )
@@ -380,7 +380,7 @@ class NodeLiveness:
         # If every node announced new metadata to all others, each change would cost a quadratic number of messages.
         announced = (self.decided if SYSTEM_SHARD in self._led else self._announced[0], self.lacks_code)
         unchanged, self._announced = announced == self._announced, announced
-        unneeded = pacer.unneeded() if pacer is not None else set()
+        unneeded = pacer.unneeded_peers() if pacer is not None else set()
         beats = []
         for node in peers:
             peer = self._peer(node)
@@ -496,7 +496,7 @@ class NodeLiveness:
         if needed:
             peer.forget_list(promised=self.promise_ms > 0)
         peer.heard_ms = now_ms
-        peer.pace.heard(beat.relaxed if beat.round >= peer.round else None, beat.pause_ms, now_ms)
+        peer.pace.on_heartbeat(beat.relaxed if beat.round >= peer.round else None, beat.pause_ms, now_ms)
         if beat.round == peer.round:
             peer.repeated_ms = now_ms
         peer.round = beat.round
@@ -536,25 +536,25 @@ class NodeLiveness:
         peer.promise_ms = min(reply.promise_ms, self.promise_ms)
         return sent_ms
 
-    def connected(self, node: NodeId, now_ms: float) -> None:
+    def on_connect(self, node: NodeId, now_ms: float) -> None:
         """Handle a new connection.
 
         From now on, the peer is marked silent if it sends no heartbeats, even if it never sent one.
         """
-        self.disconnected(node)
+        self.on_disconnect(node)
         peer = self._peer(node)
         peer.asked_ms = math.inf
         if not peer.heard and node not in self.silent:
             peer.awaited_ms = min(peer.awaited_ms, now_ms)
 
-    def disconnected(self, node: NodeId) -> None:
+    def on_disconnect(self, node: NodeId) -> None:
         """Handle a broken connection. The peer may have missed the leader list, so it is sent again."""
         peer = self._peer(node)
         peer.sent_list = b""
         peer.pace.resume(self.full_round_ms)
         self.repeatable = None
 
-    def gone(self, node: NodeId) -> None:
+    def on_exit(self, node: NodeId) -> None:
         """Invalidate the leader list of a peer whose process appears to have exited.
 
         Lease promises to it remain valid until they expire, because a process that refuses connections may still serve reads
@@ -649,10 +649,10 @@ class NodeLiveness:
         """Return the node in `nodes` that lists a group with the highest term. Nodes without a replica find the leader this
         way.
         """
-        found = self.vouched(shard, nodes)
+        found = self.leader_and_term(shard, nodes)
         return found[1] if found is not None else None
 
-    def vouched(self, shard: ShardId, nodes: Collection[NodeId]) -> tuple[Term, NodeId] | None:
+    def leader_and_term(self, shard: ShardId, nodes: Collection[NodeId]) -> tuple[Term, NodeId] | None:
         """Like `leader_of`, but also return the term."""
         found: tuple[Term, NodeId] | None = None
         for node in nodes:

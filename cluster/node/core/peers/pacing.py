@@ -40,7 +40,7 @@ class Pace:
     paused_until_ms: float = -math.inf
     expected_ms: float = -math.inf
 
-    def heard(self, relaxed: bool | None, pause_ms: int, now_ms: float) -> None:
+    def on_heartbeat(self, relaxed: bool | None, pause_ms: int, now_ms: float) -> None:
         """Process the pacing fields of a heartbeat. If `relaxed` is None, earlier statements remain valid."""
         if relaxed is None:
             self.expected_ms = max(self.expected_ms, now_ms)
@@ -89,7 +89,7 @@ class Pacer:
         """Return the peers that share a Raft group with this node."""
         return {node for node in self._peers if self._shared_groups.get(node)}
 
-    def unneeded(self) -> set[NodeId]:
+    def unneeded_peers(self) -> set[NodeId]:
         """Return the members of the cluster on which this node does not depend. Only heartbeats to members are paused."""
         return {node for node in self._peers if not self._shared_groups.get(node)} - self.wanted
 

@@ -99,7 +99,7 @@ class ConfigurationChanges:
         replica = self._replicas.get(shard)
         return status_of(replica) if replica is not None else None
 
-    def held(self, shard: ShardId, now_ms: float) -> str:
+    def hold_reason(self, shard: ShardId, now_ms: float) -> str:
         """Return the reason why the placement controller must not change a shard now, or an empty string."""
         if now_ms <= self._by_hand.get(shard, -math.inf):
             return "an operator is changing it manually"

@@ -269,8 +269,8 @@ def _report_on(shard: Shard, reported: _ReportedShard | None) -> ShardReport | N
 
 def _status(node: NodeId, state: ShardState) -> ConfigurationStatus:
     members = [
-        Member(replica, place, max(0, state.last_index - lag), lag)  # type: ignore[arg-type]
-        for (replica, place), lag in zip(state.places, state.lags, strict=False)
+        Member(replica, replica_node, max(0, state.last_index - lag), lag)  # type: ignore[arg-type]
+        for (replica, replica_node), lag in zip(state.places, state.lags, strict=False)
     ]
     return ConfigurationStatus(
         shard=state.shard,

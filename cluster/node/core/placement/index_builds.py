@@ -56,5 +56,5 @@ class IndexBuilds:
             and replica.cache.indexer.is_build_long
             and (reply.healthy_at or 0) > max(0, replica.applied - BEHIND_ENTRIES)
             and replica.members.replica_on(node) not in context.clocks.worse(replica)
-            and node not in not_to_lead(metadata.nodes, metadata.placement.maintained(context.clocks.read_ms(now_ms)))
+            and node not in not_to_lead(metadata.nodes, metadata.placement.maintenance_holder(context.clocks.read_ms(now_ms)))
         )

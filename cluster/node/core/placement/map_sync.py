@@ -78,5 +78,5 @@ class MapSync:
 
 def placements_of(configuration: Configuration) -> tuple[Placement, ...]:
     """The voters of a configuration and their nodes."""
-    places = dict(configuration.places)
-    return tuple([Placement(voter, places[voter]) for voter in configuration.voters])
+    nodes = dict(configuration.places)
+    return tuple([Placement(voter, nodes[voter]) for voter in configuration.voters])

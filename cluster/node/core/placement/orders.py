@@ -62,10 +62,10 @@ class OrderExecutor:
         transfers = self._transfers
         self._transfers = {}
         for shard, transfer in transfers.items():
-            if not self._changes.held(shard, now_ms):
+            if not self._changes.hold_reason(shard, now_ms):
                 self._transfer(transfer, now_ms)
         for shard, move in list(self.moves.items()):
-            if not self._changes.held(shard, now_ms):
+            if not self._changes.hold_reason(shard, now_ms):
                 self._move(shard, move, now_ms)
         self.due_ms = now_ms + STEP_MS if self.moves else NEVER
 

@@ -159,7 +159,7 @@ class PlacementReporter:
             places=replica.raft.configuration.places,
             lags=tuple([member.lag for member in status.members]),
             last_index=status.last_index,
-            held=self._changes.held(shard, now_ms),
+            held=self._changes.hold_reason(shard, now_ms),
             weight=self._weigh(shard),
         )
         behind = tuple(

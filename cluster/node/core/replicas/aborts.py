@@ -85,7 +85,7 @@ class Aborts:
         if inquiries:
             self.inquiries[replica.id] = inquiries
 
-    def awaited(self, replica: ShardReplica, document: DocumentId) -> list[NodeId]:
+    def blocking_nodes(self, replica: ShardReplica, document: DocumentId) -> list[NodeId]:
         """Return the nodes that block the abort of a document's command, because they may have acknowledged it."""
         inquiry = self.inquiries.get(replica.id, {}).get(document)
         if inquiry is None:
@@ -161,10 +161,10 @@ class Aborts:
         # Once a leader has committed an entry of its own term, no abort from an earlier leader can still commit.
         decides = replica.leads and raft.term_of(raft.commit_index) == raft.term
         is_final = inquiry.final_at is not None and inquiry.final_at <= raft.commit_index
-        stands = is_final or (decides and Progress.APPLIED in inquiry.replies.values())
-        if not parked.retried and (stands or progress_of(replica, inquiry.query) is not Progress.PROMISED):
+        must_apply = is_final or (decides and Progress.APPLIED in inquiry.replies.values())
+        if not parked.retried and (must_apply or progress_of(replica, inquiry.query) is not Progress.PROMISED):
             parking.retry(replica, parked, turn)
-        elif stands:
+        elif must_apply:
             apply_loop.give_up(replica, parked, now_ms, turn)
         elif decides and parked.live is not None and parked.next_index == parked.command.entry:
             self._abort(replica, inquiry, now_ms)

@@ -146,9 +146,11 @@ class ArchivedReplicas:
         record, staged = held.records[order.shard], self._staged.pop(order.shard)
         self._survivors.check_covered([continuation])
         lost = ReplicaId(max(record.highest, highest_of(replica.raft.configuration), order.replica) + 1)
-        places = ((replica.replica, replica.node), (lost, min(self._context.barred)))
+        replica_nodes = ((replica.replica, replica.node), (lost, min(self._context.barred)))
         forks, timelines = base.lineage.forks, base.lineage.timelines
-        configuration = Configuration((lost,), (replica.replica,), (), lost, places, forks, timelines, base.index, loaded=True)
+        configuration = Configuration(
+            (lost,), (replica.replica,), (), lost, replica_nodes, forks, timelines, base.index, loaded=True
+        )
         runs = _following(base, staged, configuration)
         term = Term(max(replica.raft.term, base.term, *[run.term for run in runs]) + 1)  # it may have voted in its term
         replica.stored.write([], base.through, turn)
@@ -181,7 +183,7 @@ class ArchivedReplicas:
         splits = [index for entry, index in salvage.splits if entry.split.at <= order.start]
         last, through = min([salvage.last_index, *splits]), min([continuation.extent.index, *splits])
         try:
-            term, runs = salvage.unapplied(last)
+            term, runs = salvage.read_unapplied(last)
         except StorageDamaged as error:
             raise StaleConfiguration(error.message) from error
         lineage = salvage.configuration.lineage
@@ -269,6 +271,6 @@ def _following(base: BasePoint, staged: _Staged, configuration: Configuration) -
 
 def _fork_timeline(before: Configuration, run: Run, timeline: int) -> tuple[Configuration, Run]:
     """Return the configuration that begins a timeline at the first index of `run`, and the run with it at that index."""
-    lineage = before.lineage.forked(run.first_index, timeline)
+    lineage = before.lineage.with_fork(run.first_index, timeline)
     after = replace(before, recovered=lineage.forks, lines=lineage.timelines)
     return after, replace(run, payloads=[encode(after), *run.payloads[1:]])

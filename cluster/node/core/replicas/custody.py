@@ -89,15 +89,15 @@ class Custody:
         self._context.liveness.floor_term(shard, retired.term)
         self._context.liveness.accept(shard)
 
-    def _collect(self, place: ShardId, record: ReplicaRecord, *, is_given_up: bool) -> bool:
+    def _collect(self, storage_id: ShardId, record: ReplicaRecord, *, is_given_up: bool) -> bool:
         """Destroy the retired copy with this storage ID if the rule allows it. Returns whether it did."""
         shard = record.shard.shard
         is_awaited = shard in self._held.lost or shard in self._held.narrowing or self._aside.is_moving(shard)
         is_blocking = is_awaited and self._aside.lacks_room
-        if not (is_given_up or self.is_covered(self._labels(place, record), is_blocking=is_blocking)):
+        if not (is_given_up or self.is_covered(self._labels(storage_id, record), is_blocking=is_blocking)):
             return False
-        self._aside.destroy(place)
-        self._unsaved_ms.pop(place, None)
+        self._aside.destroy(storage_id)
+        self._unsaved_ms.pop(storage_id, None)
         return True
 
     def is_covered(self, labels: Iterable[Label], *, is_blocking: bool) -> bool:
@@ -113,16 +113,16 @@ class Custody:
         passed_ms = 0 if self._round_ms is None else int(min(now_ms - self._round_ms, ROUND_MS_MAX))
         self._round_ms, self._healthy = now_ms, set()
         remaining: list[Label] = []
-        for place, record in self._aside.retired():
-            labels = self._labels(place, record)
+        for storage_id, record in self._aside.retired_copies():
+            labels = self._labels(storage_id, record)
             responding = [self._witnesses.responding(part) for _, part in self._witnesses.parts(labels)]
             if is_healthy := all(len(nodes) >= self._replication_factor for nodes in responding):
-                self._unsaved_ms[place] += passed_ms
-            if not self._collect(place, record, is_given_up=is_healthy and self._left_ms(place, record) <= 0):
+                self._unsaved_ms[storage_id] += passed_ms
+            if not self._collect(storage_id, record, is_given_up=is_healthy and self._left_ms(storage_id, record) <= 0):
                 remaining += labels
-                self._healthy |= {place} if is_healthy else set()
-                if record.labels is None or self._unsaved_ms[place] >= SAVE_EVERY_MS:
-                    self._save(place, replace(record, labels=labels), self._left_ms(place, record))
+                self._healthy |= {storage_id} if is_healthy else set()
+                if record.labels is None or self._unsaved_ms[storage_id] >= SAVE_EVERY_MS:
+                    self._save(storage_id, replace(record, labels=labels), self._left_ms(storage_id, record))
         self._witnesses.begin_round()
         self._witnesses.ask(remaining)
 
@@ -130,21 +130,24 @@ class Custody:
 
     def copies(self) -> list[RetiredCopy]:
         """Describe this node's retired copies."""
-        retired = self._aside.retired()
-        return [RetiredCopy(record, self._left_ms(place, record), place in self._healthy) for place, record in retired]
+        retired = self._aside.retired_copies()
+        return [
+            RetiredCopy(record, self._left_ms(storage_id, record), storage_id in self._healthy)
+            for storage_id, record in retired
+        ]
 
     def keep(self, shard: ShardId, healthy_ms: int) -> None:
         """Let the retired copies of a shard expire only after this much further healthy time. Raises InvalidRequest."""
-        for place, record in self._copies_of(shard):
-            self._save(place, record, healthy_ms)
+        for storage_id, record in self._copies_of(shard):
+            self._save(storage_id, record, healthy_ms)
 
     def give_up(self, shard: ShardId) -> None:
         """Destroy the retired copies of a shard, whatever they hold. Raises InvalidRequest."""
-        for place, record in self._copies_of(shard):
-            self._collect(place, record, is_given_up=True)
+        for storage_id, record in self._copies_of(shard):
+            self._collect(storage_id, record, is_given_up=True)
 
     def _copies_of(self, shard: ShardId) -> list[tuple[ShardId, ReplicaRecord]]:
-        found = [(place, record) for place, record in self._aside.retired() if record.shard.shard == shard]
+        found = [(storage_id, record) for storage_id, record in self._aside.retired_copies() if record.shard.shard == shard]
         if not found:
             raise InvalidRequest(f"{self._context.node} has no retired copy of shard {shard}")
         return found
@@ -153,15 +156,15 @@ class Custody:
     def _replication_factor(self) -> int:
         return self._context.metadata.current.placement.replication_factor
 
-    def _left_ms(self, place: ShardId, record: ReplicaRecord) -> int:
-        return KEPT_MS - record.healthy_ms - self._unsaved_ms[place]
+    def _left_ms(self, storage_id: ShardId, record: ReplicaRecord) -> int:
+        return KEPT_MS - record.healthy_ms - self._unsaved_ms[storage_id]
 
-    def _save(self, place: ShardId, record: ReplicaRecord, left_ms: int) -> None:
-        self._unsaved_ms.pop(place, None)
-        self._aside.update(place, replace(record, healthy_ms=KEPT_MS - left_ms))
+    def _save(self, storage_id: ShardId, record: ReplicaRecord, left_ms: int) -> None:
+        self._unsaved_ms.pop(storage_id, None)
+        self._aside.update(storage_id, replace(record, healthy_ms=KEPT_MS - left_ms))
 
-    def _labels(self, place: ShardId, record: ReplicaRecord) -> tuple[Label, ...]:
+    def _labels(self, storage_id: ShardId, record: ReplicaRecord) -> tuple[Label, ...]:
         """Return the labels of a copy. Unless it was retired while it was running, they are first read from its data."""
         if record.labels is not None:
             return record.labels
-        return labels_of_stopped(record.shard, self._read_salvage(place, record.first))
+        return labels_of_stopped(record.shard, self._read_salvage(storage_id, record.first))

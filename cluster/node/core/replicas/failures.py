@@ -62,12 +62,12 @@ class ReplicaFailures:
             if not replica.health.failed:
                 cause = f"an error in Moot: {type(error).__name__}"  # the error's text may quote a document
                 self._reported[replica.id] = cause
-                reporter.halted(replica.id, cause, error)
+                reporter.report_halt(replica.id, cause, error)
                 replica.health = replica.health.after(HealthEvent.EXCEPTION_RAISED, cause)
                 self.failed[replica.id] = replica
                 self._kept[replica.id] = turn.complete
                 self._schedule.ready[replica.id] = None
-            _drop_writes(turn.batch, lambda shard, place: place >= turn.complete)
+            _drop_writes(turn.batch, lambda shard, index: index >= turn.complete)
             self._stop(replica)
 
     def _stop(self, replica: ShardReplica) -> None:
@@ -85,7 +85,7 @@ class ReplicaFailures:
     def drop_writes(self) -> None:
         """Remove from the turn's batch everything that replicas wrote after they failed. Called before the batch is emitted."""
         self.failed = {shard: replica for shard, replica in self.failed.items() if self._replicas.get(shard) is replica}
-        _drop_writes(self._turn.batch, lambda shard, place: shard in self.failed and place >= self._kept.get(shard, 0))
+        _drop_writes(self._turn.batch, lambda shard, index: shard in self.failed and index >= self._kept.get(shard, 0))
         self._kept.clear()
 
     def look_at(self, replica: ShardReplica) -> None:
@@ -96,7 +96,7 @@ class ReplicaFailures:
             self._reported.pop(replica.id, None)
         elif (reporter := self._containment.reporter) is not None and self._reported.get(replica.id) != cause:
             self._reported[replica.id] = cause
-            reporter.halted(replica.id, cause, None)
+            reporter.report_halt(replica.id, cause, None)
 
 
 def _drop_writes(batch: Batch, is_dropped: Callable[[ShardId, int], bool]) -> None:
@@ -104,6 +104,6 @@ def _drop_writes(batch: Batch, is_dropped: Callable[[ShardId, int], bool]) -> No
     batch.view = None
     batch.operations[:] = [
         operation
-        for place, operation in enumerate(batch.operations)
-        if (shard := keys.shard_of(operation[0], operation[1])) is None or not is_dropped(shard, place)
+        for index, operation in enumerate(batch.operations)
+        if (shard := keys.shard_of(operation[0], operation[1])) is None or not is_dropped(shard, index)
     ]

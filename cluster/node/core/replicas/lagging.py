@@ -84,7 +84,7 @@ class LaggingReplicas:
         needs_one = replica.raft.only_snapshot_helps(follower)
         return needs_one and now_ms - self._transfers.taken_ms(now_ms) < LAGGING_AFTER_MS
 
-    def found(self, now_ms: float) -> list[LaggingFollower]:
+    def find_stalled(self, now_ms: float) -> list[LaggingFollower]:
         """Return the followers that have made no progress for LAGGING_AFTER_MS, the longest stalled first."""
         known = [each for followers in self._behind.values() for each in followers.values()]
         found = [each for each in known if now_ms - each.since_ms >= LAGGING_AFTER_MS and self._lags_still(each)]

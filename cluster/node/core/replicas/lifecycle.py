@@ -154,9 +154,9 @@ class ReplicaLifecycle:
         if not may_invite(replica) or (replica.leads and not self._lost_logs.has_quorum(replica)):
             return
         shard = msgspec.structs.replace(replica.shard, replicas=())
-        places = replica.raft.committed_configuration.places
+        replica_nodes = replica.raft.committed_configuration.places
         for one, node in absent.items():
-            if (one, node) in places:
+            if (one, node) in replica_nodes:
                 self._turn.send_now(node, InviteItem(shard, one, replica.raft.term))
             elif replica.members.node_of(one) == node:
                 self.absent.setdefault(replica.id, {})[one] = node
@@ -196,9 +196,9 @@ class ReplicaLifecycle:
             salvage, known = self._lost_logs.salvage(shard), self._routing.map.get(shard)
             if isinstance(salvage, Salvage) and salvage.configuration.voters:
                 return Vacancy.TAKEN
-            places = () if known is None or len(known.replicas) == 1 else known.replicas
-            is_counted_on = self._held.lost[shard].lost in [each.replica for each in places]
-            if is_counted_on and self._barred.isdisjoint(each.node for each in places):
+            placements = () if known is None or len(known.replicas) == 1 else known.replicas
+            is_counted_on = self._held.lost[shard].lost in [each.replica for each in placements]
+            if is_counted_on and self._barred.isdisjoint(each.node for each in placements):
                 return Vacancy.PENDING  # the split must not recreate a voter that has lost its promises
             self._custody.retire(shard, Term(0), self._held.lost[shard].why)
         return Vacancy.PENDING if self.make_way(shard, Term(0)) else Vacancy.FREE
@@ -249,10 +249,11 @@ class ReplicaLifecycle:
             self._schedule.ready[shard] = None
         self._replica_changed(replica, now_ms)
 
-    def reshaped(self, replica: ShardReplica) -> None:
+    def record_split(self, replica: ShardReplica) -> None:
         """Record a shard's narrower range and its child's new replica, in the batch that splits the shard."""
         replica.interval_changed = False
         self._held.save(msgspec.structs.replace(self._held.records[replica.id], shard=replica.shard))
+
         child = replica.child
         replica.child = None
         if child is not None:
@@ -383,9 +384,9 @@ class ReplicaLifecycle:
         for shard in self._held.unnamed:
             known = self._routing.map.get(shard)
             replica = self._replicas[shard]
-            for place in known.replicas if known is not None else ():
-                if place.node in connected:
-                    self._turn.send_now(place.node, InquiryItem(shard, replica.replica))
+            for placement in known.replicas if known is not None else ():
+                if placement.node in connected:
+                    self._turn.send_now(placement.node, InquiryItem(shard, replica.replica))
 
 
 def _as_lost(child: Child, known: ReplicaRecord | None, why: str) -> ReplicaRecord:

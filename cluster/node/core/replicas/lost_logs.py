@@ -196,7 +196,7 @@ class LostLogs:
         replica, salvage = self._replicas.get(shard), self._salvages.get(shard)
         if replica is not None:  # an interrupted recovery may have revived it
             return _is_only_voter(record.lost, replica.raft.configuration)
-        if isinstance(salvage, Unsalvageable) and shard in self._held.places:  # a recovery may use a retired copy
+        if isinstance(salvage, Unsalvageable) and shard in self._held.storage_ids:  # a recovery may use a retired copy
             known = self._routing.map.get(shard)
             return known is not None and [each.replica for each in known.replicas] == [record.lost]
         return isinstance(salvage, Salvage) and _is_only_voter(record.lost, salvage.configuration)
@@ -244,7 +244,7 @@ class LostLogs:
 
         A node stays blank permanently. A retired copy shows that the replicas from before the loss were removed.
         """
-        if not self._blank or shard in self._held.reserves or shard in self._held.places:
+        if not self._blank or shard in self._held.reserves or shard in self._held.storage_ids:
             return False
         record = self._held.records.get(shard)
         return record is None or replica > record.highest

@@ -138,11 +138,11 @@ class QuorumRecovery:
         Raises StaleConfiguration while a replica is about to be opened.
         """
         shard_map = self._routing.map
-        placed = {place.node for shard in shard_map.shards for place in shard.replicas}
+        placed = {placement.node for shard in shard_map.shards for placement in shard.replicas}
         decided = self._metadata.current
         registered = {each.node: each for each in decided.nodes}
         removed = {node for node, known in registered.items() if not known.belongs}
-        best, others = self._survivors.surveyed(), self._survivors.other_copies()
+        best, others = self._survivors.survey(), self._survivors.other_copies()
         self._reported = _damage_in((*best, *others))
         return Survey(
             self._node,
@@ -151,7 +151,7 @@ class QuorumRecovery:
             lost & (registered.keys() | placed | self._barred | {self._node, *self._peers}),
             best,
             shard_map.version,
-            {shard.shard: tuple([place.node for place in shard.replicas]) for shard in shard_map.shards},
+            {shard.shard: tuple([placement.node for placement in shard.replicas]) for shard in shard_map.shards},
             frozenset(removed.union(*[each.lost for each in decided.recoveries])),
             recorded_system_fork(decided.recoveries),
             self._starts(),
@@ -276,15 +276,17 @@ class QuorumRecovery:
 
         Returns whether a copy is moving, in which case call this again afterward. Raises QuorumStands and StaleConfiguration.
         """
-        place = None if shard in self._replaced else self._survivors.preferred_place(shard)
-        salvage = self._lost_logs.salvage(shard) if place is None else self._aside.salvage(place)
+        storage_id = None if shard in self._replaced else self._survivors.preferred_storage_id(shard)
+        salvage = self._lost_logs.salvage(shard) if storage_id is None else self._aside.salvage(storage_id)
         if self._aside.is_moving(shard) or not isinstance(salvage, Salvage):
             return self._aside.is_moving(shard)
         self._lost_of(shard, salvage.configuration, NOBODY, vacated, now_ms)
         self._check_planned(shard)
         record = self._held.records[shard]
-        if place is None:
-            has_duplicate = any(self._held.aside[each].reserve.lost == record.lost for each in self._aside.places_of(shard))
+        if storage_id is None:
+            has_duplicate = any(
+                self._held.aside[each].reserve.lost == record.lost for each in self._aside.storage_ids_of(shard)
+            )
             if salvage.damaged_through and not has_duplicate:  # reviving it cuts off its log
                 self._aside.set_aside(retired_record(record, None, Term(0), "its log is corrupt"), keeps_original=True)
         elif record.replica or record.lost:
@@ -292,7 +294,7 @@ class QuorumRecovery:
                 self._custody.retire(shard, Term(0), RECOVERED)
             self._aside.set_aside(self._held.reserves[shard])
         else:
-            self._aside.put_back(place)
+            self._aside.put_back(storage_id)
             self._lost_logs.forget_salvage(shard)
         return self._aside.is_moving(shard)
 
@@ -385,7 +387,7 @@ class QuorumRecovery:
         """Whether only a recovery can replace the lost replica of this shard."""
         return self._lost_logs.needs_recovery(shard)
 
-    def unfinished(self, has_leader: Callable[[ShardId], bool]) -> frozenset[NodeId]:
+    def pending_lost_nodes(self, has_leader: Callable[[ShardId], bool]) -> frozenset[NodeId]:
         """Return the lost nodes of a recovery that has yet to make this node the voter of some shard, if any."""
         decided = self._metadata.current
         records = self._held.records
@@ -396,6 +398,7 @@ class QuorumRecovery:
             # If the recovered system shard has lost a split, the next plan leaves the child's range with its parent.
             if each is decided.recoveries[-1] or row.shard in records or self._routing.map.get(row.shard) is not None
         }
+
         lost = {
             node
             for shard, (row, nodes) in rows.items()
@@ -404,6 +407,7 @@ class QuorumRecovery:
             and not has_leader(shard)
             for node in nodes
         }
+
         for shard, replica in self._replicas.items() if self._barred else ():
             now = surviving(replica)
             voters = frozenset((*now.voters, *now.outgoing))

@@ -63,7 +63,7 @@ class ReplicaRegistry:
         """The records of replicas that lost their logs, until a replacement becomes a voter."""
         self.reserves: dict[ShardId, ReplicaRecord] = {}
         """The records of the retired copies that are under their shard's keys."""
-        self.places: dict[ShardId, list[ShardId]] = {}
+        self.storage_ids: dict[ShardId, list[ShardId]] = {}
         """The keys of `aside`, by shard."""
         self.narrowing: dict[ShardId, int] = {}
         """For each replica that is about to drop a range, the end of the range that it keeps."""
@@ -89,8 +89,8 @@ class ReplicaRegistry:
         """A superset of the shards whose recorded replica is not running. `has_unsettled` prunes it."""
         for replica in self._replicas.values():
             self.note_handover(replica)
-        for place, each in aside.items():
-            self.places.setdefault(each.shard, []).append(place)
+        for storage_id, each in aside.items():
+            self.storage_ids.setdefault(each.shard, []).append(storage_id)
         for shard, record in records.items():
             self._liveness.floor_term(shard, record.term)
             self._index(record)
@@ -104,16 +104,16 @@ class ReplicaRegistry:
     def save_aside(self, one: RelocatedCopyRecord) -> None:
         """Add or replace the record of a copy that is aside."""
         if one.place not in self.aside:
-            self.places.setdefault(one.shard, []).append(one.place)
+            self.storage_ids.setdefault(one.shard, []).append(one.place)
         self.aside[one.place] = one
         node_metadata.remember_aside(self._turn.batch, one)
 
-    def drop_aside(self, place: ShardId) -> None:
+    def drop_aside(self, storage_id: ShardId) -> None:
         """Delete the record of a copy that was aside."""
-        one = self.aside.pop(place)
-        self.places[one.shard].remove(place)
-        if not self.places[one.shard]:
-            del self.places[one.shard]
+        one = self.aside.pop(storage_id)
+        self.storage_ids[one.shard].remove(storage_id)
+        if not self.storage_ids[one.shard]:
+            del self.storage_ids[one.shard]
         node_metadata.forget_aside(self._turn.batch, one)
 
     def _index(self, record: ReplicaRecord) -> None:

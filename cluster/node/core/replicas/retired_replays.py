@@ -48,37 +48,37 @@ class RetiredReplays:
         self._open_replay = open_replay
         self._progress: dict[ShardId, _Progress] = {}
 
-    def step(self, place: ShardId, committed: SnapshotMeta, now_ms: float) -> ReplayStatus:
+    def step(self, storage_id: ShardId, committed: SnapshotMeta, now_ms: float) -> ReplayStatus:
         """Apply the next entry of the copy with this storage ID, if `committed` includes it. Call at most once per turn."""
-        record = dict(self._aside.retired())[place]
-        progress = self._progress.get(place)
+        record = dict(self._aside.retired_copies())[storage_id]
+        progress = self._progress.get(storage_id)
         if progress is None or progress.labels != record.labels:
-            progress = self._progress[place] = _Progress(record.labels or ())
-        status = self._apply_next(place, record, progress, committed, now_ms)
+            progress = self._progress[storage_id] = _Progress(record.labels or ())
+        status = self._apply_next(storage_id, record, progress, committed, now_ms)
         if status is ReplayStatus.RUNNING:
             return status
         replay, progress.replay = progress.replay, None
         progress.stalls += 1
         if status is ReplayStatus.STALLED and progress.stalls < STALLS_MAX:
             return status
-        del self._progress[place]
+        del self._progress[storage_id]
         if replay is not None:
             self._aside.update(
-                place, replace(record, labels=labels_after_replay(progress.labels, record.shard, replay.applied))
+                storage_id, replace(record, labels=labels_after_replay(progress.labels, record.shard, replay.applied))
             )
         return ReplayStatus.ENDED
 
     def _apply_next(
-        self, place: ShardId, record: ReplicaRecord, progress: _Progress, committed: SnapshotMeta, now_ms: float
+        self, storage_id: ShardId, record: ReplicaRecord, progress: _Progress, committed: SnapshotMeta, now_ms: float
     ) -> ReplayStatus:
-        if self._aside.lacks_room or self._aside.is_moving(place):
+        if self._aside.lacks_room or self._aside.is_moving(storage_id):
             return ReplayStatus.STALLED
         try:
             if progress.replay is None:
-                salvage = self._read_salvage(place, record.first)
+                salvage = self._read_salvage(storage_id, record.first)
                 if not isinstance(salvage, Salvage):
                     return ReplayStatus.ENDED
-                progress.replay = self._open_replay(record.shard, place, salvage, committed)
+                progress.replay = self._open_replay(record.shard, storage_id, salvage, committed)
             replay = progress.replay
             if replay.applied >= replay.last or replay.applied + 1 == record.halted_at:
                 return ReplayStatus.ENDED
@@ -92,4 +92,8 @@ class RetiredReplays:
     def forget_destroyed(self) -> None:
         """Drop the replays of copies that no longer exist. Called by housekeeping."""
         if self._progress:
-            self._progress = {place: self._progress[place] for place, _ in self._aside.retired() if place in self._progress}
+            self._progress = {
+                storage_id: self._progress[storage_id]
+                for storage_id, _ in self._aside.retired_copies()
+                if storage_id in self._progress
+            }

@@ -70,7 +70,9 @@ class CopyRelocator:
         self._held = held
         self._copy = copy
         self._read_salvage = read_salvage
-        self._moving = {each.shard: _Move(place) for place, each in held.aside.items() if each.phase is not Phase.ASIDE}
+        self._moving = {
+            each.shard: _Move(storage_id) for storage_id, each in held.aside.items() if each.phase is not Phase.ASIDE
+        }
         self._salvages: dict[ShardId, Salvage | Unsalvageable] = {}
         self.scrub: Scrub = lambda family, start, end: None
         self.busy = bool(self._moving)
@@ -78,59 +80,63 @@ class CopyRelocator:
 
     # -- the inventory -----------------------------------------------------------------------------------------------
 
-    def retired(self) -> list[tuple[ShardId, ReplicaRecord]]:
+    def retired_copies(self) -> list[tuple[ShardId, ReplicaRecord]]:
         """Return the storage ID and the record of each retired copy, except those that a recovery is moving back."""
         found = dict(self._held.reserves)
-        found |= {place: each.reserve for place, each in self._held.aside.items() if each.phase is Phase.ASIDE}
+        found |= {storage_id: each.reserve for storage_id, each in self._held.aside.items() if each.phase is Phase.ASIDE}
         for shard, move in self._moving.items():  # a lost replica is retired by being moved
             if shard in self._held.lost and not (move.keeps_original or self.is_returning(shard) or self._is_outdated(shard)):
                 found[shard] = self._held.aside[move.place].reserve
         return sorted(found.items())
 
-    def places_of(self, shard: ShardId) -> list[ShardId]:
+    def storage_ids_of(self, shard: ShardId) -> list[ShardId]:
         """Return the storage IDs of the complete copies of a shard that are aside."""
-        return [place for place in self._held.places.get(shard, ()) if self._held.aside[place].phase is not Phase.LEAVING]
+        return [
+            storage_id
+            for storage_id in self._held.storage_ids.get(shard, ())
+            if self._held.aside[storage_id].phase is not Phase.LEAVING
+        ]
 
-    def place_with(self, label: Label) -> ShardId | None:
+    def storage_id_with(self, label: Label) -> ShardId | None:
         """Return the storage ID of a retired copy that has this label, or a wider one."""
-        for place, record in self.retired():
+        for storage_id, record in self.retired_copies():
             if label in (*(record.labels or ()), *within(record.labels or (), label.start, label.end)):
-                return place
+                return storage_id
         return None
 
     def has_copy(self, replica: ShardReplica, labels: Sequence[Label]) -> bool:
         """Whether a duplicate of a running replica has the entries of these labels."""
-        records = [self._held.aside[place].reserve for place in self.places_of(replica.id)]
+        records = [self._held.aside[storage_id].reserve for storage_id in self.storage_ids_of(replica.id)]
         own = [label for each in records if each.lost == replica.replica for label in each.labels or ()]
         return all(any(_includes(each, label) for each in own) for label in labels)
 
-    def salvage(self, place: ShardId) -> Salvage | Unsalvageable:
+    def salvage(self, storage_id: ShardId) -> Salvage | Unsalvageable:
         """Return the recoverable state of a copy that is aside. Move it back before writing that state."""
-        if place not in self._salvages:
-            self._salvages[place] = self._read_salvage(place, self._held.aside[place].reserve.first)
-        return self._salvages[place]
+        if storage_id not in self._salvages:
+            self._salvages[storage_id] = self._read_salvage(storage_id, self._held.aside[storage_id].reserve.first)
+        return self._salvages[storage_id]
 
-    def found_unreadable(self, place: ShardId, why: str) -> None:
+    def found_unreadable(self, storage_id: ShardId, why: str) -> None:
         """Mark a copy that is aside as corrupt, so that no recovery continues from it."""
-        if isinstance(known := self.salvage(place), Salvage):
-            self._salvages[place] = known.as_corrupt(why)
+        if isinstance(known := self.salvage(storage_id), Salvage):
+            self._salvages[storage_id] = known.as_corrupt(why)
 
-    def update(self, place: ShardId, record: ReplicaRecord) -> None:
-        """Replace the record of a copy in `retired`."""
-        move = self._moving.get(place)
-        if place in self._held.reserves:
+    def update(self, storage_id: ShardId, record: ReplicaRecord) -> None:
+        """Replace the record of a copy in `retired_copies`."""
+        move = self._moving.get(storage_id)
+        if storage_id in self._held.reserves:
             self._held.save(record)
-        if (aside := self._held.aside.get(place if move is None else move.place)) is not None:
+        if (aside := self._held.aside.get(storage_id if move is None else move.place)) is not None:
             self._held.save_aside(replace(aside, reserve=record))
 
-    def destroy(self, place: ShardId) -> None:
-        """Erase a copy in `retired`, and remove its bytes from the disk. Only `Custody._collect` may call this."""
-        if place in self._held.aside:
-            self._erase(place)
+    def destroy(self, storage_id: ShardId) -> None:
+        """Erase a copy in `retired_copies`, and remove its bytes from the disk. Only `Custody._collect` may call this."""
+        if storage_id in self._held.aside:
+            self._erase(storage_id)
         else:
-            self.cancel(place)
-            self._erase_original(place)
-        for family, prefix in keys.shard_prefixes(place):  # it may have documents that were erased since
+            self.cancel(storage_id)
+            self._erase_original(storage_id)
+        for family, prefix in keys.shard_prefixes(storage_id):  # it may have documents that were erased since
             self.scrub(family, prefix, keys.after_prefix(prefix))
 
     # -- moves -------------------------------------------------------------------------------------------------------
@@ -155,12 +161,12 @@ class CopyRelocator:
         self._held.committed[shard] = Committed(raft.commit_index, raft.term_of(raft.commit_index))
         self._begin(record, keeps_original=True, fault=replica.health.damaged or replica.health.diverged)
 
-    def put_back(self, place: ShardId) -> None:
+    def put_back(self, storage_id: ShardId) -> None:
         """Start to move a copy back to the keys of its shard, which must hold no replica."""
-        aside = self._held.aside[place]
+        aside = self._held.aside[storage_id]
         self._held.erase(aside.shard)  # a split that has staged its documents there would create the shard during the move
         self._held.save_aside(replace(aside, phase=Phase.RETURNING))
-        self._moving[aside.shard] = _Move(place)
+        self._moving[aside.shard] = _Move(storage_id)
         self._schedule.parts_called = self.busy = True
 
     def cancel(self, shard: ShardId) -> None:
@@ -192,10 +198,10 @@ class CopyRelocator:
             try:
                 self._step(shard)
             except StorageDamaged as error:  # what is readable stays aside, and no recovery continues from it
-                place, returns = self._moving[shard].place, self.is_returning(shard)
+                storage_id, returns = self._moving[shard].place, self.is_returning(shard)
                 self._rest(shard)
                 if returns:  # otherwise the copy has been marked as damaged
-                    self.found_unreadable(place, error.message)
+                    self.found_unreadable(storage_id, error.message)
 
     def _is_outdated(self, shard: ShardId) -> bool:
         """Whether the original was revived, or has restarted with its node, during the copy."""
@@ -205,9 +211,9 @@ class CopyRelocator:
 
     def _begin(self, record: ReplicaRecord, *, keeps_original: bool, fault: str = "") -> None:
         shard = record.shard.shard
-        place = keys.free_aside(shard, self._held.aside)
-        self._held.save_aside(RelocatedCopyRecord(record, Phase.LEAVING, place))
-        self._moving[shard] = _Move(place, keeps_original, fault)
+        storage_id = keys.free_aside(shard, self._held.aside)
+        self._held.save_aside(RelocatedCopyRecord(record, Phase.LEAVING, storage_id))
+        self._moving[shard] = _Move(storage_id, keeps_original, fault)
         self._schedule.parts_called = self.busy = True
 
     def _step(self, shard: ShardId) -> None:
@@ -244,10 +250,10 @@ class CopyRelocator:
         if shard not in self._held.lost:
             self._held.forget_replica(shard)
 
-    def _erase(self, place: ShardId) -> None:
-        erase_stored(place, self._turn.batch)
-        self._held.drop_aside(place)
-        self._salvages.pop(place, None)
+    def _erase(self, storage_id: ShardId) -> None:
+        erase_stored(storage_id, self._turn.batch)
+        self._held.drop_aside(storage_id)
+        self._salvages.pop(storage_id, None)
 
 
 def _includes(own: Label, other: Label) -> bool:

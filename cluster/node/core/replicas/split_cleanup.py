@@ -94,7 +94,7 @@ class SplitCleanupGuard:
         context = self._context
         wanted = context.metadata.current.placement.replication_factor
         return all(
-            sum(place.node in context.connected for place in shard.replicas) >= wanted
+            sum(placement.node in context.connected for placement in shard.replicas) >= wanted
             or (shard.start > label.log_start and shard.shard in context.replicas)
             for shard, label in self._witnesses.parts(labels)
         )

@@ -90,7 +90,7 @@ class SplitExecutor:
         """The erasing shards that are blocked. That can last long, so they retry only with the reports."""
         self._due_ms = 0.0
         self._report_due_ms = 0.0
-        self.decided()
+        self.adopt_plans()
 
     @property
     def deadline_ms(self) -> float:
@@ -99,7 +99,7 @@ class SplitExecutor:
             return self._due_ms
         return self._report_due_ms if self._plans or self._copying or self._forgotten or self._waiting else _NEVER
 
-    def decided(self) -> None:
+    def adopt_plans(self) -> None:
         """Adopt the planned splits of the latest shard map.
 
         Copies for a plan that no longer exists are erased, unless the local replica has yet to apply that split.
@@ -108,6 +108,7 @@ class SplitExecutor:
         before = self._plans
         self._plans = shard_map.splits if shard_map is not None else ()
         self._copies_due |= self._plans != before
+
         for split in before:
             parent = self._replicas.get(split.shard)
             if split not in self._plans and (parent is None or parent.cache.interval[1] <= split.at):
@@ -116,6 +117,7 @@ class SplitExecutor:
             child = self._replicas.get(split.child)
             if child is not None:
                 self._route(split, child)
+
         recovered = self._metadata.current.recoveries
         self._forgotten = self._missing_from(ShardMap(shard_map)) if shard_map is not None and recovered else []
 
@@ -144,7 +146,7 @@ class SplitExecutor:
         self._held.note_handover(replica)
         self._waiting.discard(replica.id)
         self._divergences.reset(replica)
-        self._divergences.reports.divided(replica, leaving.heir.shard)
+        self._divergences.reports.move_to_child(replica, leaving.heir.shard)
         if leaving.heir.shard == NO_HEIR:  # a snapshot delivered the state after the split, so the copies are not needed
             for shard in self._routing.map.starting_in(replica.cache.interval[1], leaving.heir.end):
                 self._forget_copies(shard.shard)

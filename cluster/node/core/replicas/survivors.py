@@ -68,15 +68,15 @@ class Survivors:
         self._reports = reports
         self._refused_heals = refused_heals
 
-    def surveyed(self) -> tuple[SurvivingReplica, ...]:
+    def survey(self) -> tuple[SurvivingReplica, ...]:
         """Describe the best copy of each shard on this node, including the details that only the planner needs."""
         refused = self._readable_refusals()
         return tuple([each for shard in sorted(self._held.records) for each in self._copies(shard, refused)[:1]])
 
     def other_copies(self) -> tuple[SurvivingReplica, ...]:
-        """Describe the copies that `surveyed` leaves out."""
+        """Describe the copies that `survey` leaves out."""
         refused = self._readable_refusals()
-        return tuple([each for shard in sorted(self._held.places) for each in self._copies(shard, refused)[1:]])
+        return tuple([each for shard in sorted(self._held.storage_ids) for each in self._copies(shard, refused)[1:]])
 
     def copies(self, shard: ShardId) -> list[SurvivingReplica]:
         """Describe this node's copies of one shard, best first. Raises StaleConfiguration while one is about to be opened."""
@@ -84,17 +84,17 @@ class Survivors:
 
     def salvages(self) -> dict[ShardId, Salvage]:
         """Return the best stopped copy of each shard, if it can be revived. A running replica may be better."""
-        best = {shard: self._salvage(shard, self._stopped_place(shard)) for shard in self._held.records}
+        best = {shard: self._salvage(shard, self._stopped_storage_id(shard)) for shard in self._held.records}
         return {shard: each for shard, each in best.items() if isinstance(each, Salvage)}
 
-    def _stopped_place(self, shard: ShardId) -> ShardId:
+    def _stopped_storage_id(self, shard: ShardId) -> ShardId:
         """Return the storage ID of the best copy of a shard that is not running."""
-        ranked = self._rank_copies(shard) if shard in self._held.places else []
-        places = [place for place, _ in ranked if place != shard or shard not in self._replicas]
-        return places[0] if places else shard
+        ranked = self._rank_copies(shard) if shard in self._held.storage_ids else []
+        storage_ids = [storage_id for storage_id, _ in ranked if storage_id != shard or shard not in self._replicas]
+        return storage_ids[0] if storage_ids else shard
 
-    def _salvage(self, shard: ShardId, place: ShardId) -> Salvage | Unsalvageable | None:
-        return self._lost_logs.salvage(shard) if place == shard else self._aside.salvage(place)
+    def _salvage(self, shard: ShardId, storage_id: ShardId) -> Salvage | Unsalvageable | None:
+        return self._lost_logs.salvage(shard) if storage_id == shard else self._aside.salvage(storage_id)
 
     def _readable_refusals(self) -> list[RefusedHeal]:
         with suppress(StorageDamaged):  # a corrupt note must not exclude the last copy from a recovery
@@ -116,15 +116,17 @@ class Survivors:
                     raise StaleConfiguration(f"{has}: {keeps}", index=replica.extent.index)
 
     def _widest_end(self, record: ReplicaRecord) -> int:
-        places = self._held.places.get(record.shard.shard, ())
-        return max([record.shard.end, *[self._held.aside[place].reserve.shard.end for place in places]])
+        storage_ids = self._held.storage_ids.get(record.shard.shard, ())
+        return max([record.shard.end, *[self._held.aside[storage_id].reserve.shard.end for storage_id in storage_ids]])
 
     def read_stopped(self, shard: ShardId, extent: Extent, after: bytes) -> tuple[Salvage, list[tuple[bytes, bytes]]]:
         """Return the stopped copy of a shard that ends at `extent`, and its next records after the name `after`.
 
         Raises StaleConfiguration if that copy is gone or turns out to be corrupt.
         """
-        found = [(each.end, place) for place, each in self._rank_copies(shard) if each.stopped and each.extent == extent]
+        found = [
+            (each.end, storage_id) for storage_id, each in self._rank_copies(shard) if each.stopped and each.extent == extent
+        ]
         intact = [pair for pair in found if isinstance(self._salvage(shard, pair[1]), Salvage)]
         if not found:
             raise StaleConfiguration(f"{self._node} no longer has a retired copy of shard {shard} up to entry {extent.index}")
@@ -140,8 +142,8 @@ class Survivors:
         which case later surveys report the corruption.
         """
         replica = self._replicas.get(shard)
-        if (place := self.preferred_place(shard)) is not None or replica is None:
-            _, pieces = self._read_salvage(shard, place or shard, after)
+        if (storage_id := self.preferred_storage_id(shard)) is not None or replica is None:
+            _, pieces = self._read_salvage(shard, storage_id or shard, after)
             return pieces[-1][0] if pieces else b""
         try:
             if not after:
@@ -157,34 +159,34 @@ class Survivors:
             self._replica_changed(replica, now_ms)
             raise
 
-    def _read_salvage(self, shard: ShardId, place: ShardId, after: bytes) -> tuple[Salvage, list[tuple[bytes, bytes]]]:
+    def _read_salvage(self, shard: ShardId, storage_id: ShardId, after: bytes) -> tuple[Salvage, list[tuple[bytes, bytes]]]:
         """Return a stopped copy and its next records. Its entries were already read. Raises NoReplica and StorageDamaged."""
-        salvage = self._salvage(shard, place)
+        salvage = self._salvage(shard, storage_id)
         if not isinstance(salvage, Salvage):
             raise NoReplica(f"node {self._node} has no usable replica of shard {shard}")
         try:
             return salvage, salvage.records.scan_all(salvage.records.generation, after, READ_BYTES)
         except StorageDamaged as error:
-            if place != shard:
-                self._aside.found_unreadable(place, error.message)
+            if storage_id != shard:
+                self._aside.found_unreadable(storage_id, error.message)
             else:
                 self._lost_logs.found_unreadable(shard, salvage, error.message)
             raise
 
-    def preferred_place(self, shard: ShardId) -> ShardId | None:
+    def preferred_storage_id(self, shard: ShardId) -> ShardId | None:
         """Return the storage ID of this node's best copy of a shard, if that copy is aside. Raises what `_in_place` raises."""
-        ranked = self._rank_copies(shard) if shard in self._held.places else []
+        ranked = self._rank_copies(shard) if shard in self._held.storage_ids else []
         return ranked[0][0] if ranked and ranked[0][0] != shard else None
 
     def _copies(self, shard: ShardId, refused: list[RefusedHeal]) -> list[SurvivingReplica]:
         """Return this node's copies of a shard, best first. Raises StaleConfiguration while one is about to be opened."""
-        return [self._add_details(each, place, refused) for place, each in self._rank_copies(shard)]
+        return [self._add_details(each, storage_id, refused) for storage_id, each in self._rank_copies(shard)]
 
     def _rank_copies(self, shard: ShardId) -> list[tuple[ShardId, SurvivingReplica]]:
         """Return this node's copies of a shard with their storage IDs, best first. A tie goes to the copy in place."""
         aside = [
             (at, _describe_salvage(self._held.aside[at].reserve, self._aside.salvage(at)))
-            for at in self._aside.places_of(shard)
+            for at in self._aside.storage_ids_of(shard)
         ]
         in_place = self._in_place(shard)
         found = ([] if in_place is None else [(shard, in_place)]) + [pair for pair in aside if pair[1].extent.index]
@@ -216,15 +218,18 @@ class Survivors:
             if (leaving := each.stored.leaving) is not None and each.raft.configuration.voters == (each.replica,)
         )
 
-    def _add_details(self, found: SurvivingReplica, place: ShardId, refused: list[RefusedHeal]) -> SurvivingReplica:
+    def _add_details(self, found: SurvivingReplica, storage_id: ShardId, refused: list[RefusedHeal]) -> SurvivingReplica:
         replica = self._replicas.get(found.shard)
-        if replica is not None and place == found.shard:
-            outvoted = *self._find_outvoted(replica.shard, replica.cache.stored, refused), *_overruled_commands(replica)
+        if replica is not None and storage_id == found.shard:
+            outvoted = (
+                *self._find_outvoted(replica.shard, replica.cache.read_checkpoint, refused),
+                *_overruled_commands(replica),
+            )
             return dataclasses.replace(found, splits=tuple(unapplied_splits(replica)), outvoted=outvoted)
-        salvage = self._salvage(found.shard, place)
+        salvage = self._salvage(found.shard, storage_id)
         if not isinstance(salvage, Salvage):
             return found
-        record = self._held.records[place] if place == found.shard else self._held.aside[place].reserve
+        record = self._held.records[storage_id] if storage_id == found.shard else self._held.aside[storage_id].reserve
         shard, read = record.shard, partial(salvage.records.get, salvage.records.generation)
         lineage = salvage.configuration.lineage
         splits = tuple([logged_split(entry, index, lineage) for entry, index in salvage.splits if entry.split.at > shard.start])

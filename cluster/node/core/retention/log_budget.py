@@ -113,8 +113,8 @@ def _spare_followers(replica: ShardReplica, wanted: LogIndex) -> LogIndex:
 def fair_limit(sizes: Iterable[int], total: int) -> int:
     """Return the largest limit, at most `total`, that keeps the sum of these sizes within `total` (max-min fairness)."""
     ascending, left = sorted(sizes), total
-    for place, size in enumerate(ascending):
-        share = left // (len(ascending) - place)
+    for index, size in enumerate(ascending):
+        share = left // (len(ascending) - index)
         if size > share:
             return share
         left -= size

@@ -180,7 +180,7 @@ class HistoryPuller:
         if chunk.refused or behind_split or replica.health.no_room or not (chunk.ended or chunk.through > chunk.after):
             self._handle_refusal(search, now_ms)
             return
-        search.patience.answered(now_ms)
+        search.patience.record_response(now_ms)
         try:
             replica.stored.write_history(chunk.rows, lacking.after if copy else chunk.through or lacking.after, turn)
         except InvalidName:
@@ -253,7 +253,7 @@ class HistoryPuller:
         lacking = replica.stored.lacking
         assert lacking is not None, "only missing history is requested"
         assert peer is not None, "a peer must be selected"
-        search.patience.asked(now_ms)
+        search.patience.record_request(now_ms)
         node = replica.members.node_of(peer)
         if node is not None:
             head = (replica.id, replica.replica, peer)

@@ -66,13 +66,12 @@ class AdaptiveTimeout:
         self._asked_ms = 0.0
         self.repeats = 0
 
-    def asked(self, now_ms: float, *, again: bool = False) -> None:
+    def record_request(self, now_ms: float, *, again: bool = False) -> None:
         """Record that a request is being sent. `again` marks it as a retry."""
         self.repeats = min(self.repeats + 1, DOUBLINGS_MAX) if again else 0
         self._asked_ms = now_ms
 
-    def answered(self, now_ms: float) -> None:
-        """Record that the response has arrived."""
+    def record_response(self, now_ms: float) -> None:
         if self.repeats == 0:
             took_ms = now_ms - self._asked_ms
             self._smoothed_ms += (took_ms - self._smoothed_ms) * (0.25 if self._smoothed_ms else 1.0)

@@ -129,7 +129,7 @@ class SnapshotReceiver:
         replica = incoming.replica
         partial = replica.stored.partial
         node = replica.members.node_of(incoming.sender)
-        incoming.patience.asked(now_ms, again=again)
+        incoming.patience.record_request(now_ms, again=again)
         if node is not None:
             assert partial is not None, "a partial snapshot must exist"
             head = (replica.id, replica.replica, incoming.sender, incoming.number)
@@ -145,7 +145,7 @@ class SnapshotReceiver:
         assert partial is not None, "a partial snapshot must exist"
         if chunk.after != partial.after:
             return  # duplicate chunk
-        incoming.patience.answered(now_ms)
+        incoming.patience.record_response(now_ms)
         if chunk.term < replica.raft.term or not _may_install(replica):
             self._finish(replica, chunk, False, turn)
             return
@@ -166,7 +166,7 @@ class SnapshotReceiver:
         is_safe = whole_until == replica.cache.interval[1] or self.may_narrow(replica, whole_until)
         if end is not None and (not is_safe or _must_apply_first(incoming, end.meta)):
             incoming.stalls += bool(replica.health.stalled)
-            incoming.patience.asked(now_ms, again=False)  # `tick` requests the last chunk again
+            incoming.patience.record_request(now_ms, again=False)  # `tick` requests the last chunk again
         elif chunk.end:
             done = end is not None and self._install(replica, chunk, end, now_ms, turn)
             if not done:

@@ -45,7 +45,7 @@ class ReplayStatus(Enum):
 class Replays(Protocol):
     """The component that applies the remaining entries of retired copies."""
 
-    def step(self, place: ShardId, committed: SnapshotMeta, now_ms: float) -> ReplayStatus: ...
+    def step(self, storage_id: ShardId, committed: SnapshotMeta, now_ms: float) -> ReplayStatus: ...
 
     def forget_destroyed(self) -> None: ...
 
@@ -68,7 +68,7 @@ class _Source:
 class RetiredHistory:
     """The sender and receiver of the history in retired copies. It shares the rate limit of the node's other transfers.
 
-    place_with: returns the storage ID of the local retired copy that has a label, if there is one.
+    storage_id_with: returns the storage ID of the local retired copy that has a label, if there is one.
     history_of: opens the history under a storage ID.
     """
 
@@ -77,14 +77,14 @@ class RetiredHistory:
         context: CoreContext,
         bucket: TokenBucket,
         chunk_bytes: int,
-        place_with: Callable[[Label], ShardId | None],
+        storage_id_with: Callable[[Label], ShardId | None],
         history_of: Callable[[ShardId], HistoryStore],
         replays: Replays,
     ) -> None:
         self._context = context
         self._bucket = bucket
         self._chunk_bytes = chunk_bytes
-        self._place_with = place_with
+        self._storage_id_with = storage_id_with
         self._history_of = history_of
         self._replays = replays
         self._sources: dict[ShardId, tuple[ShardReplica, dict[tuple[NodeId, Label], _Source]]] = {}
@@ -163,14 +163,14 @@ class RetiredHistory:
             return
         node, shard = next(iter(self._requests))
         pull = self._requests.pop((node, shard))
-        if (place := self._place_with(pull.label)) is None:
+        if (storage_id := self._storage_id_with(pull.label)) is None:
             return
         if pull.committed is not None:
-            status = self._replays.step(place, pull.committed, now_ms)
+            status = self._replays.step(storage_id, pull.committed, now_ms)
             if status is not ReplayStatus.STALLED:  # otherwise the replica repeats its request
                 self._requests[node, shard] = pull if status is ReplayStatus.RUNNING else replace(pull, committed=None)
             return
-        history = self._history_of(place)
+        history = self._history_of(storage_id)
         try:
             rows, through, size = read_history(history, MissingHistory(pull.first, pull.last, pull.after), self._chunk_bytes)
         except StorageDamaged:

@@ -30,13 +30,15 @@ from cluster.shard.storage.history import HistoryStore
 class RetiredReplay:
     """The replay of one retired copy's log, without Raft or clients. The constructor raises StorageDamaged.
 
-    place: the copy's storage ID.
+    storage_id: the copy's storage ID.
     committed: a committed position of a running replica of the same log.
     applied, last: the last entry that has been applied, and the last one to apply.
     """
 
-    def __init__(self, around: Dependencies, shard: Shard, place: ShardId, salvage: Salvage, committed: SnapshotMeta) -> None:
-        records, history = salvage.records, HistoryStore(around.engine, place)
+    def __init__(
+        self, around: Dependencies, shard: Shard, storage_id: ShardId, salvage: Salvage, committed: SnapshotMeta
+    ) -> None:
+        records, history = salvage.records, HistoryStore(around.engine, storage_id)
         self._log = salvage.log
         self._isolations = Isolations(records, salvage.log)
         self._cache = cache = DocumentCache(

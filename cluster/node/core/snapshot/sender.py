@@ -175,29 +175,29 @@ class SnapshotSender:
         damaged: whether the receiver is a corrupt replica. It has a log, and rejects a snapshot that is older than its applied
         state.
         """
-        place = (replica.id, peer)
+        key = (replica.id, peer)
         node = replica.members.node_of(peer)
         doubted = bool(replica.cache.doubts.documents)
         if node is None or not replica.serves or replica.cache.doubts.withholds:  # do not send state that may have diverged
             return
         if not self._responds(node):
             return  # the transfer would checkpoint needlessly and occupy a slot that other receivers need
-        under_way = self._outgoing.get(place)
+        under_way = self._outgoing.get(key)
         if under_way is not None:
             if under_way.offered and under_way.pull is None and now_ms - under_way.heard_ms >= self._patience_ms:
                 _send_opening(under_way, node, turn)  # the receiver may have restarted
             return
         if len(self._outgoing) >= TRANSFERS_MAX:
-            self._waiting[place] = (replica, damaged)
+            self._waiting[key] = (replica, damaged)
             return
-        self._waiting.pop(place, None)
+        self._waiting.pop(key, None)
         self._number += 1
         point = replica.settled
         if replica.archive is not None and not damaged:  # the receiver may lead next, and must ship the unarchived entries
             point = max(replica.raft.snapshot.index, replica.archive.floor(point))
         if is_unconfirmed(replica):  # the receiver may lead next, and other voters need the split entry from its log
             point = max(replica.raft.snapshot.index, min(point, replica.raft.progress.get(peer, LogIndex(0))))
-        self._outgoing[place] = _Outgoing(replica, peer, self._number, point, now_ms, doubted)
+        self._outgoing[key] = _Outgoing(replica, peer, self._number, point, now_ms, doubted)
         resumed = replica.retention.interrupted.get(peer, point)
         replica.retention = replica.retention.keep(peer, max(replica.raft.snapshot.index, min(point, resumed)))
 
@@ -220,12 +220,12 @@ class SnapshotSender:
 
     def on_pull(self, replica: ShardReplica, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder) -> None:
         """Handle the receiver's request for the next chunk."""
-        place = (replica.id, pull.sender)
-        transfer = self._outgoing.get(place)
+        key = (replica.id, pull.sender)
+        transfer = self._outgoing.get(key)
         if transfer is None or transfer.number != pull.transfer:
             _close(replica, pull.sender, pull.transfer, turn)
         elif not replica.raft.snapshot.index <= pull.point <= transfer.point:
-            self._end(place, now_ms, turn, failed=True, notify_peer=True)
+            self._end(key, now_ms, turn, failed=True, notify_peer=True)
         else:
             transfer.heard_ms = now_ms
             transfer.pull = pull
@@ -236,29 +236,29 @@ class SnapshotSender:
 
     def on_close(self, replica: ShardReplica, close: SnapshotClose, now_ms: float, turn: ReadyBuilder) -> None:
         """End a transfer that the receiver has completed or cannot accept now."""
-        place = (replica.id, close.sender)
-        transfer = self._outgoing.get(place)
+        key = (replica.id, close.sender)
+        transfer = self._outgoing.get(key)
         if transfer is not None and transfer.number == close.transfer:
             if close.done:
                 self._taken_ms = now_ms
-            self._end(place, now_ms, turn, failed=not close.done)
+            self._end(key, now_ms, turn, failed=not close.done)
 
     def node_lost(self, node: NodeId, now_ms: float, turn: ReadyBuilder, work_for: FaultBoundary) -> None:
         """End the transfers to a disconnected node. They resume when it reconnects."""
-        for place, transfer in list(self._outgoing.items()):
-            if place in self._outgoing and transfer.replica.members.node_of(transfer.peer) == node:
+        for key, transfer in list(self._outgoing.items()):
+            if key in self._outgoing and transfer.replica.members.node_of(transfer.peer) == node:
                 with work_for(transfer.replica):
-                    self._end(place, now_ms, turn, failed=True)
-        for place, (replica, pull) in list(self._history.items()):
+                    self._end(key, now_ms, turn, failed=True)
+        for key, (replica, pull) in list(self._history.items()):
             if replica.members.node_of(pull.sender) == node:
-                del self._history[place]
+                del self._history[key]
 
     def forget(self, shard: ShardId) -> None:
         """End the transfers of a local replica that was stopped."""
         self._failed.pop(shard, None)
-        for places in (self._outgoing, self._waiting, self._history):
-            for place in [place for place in places if place[0] == shard]:
-                del places[place]
+        for table in (self._outgoing, self._waiting, self._history):
+            for key in [key for key in table if key[0] == shard]:
+                del table[key]
 
     def on_history_pull(self, replica: ShardReplica, pull: HistoryPull, turn: ReadyBuilder) -> None:
         """Queue a replica's request for history. This node need not be the shard's leader."""
@@ -273,40 +273,38 @@ class SnapshotSender:
         """Send requested chunks as the rate limit allows, and end transfers whose receivers have timed out."""
         if not (self._outgoing or self._history):
             return
-        for place, transfer in list(self._outgoing.items()):
-            if place in self._outgoing:
+        for key, transfer in list(self._outgoing.items()):
+            if key in self._outgoing:
                 with work_for(transfer.replica):
-                    self._advance(place, transfer, now_ms, turn)
-        for place, (replica, pull) in list(self._history.items()):
+                    self._advance(key, transfer, now_ms, turn)
+        for key, (replica, pull) in list(self._history.items()):
             if self._bucket.ready_at_ms(now_ms) > now_ms:
                 break
-            if self._history.pop(place, None) is not None:  # None if its replica has just failed
+            if self._history.pop(key, None) is not None:  # None if its replica has just failed
                 with work_for(replica):
                     self._send_history(replica, pull, now_ms, turn)
 
-    def _advance(self, place: ReplicaKey, transfer: _Outgoing, now_ms: float, turn: ReadyBuilder) -> None:
+    def _advance(self, key: ReplicaKey, transfer: _Outgoing, now_ms: float, turn: ReadyBuilder) -> None:
         node = transfer.replica.members.node_of(transfer.peer)
         point = transfer.point if transfer.pull is None else transfer.pull.point
         if not transfer.replica.serves or node is None or point < transfer.replica.raft.snapshot.index:
-            self._end(place, now_ms, turn, failed=True, notify_peer=True)
+            self._end(key, now_ms, turn, failed=True, notify_peer=True)
         elif not transfer.offered:
             self._offer(transfer, node, now_ms, turn)
         elif transfer.pull is not None:
             if self._bucket.ready_at_ms(now_ms) <= now_ms:
-                self._send_chunk(place, transfer, transfer.pull, now_ms, turn)
+                self._send_chunk(key, transfer, transfer.pull, now_ms, turn)
         elif now_ms - transfer.heard_ms >= self._silence_ms:
-            self._end(place, now_ms, turn, failed=True)
+            self._end(key, now_ms, turn, failed=True)
 
     # -- chunks ------------------------------------------------------------------------------------------------------
 
-    def _send_chunk(
-        self, place: ReplicaKey, transfer: _Outgoing, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder
-    ) -> None:
+    def _send_chunk(self, key: ReplicaKey, transfer: _Outgoing, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder) -> None:
         replica = transfer.replica
         try:
             records = replica.stored.read(replica.cache.generation, pull.after, self._chunk_bytes)
         except StorageDamaged as error:
-            self._end(place, now_ms, turn, failed=True, notify_peer=True)
+            self._end(key, now_ms, turn, failed=True, notify_peer=True)
             replica.found_unreadable(error.message, turn)
             return
         doubted = transfer.doubted or bool(replica.cache.doubts.documents)
@@ -355,8 +353,8 @@ class SnapshotSender:
         end, omitted = replica.cache.interval[1], gap if pull.partial else None
         turn.send_bulk(node, HistoryChunk(*head, rows, through, not through, False, pull.last, end, gap=omitted))
 
-    def _end(self, place: ReplicaKey, now_ms: float, turn: ReadyBuilder, *, failed: bool, notify_peer: bool = False) -> None:
-        transfer = self._outgoing.pop(place)
+    def _end(self, key: ReplicaKey, now_ms: float, turn: ReadyBuilder, *, failed: bool, notify_peer: bool = False) -> None:
+        transfer = self._outgoing.pop(key)
         replica = transfer.replica
         peer = transfer.peer
         replica.retention = replica.retention.end(peer, interrupted=failed and replica.leads)

@@ -136,7 +136,7 @@ class PeerNetwork:
         self._schedule.parts_called = True
         context.now_ms = now_ms
         if lane is Lane.LIVENESS:
-            self._liveness.disconnected(node)
+            self._liveness.on_disconnect(node)
         elif lane is Lane.BULK:
             self._replica_set.transfers.node_lost(node, now_ms, context.turn, context.work_for)
         else:
@@ -162,16 +162,16 @@ class PeerNetwork:
         context.now_ms = now_ms
         if is_router(node):
             self.routers.connected.add(node)
-            self._liveness.connected(node, now_ms)
+            self._liveness.on_connect(node, now_ms)
             context.turn.send_now(node, ResetItem())
             self.heartbeats.greet(now_ms)
             return
         context.connected.add(node)
-        self._liveness.connected(node, now_ms)
+        self._liveness.on_connect(node, now_ms)
         context.files.node_connected()
         self._replica_set.transfers.node_connected(node, now_ms)
         context.turn.send_now(node, ResetItem())
-        self._schedule.moved.update(dict.fromkeys(self._replica_set.divergences.reconnected(node)))
+        self._schedule.moved.update(dict.fromkeys(self._replica_set.divergences.on_reconnect(node)))
         self.heartbeats.greet(now_ms)
 
     def on_disconnected(self, node: NodeId, refused: bool, now_ms: float) -> None:
@@ -188,14 +188,14 @@ class PeerNetwork:
         self.heartbeats.identified.discard(node)
         self._compilations.forget_peer(node)
         context.files.forget_node(node)
-        replica_set.files.fetcher.disconnected(node, now_ms)
+        replica_set.files.fetcher.on_disconnect(node, now_ms)
         context.clocks.forget(node)
         if self._archiver is not None:
-            self._archiver.disconnected(node)
-        self._liveness.disconnected(node)
+            self._archiver.on_disconnect(node)
+        self._liveness.on_disconnect(node)
         replica_set.peer_failures.messages_lost(node, now_ms)
         if refused:
-            self._liveness.gone(node)
+            self._liveness.on_exit(node)
             replica_set.peer_failures.process_gone(node, now_ms)
         replica_set.transfers.node_lost(node, now_ms, context.turn, context.work_for)
 

@@ -90,7 +90,7 @@ class ReplicaSet:
         self.relocator = relocator = CopyRelocator(context, files, registry, storage.copy_shard, storage.read_salvage)
         replays = RetiredReplays(context, relocator, storage.read_salvage, storage.open_replay)
         self.retired_history = RetiredHistory(
-            context, transfers.bucket, config.snapshot_chunk_bytes, relocator.place_with, storage.history_of, replays
+            context, transfers.bucket, config.snapshot_chunk_bytes, relocator.storage_id_with, storage.history_of, replays
         )
         self.witnesses = Witnesses(context, files, registry, self.retired_history)
         self.custody = custody = Custody(context, registry, relocator, self.witnesses, storage.read_salvage)

@@ -73,7 +73,7 @@ class HeartbeatRounds:
         self._heartbeats.due_ms = now_ms + self._config.heartbeat_ms
         self._heartbeats.greeting_due = False
         self._disk.check_stall(now_ms)
-        for router in self._routers.expired(now_ms):
+        for router in self._routers.find_expired(now_ms):
             self._network.forget_router(router)
         for node in sorted(self._outbox.resets & (context.connected | self._routers.connected)):
             context.turn.raft_now.setdefault(node, [])

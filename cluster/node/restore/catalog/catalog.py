@@ -690,21 +690,21 @@ def _time_ms(runs: list[Run]) -> int:
 def _last_until(runs: list[Run], at_ms: float) -> LogIndex:
     """Return the index just before the first entry that is later than `at_ms`."""
     for run in runs:
-        for place, payload in enumerate(run.payloads):
+        for offset, payload in enumerate(run.payloads):
             if payload and payload[0] != SPLIT_MARK and entry_time_ms(payload) > at_ms:
-                return LogIndex(run.first_index + place - 1)
+                return LogIndex(run.first_index + offset - 1)
     raise AssertionError("the last one is later")
 
 
 def _note_divisions(contents: _Contents, part: LogPart, run: Run) -> None:
     if min(run.payloads)[:1] > bytes([SPLIT_MARK]):
         return  # fast path: one comparison per entry, in C
-    for place, payload in enumerate(run.payloads):
+    for offset, payload in enumerate(run.payloads):
         if payload and payload[0] == SPLIT_MARK:
             entry = decode_split(payload)
             if entry.split.shard != part.shard:
                 continue  # inherited: this shard was restored from the log of the shard that split
-            at, interval = LogIndex(run.first_index + place), (entry.split.at, entry.end)
+            at, interval = LogIndex(run.first_index + offset), (entry.split.at, entry.end)
             born = entry.configuration.lineage if entry.configuration.voters else None
             found = ArchivedSplit(part.shard, part.lineage, at, interval, entry.split, born)
             known = contents.divisions.setdefault(entry.split.child, [])

@@ -331,12 +331,12 @@ class RestoreSource(NamedTuple):
 
     def segment_at(self, index: int) -> LogSegment | None:
         """Return the segment from which an entry is replayed, or None if it is not replayed."""
-        place = bisect_left(self.entries, index, key=lambda each: each.last)
-        return self.entries[place] if self.point < index and place < len(self.entries) else None
+        position = bisect_left(self.entries, index, key=lambda each: each.last)
+        return self.entries[position] if self.point < index and position < len(self.entries) else None
 
-    def restored(self, timeline: int) -> Lineage:
+    def restored_lineage(self, timeline: int) -> Lineage:
         """Return the lineage of the restored shard, which continues in `timeline`."""
-        return self.lineage.forked(LogIndex(self.last + 1), timeline)
+        return self.lineage.with_fork(LogIndex(self.last + 1), timeline)
 
 
 def source_of(

@@ -94,8 +94,8 @@ def hidden_from_restore(catalog: Catalog, sources: Mapping[ShardId, RestoreSourc
         if any(timeline.later_than(catalog.at_ms) for timeline in timelines):
             return
         logged = [((each.timeline, each.last), each.name) for timeline in timelines for each in timeline.segments]
-        end = max([place for place, _ in logged], default=kept)
-        writers = {_writer(name) for place, name in logged if place == end}
+        end = max([position for position, _ in logged], default=kept)
+        writers = {_writer(name) for position, name in logged if position == end}
         for name in _beyond(catalog, shard, timelines, max(end, kept), known):
             if name not in after_gaps or not writers or _writer(name) in writers:
                 yield name
@@ -167,7 +167,7 @@ def _may_be_reshipping(timeline: LogLineage, unreadable: LogName) -> bool:
         for each in timeline.segments
         if (log := parse_log_name(each.name)) and log.node == unreadable.node
     )
-    later = [each for place, each in written if place > (unreadable.boot, unreadable.number)]
+    later = [each for position, each in written if position > (unreadable.boot, unreadable.number)]
     if not later or any(each.first > each.last for each in later):
         return False
     reached = max([each.last for each in set(timeline.segments).difference(later) if each.last <= later[-1].last], default=0)

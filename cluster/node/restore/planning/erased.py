@@ -148,9 +148,9 @@ def erased_later(
 def _still_existing(cluster: str, lost: Mapping[ErasureMarkerName, bytes], logged: Iterable[Erasure]) -> set[DocumentId]:
     """Return the documents of which these erasures removed only the history. One erasure can have a marker in each timeline."""
     histories = {(each.entry, each.offset, hash_of(cluster, each.document)): each.document for each in logged if each.history}
-    places = {(note.entry, note.offset, hashed) for note, hashed in lost.items()}
-    whole = {hashed for _, _, hashed in places - histories.keys()}
-    return {histories[place] for place in places if place[2] not in whole}
+    locations = {(note.entry, note.offset, hashed) for note, hashed in lost.items()}
+    whole = {hashed for _, _, hashed in locations - histories.keys()}
+    return {histories[location] for location in locations if location[2] not in whole}
 
 
 def _owner_of(restored: Sequence[tuple[Shard, RestoreSource]], document: DocumentId) -> RestoreSource | None:
@@ -322,8 +322,8 @@ def lost_erasures(
     named = {name: note for name in archive.names(ERASED) if (note := parse_erased_name(name)) and note not in hashes}
     lost = {note for note in (*hashes, *named.values()) if not any(map(is_kept, {note, _original(timelines, note)}))}
     selected = {note for note in lost if shards is None or note.shard in shards}
-    places = {(note.entry, note.offset) for note in selected}
-    wanted = [name for name, note in named.items() if (note.entry, note.offset) in places]
+    locations = {(note.entry, note.offset) for note in selected}
+    wanted = [name for name, note in named.items() if (note.entry, note.offset) in locations]
     read = sound(archive.each(wanted, lambda name, body: decode_erased(name, body, archive.cluster)))
     hashes |= {named[name]: hashed for name, hashed in read}
     kept = {(note.entry, note.offset, hashed) for note, hashed in hashes.items() if note not in lost}

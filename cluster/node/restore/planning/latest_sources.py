@@ -81,35 +81,35 @@ def with_newest(
     unused = map(ShardId, count(max([*catalog.shards, *mapped.values(), *layout.histories]) + 1))
     shards, sources, histories = layout.shards, dict(layout.sources), dict(layout.histories)
 
-    def divide(place: int, at: int) -> None:
-        owner, child = shards[place], mapped[at] if at in mapped and mapped[at] not in histories else next(unused)
-        shards[place : place + 1] = replace(owner, end=at), replace(owner, shard=child, start=at)
+    def divide(index: int, at: int) -> None:
+        owner, child = shards[index], mapped[at] if at in mapped and mapped[at] not in histories else next(unused)
+        shards[index : index + 1] = replace(owner, end=at), replace(owner, shard=child, start=at)
         sources[child], histories[child] = sources[owner.shard], histories[owner.shard]
 
     for history, source, end, _ in newest:
-        place = bisect_right(shards, history.start, key=lambda each: each.start) - 1
-        while place < len(shards) and (owner := shards[place]).start < end:
+        index = bisect_right(shards, history.start, key=lambda each: each.start) - 1
+        while index < len(shards) and (owner := shards[index]).start < end:
             # A descendant's own source is not a fallback.
             is_fallback = histories[owner.shard].start <= history.start and sources[owner.shard].place < source.place
             if is_fallback or supersedes(source, sources[owner.shard]):
                 if owner.start < history.start:
-                    divide(place, history.start)
+                    divide(index, history.start)
                 else:
                     if end < owner.end:
-                        divide(place, end)
+                        divide(index, end)
                     sources[owner.shard], histories[owner.shard] = source, history
-            place += 1
+            index += 1
     for start, end in pairwise(sorted({*mapped, *[each.end for each in newest], *[each.end for each in shards]})):
-        place = bisect_right(shards, start, key=lambda each: each.start) - 1
-        owner = shards[place]
+        index = bisect_right(shards, start, key=lambda each: each.start) - 1
+        owner = shards[index]
         current = histories[owner.shard], sources[owner.shard]
         replacement = stale.replacement(*current, start, end)
         if found := stale.extension(*(replacement or current), start, end) or replacement:
             if end < owner.end:
-                divide(place, end)
+                divide(index, end)
             if owner.start < start:
-                divide(place, start)
-                owner = shards[place + 1]
+                divide(index, start)
+                owner = shards[index + 1]
             histories[owner.shard], sources[owner.shard] = found
     return Layout(map_of(decided, shards), sources, histories)
 

@@ -161,7 +161,7 @@ def skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocume
             continue
         if timeline.segments:
             sources = [source, *older_sources(catalog.timelines, catalog.divisions, source)]
-            first = next((place for place, each in enumerate(sources) if shows_takeover(history, each)), 0)
+            first = next((index for index, each in enumerate(sources) if shows_takeover(history, each)), 0)
             if bases := [each.base for each in sources[:first] if each.base is not None]:
                 catalog = catalog.excluding(bases)
             continue

@@ -64,7 +64,7 @@ class _NoopMarker:
     def clear(self) -> None:
         """Do nothing."""
 
-    def suspected(self, shard: int, index: int) -> int | None:
+    def suspected_offset(self, shard: int, index: int) -> int | None:
         """Report that no command is suspected."""
         return None
 
@@ -140,8 +140,8 @@ def replay_metadata(archive: Archive, source: RestoreSource) -> SystemDocument:
     found.note(archive, None)
     for segment in source.entries:
         for run in archive.entries(segment):
-            for place, payload in enumerate(run.payloads):
-                index = LogIndex(run.first_index + place)
+            for offset, payload in enumerate(run.payloads):
+                index = LogIndex(run.first_index + offset)
                 if payload:
                     before = found.metadata.shard_map
                     applier.apply(index, payload, None, turn, 0.0)

@@ -47,7 +47,7 @@ def audit_omissions(
     audit, latest = [_Audit(archive, catalog, layout, metadata) for layout in (ending.layout, ending.latest)]
     rows = [*ending.left_out, *_unreported_commands(audit, catalog, ending)]
     if renamed := {each.shard for each in ending.latest.histories.values()} - ending.latest.histories.keys():
-        complete = renamed - latest.omitted().keys()
+        complete = renamed - latest.omitted_commands().keys()
         rows = [row._replace(in_latest=True) if row.shard in complete else row for row in rows]
     for base in sorted([base for timeline in catalog.timelines.values() for base in timeline.bases]):
         if found := list(audit.only_in(base)):
@@ -92,10 +92,10 @@ def early_ends(archive: Archive, catalog: Catalog, ending: RestorePoint, metadat
 
 def _merge(rows: list[OmittedEntries], based: OmittedEntries) -> None:
     """Add the summary of a base to its shard's row, which may count the same entries."""
-    for place, row in enumerate(rows):
+    for index, row in enumerate(rows):
         if (row.shard, row.in_latest) == (based.shard, based.in_latest):
             since_ms = min(row.since_ms, based.since_ms) if row.commands or row.more_in_base else based.since_ms
-            rows[place] = based._replace(entries=max(row.entries, based.entries), commands=row.commands, since_ms=since_ms)
+            rows[index] = based._replace(entries=max(row.entries, based.entries), commands=row.commands, since_ms=since_ms)
             return
     rows.append(based)
 
@@ -105,7 +105,7 @@ def _unreported_commands(audit: _Audit, catalog: Catalog, ending: RestorePoint) 
 
     A report covers no command from before the time that it states.
     """
-    for shard, entries in sorted(audit.omitted().items()):
+    for shard, entries in sorted(audit.omitted_commands().items()):
         omitted = sorted([each for each in entries if each[0] < catalog.before_gaps.get(shard, math.inf)])
         reported = [row for row in ending.left_out if row.shard == shard and row.commands]
         since_ms = min([row.since_ms for row in reported], default=math.inf)
@@ -150,7 +150,7 @@ class _Audit:
         """By fork, the time of the last recorded recovery."""
 
     def only_in(self, base: Base) -> Iterator[OmittedEntries]:
-        """Yield a summary for each restored shard that lacks unlogged entries of a base. `omitted` covers logged ones."""
+        """Summarize each restored shard that lacks unlogged entries of a base. `omitted_commands` covers logged ones."""
         if base.end.now_ms > self._catalog.at_ms:
             return
         for each in self._ranges_of(base):
@@ -195,11 +195,11 @@ class _Audit:
 
     def _within(self, start: int, end: int) -> Iterator[_Range]:
         """Divide a hash range by the sources from which it is restored."""
-        for place in range(bisect_right(self._starts, start) - 1, bisect_left(self._starts, end)):
-            each = self._ranges[place]
+        for index in range(bisect_right(self._starts, start) - 1, bisect_left(self._starts, end)):
+            each = self._ranges[index]
             yield each._replace(start=max(start, each.start), end=min(end, each.end))
 
-    def omitted(self) -> dict[ShardId, list[tuple[int, int]]]:
+    def omitted_commands(self) -> dict[ShardId, list[tuple[int, int]]]:
         """Return, by shard, the time of each entry that has omitted commands, and their number.
 
         An entry that was shipped again after a recovery counts once, for the shard that has it in the oldest timeline.
@@ -212,6 +212,7 @@ class _Audit:
                     hashes = tuple([key_hash(each.space, each.key) for each in entry.commands if each.key])
                     if count := sum([self._is_omitted(segment, index, payload, at) for at in hashes]):
                         copies.setdefault((entry.now_ms, index, hashes), []).append((segment.timeline, segment.shard, count))
+
         found: dict[ShardId, list[tuple[int, int]]] = {}
         for (time_ms, *_), shipped in copies.items():
             _, shard, count = min(shipped)

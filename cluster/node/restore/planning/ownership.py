@@ -44,8 +44,8 @@ class ProvenRanges:
     def has_owned(self, lineage: Lineage, start: int, end: int) -> bool:
         """Whether shards in the last timeline of a lineage certainly owned all of a range."""
         owned = self._owned.get(lineage, [])
-        place = bisect_right(owned, (start, HASH_SPACE))
-        return place > 0 and end <= owned[place - 1][1]
+        index = bisect_right(owned, (start, HASH_SPACE))
+        return index > 0 and end <= owned[index - 1][1]
 
     def owned_end(self, shard: ShardId, timeline: int) -> int:
         """Return the hash up to which one shard's range certainly extended in a timeline, or 0.

@@ -50,9 +50,9 @@ def _reaches_target(catalog: Catalog, shard: ShardId, source: RestoreSource) -> 
 
 def _beyond(recoveries: Sequence[Recovery], shard: ShardId, source: RestoreSource) -> Iterator[Recovery]:
     """Yield a shard's records, newest first, until one has kept no more than the source, or precedes the source's timeline."""
-    for place, recovery in reversed(list(enumerate(recoveries))):
+    for index, recovery in reversed(list(enumerate(recoveries))):
         for row in [each for each in recovery.shards if each.shard == shard]:
-            if row.last_index <= source.last or _began_after(source, recoveries[: place + 1]):
+            if row.last_index <= source.last or _began_after(source, recoveries[: index + 1]):
                 return
             yield recovery
 

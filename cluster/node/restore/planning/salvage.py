@@ -60,16 +60,16 @@ def salvage(archive: Archive, catalog: Catalog, system: SystemDocument) -> tuple
     assert decided is not None, "replay_metadata has found one"
     unused = map(ShardId, count(max([*catalog.shards, *system.ranges]) + 1))
     highest_timeline = max([each.history.timeline for each in chosen.values()])
-    shards, sources, histories, places = [], {SYSTEM_SHARD: newest[SYSTEM_SHARD]}, {}, {}
+    shards, sources, histories, end_positions = [], {SYSTEM_SHARD: newest[SYSTEM_SHARD]}, {}, {}
     ends_ms = {}
     for start, end in pairwise([*chosen, HASH_SPACE]):
         each = chosen[start]
         shard = each.history.shard if each.history.start == start and each.history.shard not in sources else next(unused)
         shards.append(Shard(shard, start, end, 1, decided.shards[0].replicas))
-        sources[shard], histories[shard], places[shard] = each.source, each.history, (each.timeline, each.last)
-        if shard not in newest or newest[shard].place != places[shard] or each.timeline < highest_timeline:
+        sources[shard], histories[shard], end_positions[shard] = each.source, each.history, (each.timeline, each.last)
+        if shard not in newest or newest[shard].place != end_positions[shard] or each.timeline < highest_timeline:
             ends_ms[shard] = restored_ms_at(archive, each.source, each.last)
-    return catalog.with_early_ends(ends_ms), Layout(map_of(decided, shards), sources, histories, places)
+    return catalog.with_early_ends(ends_ms), Layout(map_of(decided, shards), sources, histories, end_positions)
 
 
 def _candidates(archive: Archive, proven: ProvenRanges, sources: dict[ArchivedHistory, RestoreSource]) -> Iterator[_Candidate]:
@@ -90,7 +90,7 @@ def _candidates(archive: Archive, proven: ProvenRanges, sources: dict[ArchivedHi
 def _newest_by_start(candidates: list[_Candidate]) -> dict[int, _Candidate] | None:
     """Divide the hash space among the newest candidates, in hash order. Returns None if they do not cover it."""
     ranked = sorted(candidates, key=lambda each: each.rank, reverse=True)
-    waiting = sorted([(each.start, place) for place, each in enumerate(ranked)], reverse=True)
+    waiting = sorted([(each.start, rank) for rank, each in enumerate(ranked)], reverse=True)
     begun: list[int] = []
     chosen: dict[int, _Candidate] = {}
     for at in sorted({0, *[bound for each in ranked for bound in (each.start, each.end)]} - {HASH_SPACE}):

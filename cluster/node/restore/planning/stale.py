@@ -74,7 +74,7 @@ class StaleCopies:
             return None
         return extended, longest
 
-    def narrowed(self, history: ArchivedHistory, source: RestoreSource, starts: Iterable[int]) -> ArchivedHistory:
+    def narrow(self, history: ArchivedHistory, source: RestoreSource, starts: Iterable[int]) -> ArchivedHistory:
         """End a history's range at the lowest of `starts` from which the rest has a replacement. Raises ArchiveDamaged."""
         if source.point >= source.lineage.fork:
             return history

@@ -54,8 +54,8 @@ class Compressor:
     async def compress(self, body: bytes) -> bytes | None:
         """Return a body in gzip format, or None if too many are waiting."""
         digest = sha256(body).digest()
-        if (known := self._cache.get(digest)) is not None:
-            return known
+        if (cached := self._cache.get(digest)) is not None:
+            return cached
         if self._waiting_bytes + len(body) > WAITING_BYTES_MAX:
             return None
         self._waiting_bytes += len(body)
@@ -65,8 +65,8 @@ class Compressor:
     async def _compress(self, digest: bytes, body: bytes) -> bytes:
         try:
             async with self._lock:
-                if (known := self._cache.get(digest)) is not None:
-                    return known
+                if (cached := self._cache.get(digest)) is not None:
+                    return cached
                 compressed = await asyncio.to_thread(gzip.compress, body, LEVEL, mtime=0)
                 self._cache.put(digest, compressed, len(compressed))
                 return compressed

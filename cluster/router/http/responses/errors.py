@@ -125,10 +125,10 @@ def status_of(failure: Failure) -> int:
         return 405
     if failure.reason == errors.OutcomeUnknown.reason and "key" in failure.details:
         return 409
-    known = _STATUS_BY_REASON.get(failure.reason)
-    if known is None:
+    status = _STATUS_BY_REASON.get(failure.reason)
+    if status is None:
         return NOT_FOUND_STATUS if failure.reason == NOT_FOUND.reason else 503 if failure.retryable else 500
-    return known
+    return status
 
 
 def _next_of(failure: Failure) -> str:
@@ -181,12 +181,12 @@ def error_answer(failure: Failure, accept: str = "") -> HttpResponse:
     return status, headers, body
 
 
-def answer_to(asked: Iterable[tuple[bytes, bytes]], failure: Failure) -> HttpResponse:
+def answer_to(request_headers: Iterable[tuple[bytes, bytes]], failure: Failure) -> HttpResponse:
     """Build the error response for a request with these headers.
 
     An `EventSource` reconnects only after status 200. For a transient error, it gets an empty stream with a retry delay.
     """
-    accept = b",".join([value for name, value in asked if name == b"accept"])
+    accept = b",".join([value for name, value in request_headers if name == b"accept"])
     cause = failure.details.get("cause") if failure.reason == errors.Unauthenticated.reason else ""
     if not (failure.retryable or cause in errors.PASSING_WITH_SOURCE) or accept != EVENTS:
         return error_answer(failure, accept.decode("latin-1"))

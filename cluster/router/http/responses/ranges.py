@@ -25,22 +25,22 @@ def failed_precondition(status: int, headers: Headers, if_match: str | None) -> 
     return 412, [(b"content-length", b"0"), (b"cache-control", b"no-store")], b""
 
 
-def in_part(answer: HttpResponse, asked: Mapping[str, str]) -> HttpResponse:
-    """Apply the Range header in `asked` to a complete response. A response with a status other than 200 is unchanged."""
+def in_part(answer: HttpResponse, request_headers: Mapping[str, str]) -> HttpResponse:
+    """Apply the request's Range header to a complete response. A response with a status other than 200 is unchanged."""
     status, headers, body = answer
     if status != 200:
         return answer
-    status, headers, extent = extent_of(headers, len(body), asked)
+    status, headers, extent = extent_of(headers, len(body), request_headers)
     return status, headers, body if len(extent) == len(body) else body[extent.start : extent.stop]
 
 
-def extent_of(headers: Headers, size: int, asked: Mapping[str, str]) -> tuple[int, Headers, range]:
+def extent_of(headers: Headers, size: int, request_headers: Mapping[str, str]) -> tuple[int, Headers, range]:
     """Like `in_part`, for a body that is not in memory. Returns the status, the headers and the byte range to send."""
     headers = [*headers, (b"accept-ranges", b"bytes")]
-    found = _ONE_RANGE.fullmatch(asked.get("range", "").strip())
+    found = _ONE_RANGE.fullmatch(request_headers.get("range", "").strip())
     first, last = found.groups() if found is not None else ("", "")
     is_none = not (first or last) or (first and last and int(last) < int(first))
-    if is_none or not _is_same(headers, asked.get("if-range")):
+    if is_none or not _is_same(headers, request_headers.get("if-range")):
         return 200, headers, range(size)
     start = int(first) if first else max(size - int(last), 0)
     stop = min(int(last) + 1, size) if first and last else size

@@ -119,8 +119,8 @@ class Space(Struct, frozen=True, array_like=True):
 
     def _newest(self, key: str) -> int:
         walked = self.walked
-        standing = [place for place, deployment in enumerate(walked) if not deployment.withdrawn]
-        return next((place for place in reversed(standing) if walked[place].plan.includes(self.name, key)), standing[0])
+        standing = [index for index, deployment in enumerate(walked) if not deployment.withdrawn]
+        return next((index for index in reversed(standing) if walked[index].plan.includes(self.name, key)), standing[0])
 
     def next_code(self, key: str, code_hash: bytes, *, directly: bool = False) -> bytes | None:
         """Return the code that a document with `code_hash` upgrades to next.
@@ -131,20 +131,20 @@ class Space(Struct, frozen=True, array_like=True):
         """
         walked = self.walked
         newest = self._newest(key)
-        here = max((place for place, deployment in enumerate(walked) if deployment.code_hash == code_hash), default=-1)
+        here = max((index for index, deployment in enumerate(walked) if deployment.code_hash == code_hash), default=-1)
         if here < 0:
             return None
         back = walked[here].withdrawn
-        for place in range(newest if directly else here + 1, newest + 1):
-            deployment = walked[place]
-            if place > here and not deployment.withdrawn and (deployment.returns or not back):
+        for index in range(newest if directly else here + 1, newest + 1):
+            deployment = walked[index]
+            if index > here and not deployment.withdrawn and (deployment.returns or not back):
                 return deployment.code_hash if deployment.code_hash != code_hash else None
         return None
 
     def codes_after(self, code_hash: bytes, key: str | None) -> list[bytes]:
         """Return the code that a document with listed code may yet pass through. A key of None stands for any document."""
         walked = self.walked
-        here = max(place for place, deployment in enumerate(walked) if deployment.code_hash == code_hash)
+        here = max(index for index, deployment in enumerate(walked) if deployment.code_hash == code_hash)
         end = len(walked) if key is None else self._newest(key) + 1
         return [deployment.code_hash for deployment in walked[here + 1 : end] if not deployment.withdrawn]
 
@@ -167,7 +167,7 @@ class Space(Struct, frozen=True, array_like=True):
         higher = [each for each in standing if each.version > version]
         return [each.code_hash for each in (*same[-1:], *higher[:1], standing[-1])]
 
-    def deployed(self, deployment: Deployment) -> Space:
+    def with_deployment(self, deployment: Deployment) -> Space:
         """Return the space with one more deployment. If the latest deployment has the same code, only its plan is replaced."""
         walked = self.walked
         if walked[-1].code_hash == deployment.code_hash and not walked[-1].withdrawn:
@@ -191,15 +191,15 @@ class Space(Struct, frozen=True, array_like=True):
         if before is None:
             raise ValueError(f"space {self.name} has no earlier deployment to go back to")
         timeline = list(self.walked)
-        last = max(place for place, each in enumerate(timeline) if each.code_hash == before.code_hash and not each.withdrawn)
-        for place in range(last + 1, len(timeline)):
-            each = timeline[place]
-            timeline[place] = Deployment(each.code_hash, each.version, each.deployed_by, each.deployed_ms, each.plan, True)
+        last = max(index for index, each in enumerate(timeline) if each.code_hash == before.code_hash and not each.withdrawn)
+        for index in range(last + 1, len(timeline)):
+            each = timeline[index]
+            timeline[index] = Deployment(each.code_hash, each.version, each.deployed_by, each.deployed_ms, each.plan, True)
         again = Deployment(before.code_hash, before.version, by, now_ms, Plan(), False, returns)
         kept = tuple([*timeline, again][-DEPLOYMENTS_KEPT_MAX:])
         return Space(self.name, before.code_hash, self.deployments + 1, by, now_ms, kept)
 
-    def retried(self) -> Space:
+    def with_retry(self) -> Space:
         """Return the space with its counter incremented, so that failed upgrades are retried."""
         return Space(self.name, self.code_hash, self.deployments + 1, self.deployed_by, self.deployed_ms, self.timeline)
 

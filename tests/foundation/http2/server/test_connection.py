@@ -108,10 +108,10 @@ def test_a_stream_that_is_not_read_does_not_hold_up_another() -> None:
     for _ in range(50):
         pair.client.send_data(other.id, b"y" * 16_000)
         pair.exchange()
-        pair.server.consumed(other, 16_000)
+        pair.server.note_consumed(other, 16_000)
         pair.exchange()
     assert len(pair.body_of(other)) == 800_000
-    pair.server.consumed(unread, 96_000)
+    pair.server.note_consumed(unread, 96_000)
     pair.exchange()
     assert pair.client.local_flow_control_window(unread.id) == 100_000
 
@@ -126,7 +126,7 @@ def test_the_window_opens_for_a_message_that_is_larger_than_it() -> None:
     assert pair.client.local_flow_control_window(stream.id) == 50_000
     pair.client.send_data(stream.id, b"x" * 16_000)
     pair.exchange()
-    pair.server.consumed(stream, 32_000)
+    pair.server.note_consumed(stream, 32_000)
     pair.exchange()
     assert pair.client.local_flow_control_window(stream.id) == 34_000  # no more than had been promised
 

@@ -80,13 +80,13 @@ class Side:
         for node in self._world.nodes.values() if self._store is not None else ():
             for upload in node.core.archiver.take_uploads():
                 assert self._store.create(upload.name, upload.encode()) is not Created.OTHER or upload.name == IDENTITY
-                node.core.archiver.uploads.stored(upload.name, self._world.now_ms)
+                node.core.archiver.uploads.on_stored(upload.name, self._world.now_ms)
             for download in node.core.archiver.take_downloads():
                 try:
                     content = download.read(self._store)
                 except ObjectGone as error:
                     content = error
-                node.core.archiver.downloads.answered(download, content, self._world.now_ms)
+                node.core.archiver.downloads.deliver(download, content, self._world.now_ms)
 
 
 def main() -> None:

@@ -56,7 +56,7 @@ class Store:
     def answer(self, node: SimulatedNode, *downloads: Download) -> None:
         """Give a node what it has asked for."""
         for wanted in downloads:
-            node.core.archiver.downloads.answered(wanted, self._content(wanted), self.world.now_ms)
+            node.core.archiver.downloads.deliver(wanted, self._content(wanted), self.world.now_ms)
 
     def _serve(self, uploads, answers) -> None:  # type: ignore[no-untyped-def]
         for upload in uploads:

@@ -282,7 +282,7 @@ def stalled(world: World, after_ms: float = 0.0) -> list[tuple[str, str, int]]:
     """The key, principal and attempts of each ask that the leader would report after some more time."""
     replicas = leader_of(world, "a").core.replicas.values()
     tasks = [(one.leader_tasks.find(asks.Asks), one.time_ms) for one in replicas]
-    found = [each for task, time_ms in tasks if task for each in task.stalled(time_ms + after_ms)]
+    found = [each for task, time_ms in tasks if task for each in task.find_stalled(time_ms + after_ms)]
     return [(each.document[1], each.principal, each.attempts) for each in found]
 
 

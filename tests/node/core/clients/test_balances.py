@@ -397,6 +397,6 @@ def test_a_quota_set_during_an_account_request_applies_immediately() -> None:
     shops.world.sync_ms = lambda: 20.0
     usage.wanting[SPACE] = None
     shops.world.run_until(lambda: usage.leases[SPACE].asked)
-    usage.decided([replace(balance, daily=1_000 * shops.cost)])
+    usage.adopt_balances([replace(balance, daily=1_000 * shops.cost)])
     shops.world.run(500)
     assert shops.send("sell").failure is None

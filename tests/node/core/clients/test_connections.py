@@ -244,7 +244,7 @@ def test_a_snapshot_includes_connections_and_their_pending_checks() -> None:
     world.run_until(lambda: len(set(world.records("one", "lobby"))) == 1 and len(world.records("one", "lobby")) == 3)
     shard = behind.core.routing.shard_of("lobby", "one")
     world.run(6_000)
-    assert behind.core.replicas[shard].cache.connected(b"", 9) == [b"lobby\0one"]
+    assert behind.core.replicas[shard].cache.list_connected(b"", 9) == [b"lobby\0one"]
     name = name_of(client, number, "bob")
     world.run_until(lambda: behind.core.replicas[shard].cache.get("lobby", "one").record() in world.records("one", "lobby"))
     leader.core.replica_set.changes.transfer(shard, behind.name, world.now_ms)

@@ -69,7 +69,7 @@ def test_unconsumed_calls_are_rejected_beyond_a_bound_and_block_no_others() -> N
     turn = ReadyBuilder()
     control = ControlCalls(turn)
     read = Operation(7, Kind.READ, "tally", "a", "alice@acme")
-    others = control.arrived(("n2", 1), [*(call(number) for number in range(WAITING_MAX + 1)), read])  # type: ignore[arg-type]
+    others = control.take_requests(("n2", 1), [*(call(number) for number in range(WAITING_MAX + 1)), read])  # type: ignore[arg-type]
     assert others == [read]
     ((refused,),) = turn.replies.values()
     assert refused.id == WAITING_MAX

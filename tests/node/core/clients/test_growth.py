@@ -117,9 +117,9 @@ def test_a_restarted_replica_requests_its_history_once() -> None:
 def test_a_replica_that_is_replaced_is_remembered_only_while_its_node_reports_the_loss() -> None:
     changes = World(shards=1).nodes[NodeId("n1")].core.replica_set.changes
     changes.replaces(ShardId(1), NodeId("n2"), 0.0)
-    assert "n2" in changes.held(ShardId(1), REPLACING_MS)
-    assert not changes.held(ShardId(2), REPLACING_MS)
-    assert not changes.held(ShardId(1), REPLACING_MS + 1)
+    assert "n2" in changes.hold_reason(ShardId(1), REPLACING_MS)
+    assert not changes.hold_reason(ShardId(2), REPLACING_MS)
+    assert not changes.hold_reason(ShardId(1), REPLACING_MS + 1)
     assert not changes._replacing
 
 

@@ -74,7 +74,7 @@ def test_a_link_that_missed_an_erasure_loses_its_value_after_the_purge(monkeypat
     ask(client, Kind.SEND, "a", "look", keys=["b"])
     comes_to_see(world, client, "a", 7)
     with monkeypatch.context() as patched:
-        patched.setattr("cluster.shard.reads.subscribers.Subscribers.changed", lambda *given: None)
+        patched.setattr("cluster.shard.reads.subscribers.Subscribers.note_change", lambda *given: None)
         ask(client, Kind.ERASE, "b", reason="on request")
     comes_to_see(world, client, "a", None)
     assert world.leader("b", SPACE).core.replicas[world.shard_of("b", SPACE)].cache.floor(SPACE).epoch == 1
@@ -185,7 +185,7 @@ def heard(world: World, key: str) -> int | None:
     """What a document has been told last. It is not loaded for that."""
     cache = world.leader(key, SPACE).core.replicas[ShardId(1)].cache
     live = cache.peek("echo", key)
-    record = live.record() if live is not None else cache.stored(DocumentId("echo", key))
+    record = live.record() if live is not None else cache.read_checkpoint(DocumentId("echo", key))
     found: int | None = msgspec.msgpack.decode(decode_record(record).state)["heard"]
     return found
 

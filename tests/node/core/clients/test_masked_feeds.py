@@ -51,6 +51,6 @@ def test_a_deployment_that_masks_nothing_repeats_nothing() -> None:
 def test_a_rewound_cursor_remembers_which_purges_it_has_passed() -> None:
     masked = TIMELINE_MAX + (1 << 62)
     cursor = Cursor(TIMELINE_MAX, 50)
-    assert cursor.resumed(masked, last=60, purged=49) == Cursor(masked, since=49)
+    assert cursor.resume_position(masked, last=60, purged=49) == Cursor(masked, since=49)
     with pytest.raises(HistoryTrimmed):
-        cursor.resumed(masked, last=60, purged=50)
+        cursor.resume_position(masked, last=60, purged=50)

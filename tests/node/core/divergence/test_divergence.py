@@ -160,7 +160,7 @@ def test_a_replica_is_healthy_once_a_split_removes_its_diverged_document() -> No
     replica = replica_of(wrong)
     world.run_until(lambda: bool(replica.health.diverged))
     replica.cache.narrow((0, key_hash("board", "a")))
-    wrong.core.replica_set.divergences.reports.divided(replica, NO_HEIR)
+    wrong.core.replica_set.divergences.reports.move_to_child(replica, NO_HEIR)
     assert replica.health.may_lead
 
 

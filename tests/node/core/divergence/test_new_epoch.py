@@ -248,7 +248,7 @@ def test_with_older_nodes_the_document_freezes_until_an_operator_thaws_it() -> N
     (report,) = reports(world)[wrong.name]
     assert report.wrong == (wrong.name,), "the operator is told which replicas are the majority"
     assert failure_of(claim(client, 2, "ann")).reason == "DOCUMENT_FROZEN"
-    listed = wrong.core.replica_set.divergences.reports.listed
+    listed = wrong.core.replica_set.divergences.reports.list_for_display
     assert list(listed(lambda name: replica_of(wrong))) == [report]
     assert thaw(client, order(world.nodes[report.right[0]], 2)).failure is None
     assert claim(client, 2, "ann").epoch == 2

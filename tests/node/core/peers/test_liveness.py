@@ -62,7 +62,7 @@ def test_a_node_without_a_replica_learns_the_leader_from_the_highest_term_claim(
     assert pair.b.leader_of(SHARD, {A, NodeId("c")}) == NodeId("c")
     assert pair.b.leader_of(SHARD, {A}) == A, "only of nodes that can be asked"
     assert pair.b.leader_of(ShardId(8), {A}) is None
-    pair.b.gone(A)
+    pair.b.on_exit(A)
     assert pair.b.leader_of(SHARD, {A}) is None
 
 
@@ -235,7 +235,7 @@ def test_a_lease_promise_outlives_an_invalidated_group_list() -> None:
             assert pair.beat(15).led is not None, "this one is lost"
             assert pair.round(20, {}).list_needed
         else:
-            pair.b.gone(A)
+            pair.b.on_exit(A)
         assert pair.b.leader_heard_ms(A, SHARD, TERM) == NEVER
         assert pair.b.promised_at_ms(A, SHARD, TERM) == 11
         assert pair.b.promised_at_ms(A, SHARD, Term(4)) == NEVER
@@ -267,14 +267,14 @@ def test_a_connected_peer_that_sends_nothing_is_deemed_silent(restarted: bool) -
     pair = Pair()
     if restarted:
         pair.round(10, {})
-        pair.b.gone(A)
+        pair.b.on_exit(A)
     assert pair.b.find_silent(5_000, 1_000) == [], "nothing is expected without a connection"
-    pair.b.connected(A, 5_000)
-    pair.b.connected(A, 5_600)
+    pair.b.on_connect(A, 5_000)
+    pair.b.on_connect(A, 5_600)
     assert pair.b.find_silent(5_999, 1_000) == []
     assert pair.b.silence_due_ms == 6_000
     assert pair.b.find_silent(6_000, 1_000) == [A]
-    pair.b.connected(A, 6_100)
+    pair.b.on_connect(A, 6_100)
     assert pair.b.find_silent(9_000, 1_000) == [], "it is reported once"
     assert pair.b.silent == {A}
     pair.round(9_000, {})
@@ -333,5 +333,5 @@ def test_no_round_is_resent_while_a_peer_may_lack_the_list() -> None:
     """Its answer would be that it needs the list, and it would believe in no leader until that comes."""
     pair = leading()
     pair.round(100, {})
-    pair.a.disconnected(B)
+    pair.a.on_disconnect(B)
     assert pair.a.repeatable is None

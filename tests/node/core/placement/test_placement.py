@@ -264,15 +264,15 @@ def test_the_controller_waits_only_during_a_manual_change_of_a_shard() -> None:
     away = next(name for name in world.names if name not in here)
     with pytest.raises(InvalidRequest):
         changes.transfer(shard, away, world.now_ms)
-    assert changes.held(shard, world.now_ms) == "", "a transfer leaves nothing half done"
+    assert changes.hold_reason(shard, world.now_ms) == "", "a transfer leaves nothing half done"
     leaving = next(name for name in here if name != leader.name)
     assert changes.move_step(shard, leaving, away, world.now_ms).action is Action.CHANGE
-    assert changes.held(shard, world.now_ms + BY_HAND_MS)
-    assert not changes.held(shard, world.now_ms + BY_HAND_MS + 1)
+    assert changes.hold_reason(shard, world.now_ms + BY_HAND_MS)
+    assert not changes.hold_reason(shard, world.now_ms + BY_HAND_MS + 1)
     while changes.move_step(shard, leaving, away, world.now_ms).action is not Action.DONE:
         world.run(20)
-    assert changes.held(shard, world.now_ms + DONE_BY_HAND_MS)
-    assert not changes.held(shard, world.now_ms + DONE_BY_HAND_MS + 1)
+    assert changes.hold_reason(shard, world.now_ms + DONE_BY_HAND_MS)
+    assert not changes.hold_reason(shard, world.now_ms + DONE_BY_HAND_MS + 1)
 
 
 def test_the_controller_learns_when_a_transient_state_ends() -> None:

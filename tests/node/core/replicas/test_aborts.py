@@ -123,7 +123,7 @@ def test_only_the_document_waits_for_a_former_leader_that_may_have_acknowledged_
         assert cluster.add("b", amount).failure is None
     world.run(5_000)
     leader = world.leader("a")
-    assert leader.core.replica_set.aborts.awaited(replica_of(leader), A) == [old.name]
+    assert leader.core.replica_set.aborts.blocking_nodes(replica_of(leader), A) == [old.name]
     for consistency in (Consistency.LINEARIZABLE, Consistency.ANY):
         assert failure_of(cluster.client().call(Kind.READ, "a", consistency=consistency)).reason == "UNAVAILABLE"
     old.boot()

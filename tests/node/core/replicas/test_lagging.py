@@ -18,7 +18,7 @@ SHARD = ShardId(1)
 
 
 def lagging(leader: SimulatedNode) -> list[LaggingFollower]:
-    return [each for each in leader.core.replica_set.lagging.found(leader.world.now_ms) if each.shard == SHARD]
+    return [each for each in leader.core.replica_set.lagging.find_stalled(leader.world.now_ms) if each.shard == SHARD]
 
 
 def test_a_follower_that_answers_but_does_not_accept_entries_is_detected() -> None:

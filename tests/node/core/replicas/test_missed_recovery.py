@@ -47,7 +47,7 @@ def test_a_node_that_only_another_survivor_lists_is_surveyed() -> None:
     world.run(3_000)
     nodes = {node.name: Bare(node) for node in world.nodes.values() if node.up}
     way = Outdated(["n1"], lambda principal: {}, nodes=nodes, now_ms=lambda: world.now_ms, operator_ms=lambda: 0)
-    assert run_command(Recovery(way.places, LOST).plan(), world.run).shards
+    assert run_command(Recovery(way.routes, LOST).plan(), world.run).shards
 
 
 def test_a_node_that_answers_only_during_the_recovery_fences_the_lost_nodes_too() -> None:

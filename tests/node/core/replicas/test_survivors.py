@@ -277,8 +277,8 @@ def test_a_plan_that_overlooks_a_replica_does_not_erase_it(checked_by, monkeypat
     world, node, _ = bereft()
     restart(world, node, lambda: rot_vote(node))
     with monkeypatch.context() as patch:
-        surveyed = Survivors.surveyed
-        patch.setattr(Survivors, "surveyed", lambda self: tuple(each for each in surveyed(self) if each.shard != SHARD))
+        surveyed = Survivors.survey
+        patch.setattr(Survivors, "survey", lambda self: tuple(each for each in surveyed(self) if each.shard != SHARD))
         patch.setattr(Survivors, "other_copies", lambda self: ())
         patch.setattr(procedure, "IDLE_ROUNDS_MAX", 2)
         if checked_by == "InstallArchived":

@@ -36,7 +36,7 @@ class Node:
         record = ReplicaRecord(
             Shard(2, 100, HASH_SPACE, 1, ()), 0, 5, Configuration(()), 2, lost=5, reserve=True, labels=(LABEL,)
         )
-        self.aside = Mock(retired=lambda: [(2, record)], is_moving=lambda shard: is_moving, lacks_room=is_full)
+        self.aside = Mock(retired_copies=lambda: [(2, record)], is_moving=lambda shard: is_moving, lacks_room=is_full)
         self.witnesses = Witnesses(context, Mock(), Mock(), Mock())
         self.custody = Custody(context, Mock(lost={}, narrowing={}), self.aside, self.witnesses, Mock())
         self.custody.begin_round(0)

@@ -47,7 +47,7 @@ def test_a_large_document_is_saved_in_slices_and_not_for_the_number_of_entries(c
     core = world.leader("a", "sheet").core
     replica = core.replicas[ShardId(1)]
     cache, through, live = replica.cache, replica.applied, replica.cache.get(*SHEET)
-    assert decode_head(cache.stored(SHEET)).index == 1
+    assert decode_head(cache.read_checkpoint(SHEET)).index == 1
 
     if cause == "commands":
         client.result(Kind.SEND, "a", "edit", {"text": "y" * 400_000}, space="sheet")
@@ -69,6 +69,6 @@ def test_a_large_document_is_saved_in_slices_and_not_for_the_number_of_entries(c
             cache.budget.newest = None
     world.run(2_500)
     assert bool(whole) == (cause == "urgent eviction")
-    assert cache.stored(SHEET) == live.record()
+    assert cache.read_checkpoint(SHEET) == live.record()
     assert (replica.log.snapshot.index >= through) == cause.startswith("log")
     assert (cache.peek(*SHEET) is None) == cause.endswith("eviction")

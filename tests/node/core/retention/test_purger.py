@@ -268,7 +268,7 @@ def test_a_deleted_space_loses_its_account_and_no_other() -> None:
         client.result(Kind.CREATE, space, space=ACCOUNTS)
     world.tell_system("delete_space", {"space": "tally"})
     replica, account = client.node.core.replicas[SHARD], DocumentId(ACCOUNTS, "tally")
-    world.run_until(lambda: replica.cache.stored(account) is None and not replica.cache.purged.unswept)
+    world.run_until(lambda: replica.cache.read_checkpoint(account) is None and not replica.cache.purged.unswept)
     assert not replica.stored.history.epochs(account)
     assert replica.stored.history.epochs(DocumentId(ACCOUNTS, "tally2")) == [1]
     client.result(Kind.READ, "tally2", space=ACCOUNTS)

@@ -109,6 +109,6 @@ def test_an_isolation_applies_only_in_its_own_timeline() -> None:
 def test_a_recovery_is_matched_with_its_own_fork(ends: list[int], timelines: list[tuple[int, int]], forks: list[int]) -> None:
     archived = Catalog().timelines
     for fork, number in timelines:
-        archived.add(ShardId(1), Lineage().forked(LogIndex(fork), number))
+        archived.add(ShardId(1), Lineage().with_fork(LogIndex(fork), number))
     recoveries = [replace(isolating(recovered_at=end).recoveries[0], at_ms=1_000_000) for end in ends]
     assert forks_by_shard(archived, recoveries) == {1: forks}

@@ -17,7 +17,7 @@ def test_the_code_of_a_key_follows_the_deployments_that_remain() -> None:
         space, plans = space_of("s", Deployment(b"5", 0, "", 0)), {b"5": "all"}
         for version, (action, code) in enumerate(zip(actions, [b"7", b"3", b"8", b"1"], strict=True), 1):
             if action != "back":
-                space, plans[code] = space.deployed(Deployment(code, version, "", 0, PLANS[action])), action
+                space, plans[code] = space.with_deployment(Deployment(code, version, "", 0, PLANS[action])), action
             elif len(plans) > 1:
                 space, (withdrawn, _) = space.rolled_back("", 0, returns=True), plans.popitem()
                 plans[list(plans)[-1]] = "all"

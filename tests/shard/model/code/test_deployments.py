@@ -15,7 +15,7 @@ def deployed(*versions: int, plan: Plan | None = None) -> Space:
     space: Space | None = None
     for version in versions:
         one = Deployment(b"%d" % version, version, "operator@moot", 0, plan if plan and version == versions[-1] else Plan())
-        space = space.deployed(one) if space is not None else space_of("tally", one)
+        space = space.with_deployment(one) if space is not None else space_of("tally", one)
     assert space is not None
     return space
 
@@ -35,11 +35,11 @@ def test_unlisted_code_enters_at_its_own_version_only_if_it_cannot_have_been_los
     space = space_of("s", Deployment(b"first", 2, "", 10))
     assert space.entry_points("a", 2, 0) == []
     for build in range(DEPLOYMENTS_KEPT_MAX):
-        space = space.deployed(Deployment(b"%d" % build, 2, "", 20 + build))
+        space = space.with_deployment(Deployment(b"%d" % build, 2, "", 20 + build))
     assert set(space.entry_points("a", 2, 15)) == {space.code_hash}
     assert space.entry_points("a", 2, 25) == space.entry_points("a", 3, 0) == []
     assert space.entry_points("a", 1, 25) == [b"0", space.code_hash]
-    canary = space.deployed(Deployment(b"canary", 3, "", 500, Plan(keys=("b",))))
+    canary = space.with_deployment(Deployment(b"canary", 3, "", 500, Plan(keys=("b",))))
     assert [set(canary.entry_points(key, 2, 25)) for key in "ab"] == [set(), {b"canary"}]
 
 
@@ -60,7 +60,7 @@ def test_a_deployment_that_was_rolled_back_is_skipped_and_replaced() -> None:
     assert (space.code_hash, space.deployments) == (b"2", 4)
     assert walk(space, "a", b"1") == [b"2"]
     assert walk(space, "a", b"3") == [b"2"]
-    later = space.deployed(Deployment(b"4", 4, "", 0))
+    later = space.with_deployment(Deployment(b"4", 4, "", 0))
     assert walk(later, "a", b"3") == [b"2", b"4"]
     assert later.version_max == 4
 
@@ -69,7 +69,7 @@ def test_a_document_that_cannot_return_waits_for_a_newer_deployment() -> None:
     space = deployed(1, 2).rolled_back("operator@moot", 1, returns=False)
     assert walk(space, "a", b"2") == []
     assert walk(space, "a", b"1") == []
-    assert walk(space.deployed(Deployment(b"3", 3, "", 0)), "a", b"2") == [b"3"]
+    assert walk(space.with_deployment(Deployment(b"3", 3, "", 0)), "a", b"2") == [b"3"]
 
 
 def test_a_rollback_can_be_rolled_back_and_ends_where_it_began() -> None:
@@ -90,7 +90,7 @@ def test_documents_outside_a_rollout_plan_get_the_previous_deployment() -> None:
 
 def test_another_plan_for_the_same_code_replaces_the_plan() -> None:
     space = deployed(1, 2, plan=Plan(percent=0))
-    wider = space.deployed(Deployment(b"2", 2, "", 0))
+    wider = space.with_deployment(Deployment(b"2", 2, "", 0))
     assert len(wider.walked) == 2
     assert [space.code_for("a"), wider.code_for("a")] == [b"1", b"2"]
 
@@ -117,7 +117,7 @@ def test_whatever_is_deployed_upgrades_end_at_the_code_of_a_new_document(steps: 
         if step in ("deploy", "some"):
             version = space.version_max + 1
             plan = Plan(percent=0) if step == "some" else Plan()
-            space = space.deployed(Deployment(b"%d" % version, version, "", 0, plan))
+            space = space.with_deployment(Deployment(b"%d" % version, version, "", 0, plan))
         elif space.behind() is not None:
             space = space.rolled_back("", 0, returns=step == "back")
     for code in {each.code_hash for each in space.walked}:
@@ -126,7 +126,7 @@ def test_whatever_is_deployed_upgrades_end_at_the_code_of_a_new_document(steps: 
         standing = {each.code_hash for each in space.walked if not each.withdrawn}
         assert not set(walked) & (withdrawn - standing), "nobody is given what was rolled back"
     version = space.version_max + 1
-    last = space.deployed(Deployment(b"last", version, "", 0))
+    last = space.with_deployment(Deployment(b"last", version, "", 0))
     assert all(([code, *walk(last, "a", code)])[-1] == b"last" for code in {each.code_hash for each in last.walked})
 
 
@@ -157,7 +157,7 @@ def test_code_that_no_space_uses_is_forgotten() -> None:
 
 def test_recent_code_versions_are_those_that_a_key_has_had() -> None:
     space = space_of("site", Deployment(b"first", 1, "", 0))
-    space = space.deployed(Deployment(b"withdrawn", 1, "", 0)).rolled_back("", 0, returns=True)
-    space = space.deployed(Deployment(b"preview", 1, "", 0, Plan(keys=("staff",))))
+    space = space.with_deployment(Deployment(b"withdrawn", 1, "", 0)).rolled_back("", 0, returns=True)
+    space = space.with_deployment(Deployment(b"preview", 1, "", 0, Plan(keys=("staff",))))
     assert space.recent_codes("home") == [b"withdrawn"]
     assert space.recent_codes("staff") == [b"first", b"withdrawn"]

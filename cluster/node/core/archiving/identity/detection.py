@@ -107,9 +107,9 @@ class ArchiveIdentity:
         if error is None:
             self._uploads.end(EARLIER_CLUSTER)
         elif isinstance(error, ArchiveDamaged):
-            self._uploads.damaged(self._introduction.name, now_ms)
+            self._uploads.on_corrupt(self._introduction.name, now_ms)
         else:
-            self._uploads.failed(self._introduction.name, str(error), now_ms)
+            self._uploads.on_failed(self._introduction.name, str(error), now_ms)
 
     def _read(self, now_ms: float) -> None:
         self._reading, self.deadline_ms = True, now_ms + PATIENCE_MS

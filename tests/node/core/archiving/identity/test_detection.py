@@ -119,11 +119,11 @@ def test_an_object_that_was_in_flight_is_uploaded_again() -> None:
     uploads.add(Upload("code/x", bytes), arrived.append)
     (upload,) = uploads.take()
     uploads.pause()
-    uploads.stored(upload.name, 1.0)
+    uploads.on_stored(upload.name, 1.0)
     assert (arrived, uploads.take()) == ([], [])
     uploads.resume()
     assert uploads.take() == [upload]
-    uploads.stored(upload.name, 2.0)
+    uploads.on_stored(upload.name, 2.0)
     assert arrived == [2.0]
 
 
@@ -133,8 +133,8 @@ def test_an_upload_is_not_retried_after_another_request_for_its_name_succeeds() 
         uploads.drop("file/x")
         uploads.add(Upload("file/x", bytes), arrived.append)
         uploads.take()
-    uploads.failed("file/x", "timeout", 1.0)
-    uploads.stored("file/x", 2.0)
+    uploads.on_failed("file/x", "timeout", 1.0)
+    uploads.on_stored("file/x", 2.0)
     uploads.tick(60_000.0)
     assert (arrived, uploads.take()) == ([2.0], [])
 
