@@ -21,16 +21,16 @@ from chaos.sim.scenario import Scenario, draw
 from cluster.documents.wasm.engine.pages import pages_are_known
 from cluster.shard.persistence.cache import DocumentCache
 from tests.cli.terminal import called
-from tests.seeds import first_seed, share
+from tests.seeds import first_seed, sample
 
 FIRST = first_seed()
 """`make fuzz` varies it, which shows that the bugs are not found only by hand-picked seeds."""
 
 QUICK = ("append_acked_before_sync", "vote_told_before_sync", "leader_commits_alone", "quorum_one_short")
-"""Mutants that nearly every seed detects. They share one run without a mutant."""
+"""Mutants that nearly every seed detects. They share one run without a mutant. `moot chaos mutants` runs the others."""
 
 
-@pytest.mark.parametrize("name", share([*QUICK, *[name for name in MUTANTS if name not in QUICK]], len(QUICK)))
+@pytest.mark.parametrize("name", sample([*QUICK, *[name for name in MUTANTS if name not in QUICK]], len(QUICK)))
 def test_a_mutant_is_detected_within_the_budget(name: str) -> None:
     if MUTANTS[name].layer == "instances" and not pages_are_known():
         pytest.skip("this kernel does not tell which pages were written, so no instance is kept")
