@@ -55,7 +55,7 @@ from cluster.client.blocking import (
 )
 from cluster.client.client import Arguments, Payload
 from cluster.client.credentials import Token
-from cluster.client.handle import fitting, payload_of, plain, taken
+from cluster.client.handle import fitting, payload_of, plain, translating_mismatches
 from cluster.client.local_text import Splice
 from cluster.errors import Applied
 from cluster.foundation.session.operations import PassedEvent
@@ -723,24 +723,24 @@ class Handle(Generic[ViewT]):
             known = self.event_types.get(passed.name)
             if known is not None:
                 event, value = known
-                made.append(event(passed.name, self._converted(passed.value, value), passed.position))
+                made.append(event(passed.name, self._convert(passed.value, value), passed.position))
         return made
 
     def _answer(self, ask: str, handler: str, value: Any) -> Any:
         answer = self.document.answer(ask, plain(value))
-        return self._converted(answer.value, self.answer_types.get(handler, Any), Applied.YES)
+        return self._convert(answer.value, self.answer_types.get(handler, Any), Applied.YES)
 
     def _create(self, parameters: Mapping[str, Any], omitted: Sequence[str] = ()) -> Any:
-        with taken(self.document.id.space):
+        with translating_mismatches(self.document.id.space):
             answer = self.document.create(payload_of(parameters, omitted))
-        return self._converted(answer.value, self.result_types.get("", Any), Applied.YES)
+        return self._convert(answer.value, self.result_types.get("", Any), Applied.YES)
 
     def _send(self, channel: str, parameters: Mapping[str, Any], omitted: Sequence[str] = ()) -> Any:
-        with taken(self.document.id.space):
+        with translating_mismatches(self.document.id.space):
             answer = self.document.send(channel, payload_of(parameters, omitted))
-        return self._converted(answer.value, self.result_types.get(channel, Any), Applied.YES)
+        return self._convert(answer.value, self.result_types.get(channel, Any), Applied.YES)
 
-    def _converted(self, value: Any, kind: Any, applied: Applied = Applied.NO) -> Any:
+    def _convert(self, value: Any, kind: Any, applied: Applied = Applied.NO) -> Any:
         return fitting(value, kind, self.document.id.space, applied)
 
 

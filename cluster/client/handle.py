@@ -110,24 +110,24 @@ class Handle(Generic[ViewT]):
             known = self.event_types.get(passed.name)
             if known is not None:  # a later version of the document may emit other events
                 event, value = known
-                made.append(event(passed.name, self._converted(passed.value, value), passed.position))
+                made.append(event(passed.name, self._convert(passed.value, value), passed.position))
         return made
 
     async def _answer(self, ask: str, handler: str, value: Any) -> Any:
         answer = await self.document.answer(ask, plain(value))
-        return self._converted(answer.value, self.answer_types.get(handler, Any), Applied.YES)
+        return self._convert(answer.value, self.answer_types.get(handler, Any), Applied.YES)
 
     async def _create(self, parameters: Mapping[str, Any], omitted: Sequence[str] = ()) -> Any:
-        with taken(self.document.id.space):
+        with translating_mismatches(self.document.id.space):
             answer = await self.document.create(payload_of(parameters, omitted))
-        return self._converted(answer.value, self.result_types.get("", Any), Applied.YES)
+        return self._convert(answer.value, self.result_types.get("", Any), Applied.YES)
 
     async def _send(self, channel: str, parameters: Mapping[str, Any], omitted: Sequence[str] = ()) -> Any:
-        with taken(self.document.id.space):
+        with translating_mismatches(self.document.id.space):
             answer = await self.document.send(channel, payload_of(parameters, omitted))
-        return self._converted(answer.value, self.result_types.get(channel, Any), Applied.YES)
+        return self._convert(answer.value, self.result_types.get(channel, Any), Applied.YES)
 
-    def _converted(self, value: Any, kind: Any, applied: Applied = Applied.NO) -> Any:
+    def _convert(self, value: Any, kind: Any, applied: Applied = Applied.NO) -> Any:
         return fitting(value, kind, self.document.id.space, applied)
 
 
@@ -219,7 +219,7 @@ def fitting(value: Any, kind: Any, space: str, applied: Applied = Applied.NO) ->
 
 
 @contextmanager
-def taken(space: str) -> Iterator[None]:
+def translating_mismatches(space: str) -> Iterator[None]:
     """Translate an unknown channel or mismatched parameter names to ClientOutdated. Invalid values remain caller errors."""
     try:
         yield

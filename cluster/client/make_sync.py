@@ -78,7 +78,7 @@ from cluster.client.blocking import (
 )
 from cluster.client.client import Arguments, Payload
 from cluster.client.credentials import Token
-from cluster.client.handle import fitting, payload_of, plain, taken
+from cluster.client.handle import fitting, payload_of, plain, translating_mismatches
 from cluster.client.local_text import Splice
 from cluster.errors import Applied
 from cluster.foundation.session.operations import PassedEvent
@@ -169,8 +169,8 @@ def _class(module: str, name: str) -> ast.ClassDef:
 def _reexported_names() -> list[str]:
     """Return the names that sync.py re-exports from `cluster.client`."""
     tree = ast.parse(HEAD)
-    (taken,) = (node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "cluster.client")
-    return [alias.name for alias in taken.names]
+    (statement,) = (node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "cluster.client")
+    return [alias.name for alias in statement.names]
 
 
 def _docstring(node: ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef) -> str:

@@ -165,7 +165,7 @@ class KeyRefresher(ABC):
             return True
         return last.task.cancelled() or not last.task.result()
 
-    async def refreshed(self, authority: Authority, after_s: float) -> bool:
+    async def refresh_and_wait(self, authority: Authority, after_s: float) -> bool:
         """Like `refresh`, but wait for the attempt and return whether the keys are up to date."""
         return not self.refresh(authority, after_s) or await asyncio.shield(self._attempts[authority.name].task)
 

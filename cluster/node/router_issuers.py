@@ -51,7 +51,7 @@ def serve_refreshes(leaders: LeaderCalls, metadata: MetadataCache, keys: KeyRefr
 
     async def serve(name: bytes) -> bytes:
         authority = metadata.current.access.authority(name.decode(errors="replace"))
-        if authority is not None and not await keys.refreshed(authority, ASKED_AGAIN_S):
+        if authority is not None and not await keys.refresh_and_wait(authority, ASKED_AGAIN_S):
             raise Unavailable("the member could not refresh them either; see its log")
         return b"%d" % metadata.current.version
 

@@ -44,11 +44,11 @@ class _Outliner(ast.NodeTransformer):
         self._lines = lines
         self._check = check
 
-    def _refused(self, node: ast.stmt) -> bool:
+    def _is_refused(self, node: ast.stmt) -> bool:
         return any(node.lineno <= line <= (node.end_lineno or node.lineno) for line in self._lines)
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.stmt:
-        left_out = self._refused(node) or not self.gone.isdisjoint(map(_name, walk(ast.Module(node.body, []))))
+        left_out = self._is_refused(node) or not self.gone.isdisjoint(map(_name, walk(ast.Module(node.body, []))))
         if left_out and node.name.startswith("__"):  # later checks inspect the body of `__init__`
             self.possible = False
         elif left_out:
@@ -65,7 +65,7 @@ class _Outliner(ast.NodeTransformer):
         return self._without_refused(node)
 
     def _without_refused(self, node: ast.Import | ast.ImportFrom) -> ast.stmt:
-        if not self._refused(node):
+        if not self._is_refused(node):
             return node
         kept = []
         for alias in node.names:

@@ -492,7 +492,7 @@ class ClientSession:
 
     def _on_time(self) -> None:
         now_ms = self._now_ms
-        for what in self._pauses.over(now_ms):
+        for what in self._pauses.pop_expired(now_ms):
             if isinstance(what, DocumentWrites):
                 what.pausing = False
                 self._ready[what] = None

@@ -51,7 +51,7 @@ class RetryQueue(Generic[T]):
         self._count += 1
         heapq.heappush(self._heap, (until_ms, self._count, what))
 
-    def over(self, now_ms: float) -> Iterator[T]:
+    def pop_expired(self, now_ms: float) -> Iterator[T]:
         """Remove and yield the items whose delay has expired, in order."""
         while self._heap and self._heap[0][0] <= now_ms:
             yield heapq.heappop(self._heap)[2]

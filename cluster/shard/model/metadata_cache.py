@@ -122,7 +122,7 @@ class MetadataCache:
             return self._system_code
         return self.space(space).code_for(key)
 
-    def related(self, space: str, other: str) -> bool:
+    def may_read_exports(self, space: str, other: str) -> bool:
         """Whether documents of `other` may read the exports of `space` that have no `to=`.
 
         They may if it is the same space, if the two share an owner, or if `space` has no owners.

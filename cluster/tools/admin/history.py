@@ -123,7 +123,7 @@ async def read_history(
         first = (first or answer.earliest_index) + len(answer.commands)
         is_last = len(answer.commands) < wanted
         if is_last and archived and answer.commands:  # a short page need not be the last one
-            is_last = _reached(answered.position, commands[-1].position)
+            is_last = _is_at_or_before(answered.position, commands[-1].position)
         if is_last or (limit and len(commands) >= limit):
             return commands, answered
 
@@ -404,16 +404,16 @@ async def export_from(
     for epoch in epochs:
         with contextlib.suppress(HistoryTrimmed):  # it was deleted in the meantime, which leaves a gap
             commands += (await read_history(ask, target, epoch, 0, 0, archived=archived, skips_gaps=True))[0]
-    commands = [each for each in commands if _reached(each.position, position)]
+    commands = [each for each in commands if _is_at_or_before(each.position, position)]
     # An erasure is a valid start, but the document may have been created again since.
-    if not record and all(map(_ended, commands)) and not (commands and inspected.deleted):
+    if not record and all(map(_is_erasure, commands)) and not (commands and inspected.deleted):
         first = Position(commands[-1].position.epoch + 1 if commands else 1, 1)
         return Export(Gap(first, position).error(target), position, warnings, ask)
-    commands = [each for each in commands if not _ended(each)]
+    commands = [each for each in commands if not _is_erasure(each)]
     names = {each.code_hash for each in commands if each.kind in CODE_BRINGING}
     if record:
         begun = decode_record(record)
-        commands = [each for each in commands if not _reached(each.position, begun)]
+        commands = [each for each in commands if not _is_at_or_before(each.position, begun)]
         names |= {begun.code_hash} if begun.alive else set()
     # After a purge or recovery, new documents start above epoch 1. Releases before 0.4 do not set `starts_chain`.
     whole = (
@@ -460,13 +460,13 @@ def _position(position: Any) -> Position:
     return Position(position.epoch, position.index)
 
 
-def _ended(command: Any) -> bool:
+def _is_erasure(command: Any) -> bool:
     """Return whether a command erased the document, so that later commands belong to a new one."""
     is_erasure = command.kind == admin_pb2.COMMAND_KIND_ERASE and command.code == "OK"
     return is_erasure and not json.loads(command.payload).get("history")
 
 
-def _reached(position: Any, end: Any) -> bool:
+def _is_at_or_before(position: Any, end: Any) -> bool:
     return (position.epoch, position.index) <= (end.epoch, end.index)
 
 

@@ -27,7 +27,7 @@ def read_old_view(running: str, compiled: str) -> None:
     known = Compilations()
     known.own.add(code_hash(NEW))
     for name in compiled:
-        known.heard(NodeId(name), code_hash(NEW))
+        known.note_compiled(NodeId(name), code_hash(NEW))
     programs, unborn = SimpleNamespace(compilations=known), SimpleNamespace(alive=False, epoch=0)
     replica = SimpleNamespace(
         services=SimpleNamespace(programs=programs),

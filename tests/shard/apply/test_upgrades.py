@@ -127,7 +127,7 @@ def test_code_is_no_longer_arriving_once_a_report_of_it_is_discarded() -> None:
     known.arriving = {b"reported", b"other"}
     for node, code in [("n1", b"reported"), ("n2", b"other")]:
         before = known.revision
-        assert [known.heard(node, code) for _ in range(2)] == [True, False]
+        assert [known.note_compiled(node, code) for _ in range(2)] == [True, False]
         assert known.revision > before
     known.forget_node("n1")
     assert known.arriving == {b"other"}

@@ -118,7 +118,7 @@ def test_page_settings_are_validated() -> None:
 def test_a_space_with_owners_exports_only_to_spaces_that_share_one() -> None:
     cache, owners = MetadataCache(b"system", Usage(), Compilations()), {"a": {"ann"}, "b": {"ann", "ben"}, "c": {"ben"}}
     cache.absorb(ClusterMetadata(1, access=SimpleNamespace(owners=owners)))
-    readers = {space: "".join(other for other in "abcd" if cache.related(space, other)) for space in "abcd"}
+    readers = {space: "".join(other for other in "abcd" if cache.may_read_exports(space, other)) for space in "abcd"}
     assert readers == {"a": "ab", "b": "abc", "c": "bc", "d": "abcd"}
 
 

@@ -80,7 +80,7 @@ class HistoryShipper:
         (epoch, index), behind = rows[-1].last, (boundary.epoch, boundary.first_index + 1)
         following = history.between(document, (epoch, index + 1), behind, 0)[0]
         until = following.first
-        gaps = [number for number, pair in enumerate(pairwise([*rows, following]), 1) if not _joined(*pair)]
+        gaps = [number for number, pair in enumerate(pairwise([*rows, following]), 1) if not _are_contiguous(*pair)]
         rows = rows[max(gaps, default=0) :]
         if not rows:
             self._until = until
@@ -99,7 +99,7 @@ class HistoryShipper:
         self.on_arrived(now_ms)
 
 
-def _joined(before: StoredCommands, after: StoredCommands) -> bool:
+def _are_contiguous(before: StoredCommands, after: StoredCommands) -> bool:
     """Whether no commands are missing between two rows. A thaw continues the hash chain of another replica."""
     if before.epoch == after.epoch:
         return before.last[1] + 1 == after.first_index

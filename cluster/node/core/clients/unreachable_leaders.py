@@ -197,7 +197,7 @@ class UnreachableLeaders:
         if not replies:
             others = [node for node in self._peers if node not in heard]
             alone = 2 * (len(self._peers) - len(others) + 1) <= len(self._peers) + 1
-            missed.failures = self._build_redirects("", [others]) if alone and self._waited(missed.since_ms, now_ms) else []
+            missed.failures = self._build_redirects("", [others]) if alone and self._has_waited(missed.since_ms, now_ms) else []
             return
         term, leader = max((term, leader) for term, leader, _, _ in replies.values())
         if leader == self._node:
@@ -207,7 +207,7 @@ class UnreachableLeaders:
             missed.failures = []
             return
         heard_ms = max(self._liveness.heard_ms(leader), self._began_ms)
-        if not self._waited(min(missed.since_ms, heard_ms), now_ms):
+        if not self._has_waited(min(missed.since_ms, heard_ms), now_ms):
             return
         ranks: dict[int, list[NodeId]] = {}
         for node, (reported_term, _, unheard, _) in replies.items():
@@ -216,7 +216,7 @@ class UnreachableLeaders:
         # Prefer gateways that reach the most nodes. The leader is last, because it may have other failed links.
         missed.failures = self._build_redirects(leader, [*(ranks[unheard] for unheard in sorted(ranks)), [leader]])
 
-    def _waited(self, since_ms: float, now_ms: float) -> bool:
+    def _has_waited(self, since_ms: float, now_ms: float) -> bool:
         return now_ms - since_ms >= self._patience_ms
 
     def _build_redirects(self, leader: str, ranks: list[list[NodeId]]) -> list[Failure]:

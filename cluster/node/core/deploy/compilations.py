@@ -96,7 +96,7 @@ class CompilationExchange:
             return False
         if engine:
             self._compilations.engines[code_hash] = engine
-        self._compilations.heard(self._node, code_hash, engine)
+        self._compilations.note_compiled(self._node, code_hash, engine)
         if code_hash not in self._compilations.own:
             self._compilations.own.add(code_hash)
             interested = self._pacer.neighbors() | self._askers.pop(code_hash, set())
@@ -181,7 +181,7 @@ class CompilationExchange:
         If the peer learned of the deployment last, it ignored this node's earlier notification. That notification is therefore
         repeated, so that leaders on the peer can upgrade documents immediately.
         """
-        if item.code_hash in self._metadata.codes and self._compilations.heard(node, item.code_hash, item.engine):
+        if item.code_hash in self._metadata.codes and self._compilations.note_compiled(node, item.code_hash, item.engine):
             if item.code_hash in self._compilations.own:
                 self._turn.send_now(node, self._report(item.code_hash))
             self.touch_watched()

@@ -304,7 +304,7 @@ class DivergenceReports:
 
     def look_at_health(self, replica: ShardReplica) -> None:
         """Clear a replica's `diverged` flag once no open report shows it to be incorrect."""
-        if replica.health.diverged and not self.contradicted(replica.id):
+        if replica.health.diverged and not self.is_outvoted(replica.id):
             replica.health = replica.health.after(HealthEvent.DIVERGENCE_HEALED)
 
     def end_of(self, report: Divergence) -> Divergence | None:
@@ -327,7 +327,7 @@ class DivergenceReports:
         outvoted = self._node in report.wrong and replica.replica not in self.equal.get((replica.id, name), ())
         return outvoted or not report.right or report.next_epoch is None
 
-    def contradicted(self, shard: ShardId) -> bool:
+    def is_outvoted(self, shard: ShardId) -> bool:
         """Return whether an open report shows that a majority outvoted this node on any document of the shard.
 
         If no majority ever agreed on a document, no replica counts as incorrect about it.

@@ -210,7 +210,7 @@ class ConfigurationChanges:
         unreachable = [member.node for member in status.members if not self._reaches(member.node)]
         step = next_step(status, leaving, joining, {*avoided, *self.builds.builders(shard, now_ms)}, unreachable)
         new = status.on(joining)
-        if new is not None and new.replica in status.learners and not self._vouched(replica, new.node):
+        if new is not None and new.replica in status.learners and not self._has_acknowledged(replica, new.node):
             # A new leader may not know yet that the node has lost a replica.
             return Step(Action.WAIT, f"{joining} has not yet confirmed that its replica is intact")
         if new is not None and new.replica in status.learners and not self.has_files(replica, new.node, now_ms):
@@ -267,7 +267,7 @@ class ConfigurationChanges:
         planned = decided is not None and any(split.shard == replica.id for split in decided.splits)
         return planned and is_unconfirmed(replica)
 
-    def _vouched(self, replica: ShardReplica, node: NodeId) -> bool:
+    def _has_acknowledged(self, replica: ShardReplica, node: NodeId) -> bool:
         """Return whether a node has acknowledged this replica as leader.
 
         A node that lost its replica of the shard never does.

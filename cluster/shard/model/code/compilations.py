@@ -40,7 +40,7 @@ class Compilations:
         self.arriving: set[bytes] = set()
         self.revision = 1
 
-    def heard(self, node: NodeId, code_hash: bytes, engine: str = "") -> bool:
+    def note_compiled(self, node: NodeId, code_hash: bytes, engine: str = "") -> bool:
         """Record that a node has compiled this code. Return whether that was unknown before."""
         nodes = self._heard.setdefault(code_hash, {})
         if nodes.get(node) == engine:

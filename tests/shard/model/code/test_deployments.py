@@ -140,9 +140,9 @@ def test_a_compilation_counts_until_the_connection_to_its_node_breaks() -> None:
     compilations = Compilations()
     node, code = deployed(1).name, b"x"
     revision = compilations.revision
-    assert compilations.heard(node, code)  # type: ignore[arg-type]
+    assert compilations.note_compiled(node, code)  # type: ignore[arg-type]
     assert compilations.revision > revision, "documents are looked at again"
-    assert not compilations.heard(node, code)  # type: ignore[arg-type]
+    assert not compilations.note_compiled(node, code)  # type: ignore[arg-type]
     compilations.forget_node(node)  # type: ignore[arg-type]
     assert not compilations.has(node, code)  # type: ignore[arg-type]
 
