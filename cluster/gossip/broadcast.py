@@ -70,6 +70,7 @@ class _Queue:
                 added += size
                 taken[node] = updates[node]
                 chosen.append((node, tier))
+
         for node, tier in reversed(chosen):  # reversed, so that the newest stays last in its next tier
             encoded = self._tiers[tier].pop(node)
             if tier + 1 >= transmits_max:
@@ -131,11 +132,13 @@ class BroadcastQueue:
         """
         if not any(self._subjects):
             return []
+
         count_max = MESSAGES_MAX - 2  # a packet carries up to two messages of its own in addition to the updates
         taken: list[bytes] = []
         chosen: dict[UpdateClass, dict[NodeId, bytes]] = {update_class: {} for update_class in UpdateClass}
         if without is not None:
             chosen[UpdateClass.MEMBERSHIP][without] = b""
+
         for update_class, share in (
             (UpdateClass.HINTS, True),
             (UpdateClass.LOAD, True),

@@ -121,10 +121,12 @@ class Gossip:
         self._cluster = cluster_tag(cluster_id)
         self._broadcasts = BroadcastQueue()
         self._health = LocalHealth()
+
         own = Alive(node, boot_generation, 0, address, tags)
         self._members = Members(own, config, self._broadcasts, self._health)
         self._outbox = Outbox(self._cluster, node, boot_generation, self._broadcasts)
         self._prober = Prober(self._members, self._health, self._outbox, config, source, now_ms)
+
         self._gossip_ms: int | None = None
         self._audience = ProbeSchedule(source)
         self._sync_schedule = SyncSchedule(self._members, self._outbox, config, seeds, source, now_ms)
@@ -227,8 +229,10 @@ class Gossip:
         """
         if isinstance(event, SetHints):
             _check_hints(event.hints)
+
         effects = self._outbox.begin()
         self._outbox.transmits_max = self._config.transmits_max(self._members.size)
+
         self._handle_stall(self.deadline_ms, now_ms)
         self._handle(event, now_ms)
         self._prober.tick(now_ms, awake=isinstance(event, Awake))
@@ -238,6 +242,7 @@ class Gossip:
         if self._forget_ms <= now_ms:
             self._forget_ms = now_ms + FORGET_INTERVAL_MS
             self._forget(now_ms)
+
         self._report(effects, now_ms)
         self.deadline_ms = self._next_deadline_ms()
         assert self.deadline_ms > now_ms, "a step must complete all work that is due"
@@ -395,6 +400,7 @@ class Gossip:
             verdict = self._judge_sender(packet)
             self._outbox.reply(stream, *([accusation(verdict)] if verdict is not None else []))
             return
+
         match packet.messages:
             case [Ping() as ping] if (ack := self._prober.answer_to(ping)) is not None:
                 self._outbox.reply(stream, ack)
@@ -418,6 +424,7 @@ class Gossip:
         self._prober.on_stream_ended(request, answered=packet is not None)
         if packet is None or target is None or not self._is_heard(packet):
             return
+
         for message in packet.messages:
             match message:
                 case Ack():

@@ -89,6 +89,7 @@ class Members:
         self.hashes = BucketHashes()
         self.population = Population()
         self.members_epoch = 0
+
         self._config = config
         self._broadcasts = broadcasts
         self._health = health
@@ -97,6 +98,7 @@ class Members:
         self._dead: dict[NodeId, Member] = {}
         self._removed: dict[NodeId, None] = {}
         self._weighed = True
+
         self._say(own)
 
     def __iter__(self) -> Iterator[Member]:
@@ -198,6 +200,7 @@ class Members:
         member = self._members.get(note.node)
         if member is None or note.generation != member.alive.generation:
             return
+
         if isinstance(note, Hints):
             if note.sequence <= member.hints_sequence:
                 return
@@ -207,6 +210,7 @@ class Members:
             member.load = note
         else:
             return
+
         if broadcast:
             self._broadcasts.put(note)
         self.changes.append(MemberChange(member.view(), member.state))
@@ -218,6 +222,7 @@ class Members:
             return
         if alive.identity <= member.alive.identity or not self._plausible(member, alive.generation, alive.incarnation):
             return
+
         before, restarted = member.state, alive.generation > member.alive.generation
         changed = (alive.address, alive.tags) != (member.alive.address, member.alive.tags)
         if restarted:
@@ -232,6 +237,7 @@ class Members:
             self.counters.returned += before is State.DEAD
         if restarted or alive.address != member.alive.address:
             member.reach = Reachability()
+
         self._become(member, alive, State.ALIVE, now_ms)
         self._broadcasts.put(alive)
         if restarted or changed or before is not State.ALIVE:
@@ -256,6 +262,7 @@ class Members:
     def _suspect(self, member: Member, opinion: Suspect, now_ms: int) -> None:
         if not opinion.accusers:
             return
+
         accusers = [(accuser, self._zone_of(accuser.node)) for accuser in opinion.accusers]
         suspicion = member.suspicion
         if suspicion is not None and opinion.incarnation == member.alive.incarnation:
@@ -264,6 +271,7 @@ class Members:
                 self._record(member, Transition.CONFIRMED, now_ms)
                 self._broadcasts.put(Suspect(*identity_of(member.alive), member.held_accusers))
             return
+
         before = member.state
         self._become(member, raise_incarnation(member.alive, opinion.incarnation), State.SUSPECT, now_ms)
         size = self.size
@@ -275,6 +283,7 @@ class Members:
             expected=max(1, self._config.confirmations_expected(size)),
         )
         self._suspects[opinion.node] = member
+
         self._record(member, Transition.SUSPECTED, now_ms)
         self.counters.suspected += 1
         self._broadcasts.put(Suspect(*identity_of(member.alive), member.held_accusers))
@@ -365,16 +374,19 @@ class Members:
         if alive.node == self.own.node or alive.node in self._removed:
             self.hear(alive if state is State.ALIVE else Dead(*identity_of(alive), ()), now_ms)
             return
+
         member = self._members.get(alive.node)
         if state >= State.DEAD and (member is None or (member.state >= State.DEAD and alive.identity > member.alive.identity)):
             self._learn_gone(member, record, now_ms)
             return
+
         self._hear_alive(alive, now_ms, broadcast=broadcast)
         if state is State.LEFT:
             self.hear(Left(*identity_of(alive)), now_ms)
         elif state is not State.ALIVE:
             accusers = record.accusers if state is State.SUSPECT else ()
             self.hear(Suspect(*identity_of(alive), accusers or (Accuser(reporter),)), now_ms)
+
         for note in (record.hints, record.load):
             if note is not None and note.node == alive.node:
                 self.note(note, broadcast=broadcast)
@@ -445,12 +457,14 @@ class Members:
         if len(self._members) >= MEMBERS_MAX and not self._make_room():
             self.refusals[RejectReason.TOO_MANY_MEMBERS] += 1
             return
+
         self._members[member.alive.node] = member
         self.population.reindex(member, None, "")
         self._index_dead(member)
         self._weighed = False
         self._hash(member)
         self.profile.adapt(self.size)
+
         if broadcast:
             self._broadcasts.put(member.alive)
         self.changes.append(MemberChange(member.view(), None))
@@ -466,11 +480,13 @@ class Members:
         before, zone_before = member.state, member.alive.tags.zone
         if state is not before:
             member.since_ms = now_ms
+
         member.alive = alive
         member.state = state
         member.suspicion = None
         member.accusers = ()
         member.taught = True
+
         self._suspects.pop(alive.node, None)
         self.population.reindex(member, before, zone_before)
         self._index_dead(member)

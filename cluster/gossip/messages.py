@@ -404,13 +404,16 @@ def decode(data: bytes, cluster: bytes, bytes_max: int) -> Packet | RejectReason
         return RejectReason.TOO_LARGE
     if len(data) <= _CHECKSUM.size:
         return RejectReason.MALFORMED
+
     body = memoryview(data)[_CHECKSUM.size :]
     if zlib.crc32(body) != _CHECKSUM.unpack_from(data)[0]:
         return RejectReason.CHECKSUM_MISMATCH
+
     try:
         packet = _decoder.decode(body)
     except UNDECODABLE:
         return _why_undecodable(body)
+
     if not VERSION_MIN <= packet.version <= VERSION_MAX:
         return ForeignVersion(packet.version_min, packet.version_max)
     if packet.cluster != cluster:

@@ -68,6 +68,7 @@ class ProbeSchedule:
                 self._next = 0
                 if not self._order:
                     break
+
             node = self._order[self._next]
             self._next += 1
             if wanted(node) and node not in taken:
@@ -156,11 +157,13 @@ class Prober:
     ) -> None:
         self.failed = 0
         """The number of probes that ended in an accusation."""
+
         self._members = members
         self._health = health
         self._outbox = outbox
         self._config = config
         self._random = source
+
         self._schedule = ProbeSchedule(source)
         self._sequence = source.getrandbits(32)
         self._probes: dict[int, Probe] = {}
@@ -257,10 +260,12 @@ class Prober:
         if member is None:
             return
         member.reach.datagram = False
+
         helpers = self._members.population.draw(
             self._config.indirect_probes, self._random, lambda other: other is not member and other.state is State.ALIVE
         )
         probe.helpers = frozenset(helper.alive.node for helper in helpers)
+
         timeout_ms, left_ms = now_ms - probe.started_ms, probe.verdict_ms - now_ms
         for helper in helpers:
             rtt_ms = helper.reach.rtt_high_ms
@@ -270,6 +275,7 @@ class Prober:
             self._outbox.send(endpoint_of(helper), request)
         if helpers:
             probe.paths |= Path.INDIRECT
+
         stream = self._outbox.request(endpoint_of(member), Ping(sequence, probe.node, probe.generation))
         if stream:
             probe.paths |= Path.STREAM
@@ -331,9 +337,11 @@ class Prober:
             self._members.refusals[RejectReason.TOO_MANY_RELAYS] += len(self._relays) >= RELAYS_MAX
             self._outbox.send(source, Nack(request.sequence))
             return
+
         self._sequence += 1
         deadline_ms = now_ms + min(request.patience_ms, RELAY_MS_MAX)
         self._relays[self._sequence] = Relay(source, request.sequence, request.node, request.generation, deadline_ms)
+
         target = (request.address.host, request.address.gossip_port)
         member = self._members.get(request.node)
         if member is not None and member.alive.generation == request.generation:
@@ -347,10 +355,12 @@ class Prober:
             del self._relays[ack.sequence]
             self._outbox.send(relay.asker, Ack(relay.sequence, relay.node, relay.generation))
             return
+
         probe = self._probes.get(ack.sequence)
         if probe is None or not probe.answered_by(sender, ack.node, ack.generation):
             self._members.refusals[RejectReason.UNEXPECTED_ACK] += 1
             return
+
         del self._probes[ack.sequence]
         self._health.adjust(-1)
         member = self._members.get(ack.node)

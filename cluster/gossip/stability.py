@@ -70,15 +70,18 @@ class StabilityFilter:
         if state is State.DEAD:
             self._flaps.setdefault(node, _Flaps()).record_death(now_ms)
         self._held.pop(node, None)
+
         if _ignore_suspicion(state) is published:
             self._pending.pop(node, None)
             return
+
         if published is State.DEAD and state <= State.SUSPECT and (flaps := self._flaps.get(node)) is not None:
             until_ms = flaps.held_until_ms()
             if until_ms > now_ms:
                 self._held[node] = until_ms
                 self._pending.pop(node, None)
                 return
+
         if node not in self._pending:
             if not self._pending:
                 self._first_ms = now_ms
@@ -104,15 +107,18 @@ class StabilityFilter:
         """Return the cut that is due now, if any."""
         if not (self._pending or self._held):
             return None
+
         due = [node for node, until_ms in self._held.items() if until_ms <= now_ms]
         for node in due:
             del self._held[node]
         if self._pending and self._cut_ms <= now_ms:
             due += self._pending
             self._pending = {}
+
         views = [view for node in due if (view := view_of(node)) is not None]
         if not views:
             return None
+
         for view in views:
             self.published[view.node] = _ignore_suspicion(view.state)
         self._number += 1

@@ -57,11 +57,13 @@ def compare(members: Members, reply: SyncReply, now_ms: int) -> SyncDelta:
     """Compare the buckets of a reply, and return the records that are newer here and the members that are newer on the peer."""
     remote_versions = {entry.node: (entry.generation, entry.incarnation, entry.state, entry.hints) for entry in reply.entries}
     records, wanted = [], []
+
     own = _own_record(members)
     if reply.buckets >> bucket_of(own.alive.node) & 1:
         own_version = (*own.alive.identity, own.state, own.hints.sequence if own.hints is not None else 0)
         if remote_versions.pop(own.alive.node, (-1, -1, State.ALIVE, 0)) < own_version:
             records.append(own)
+
     for member in members:
         if not reply.buckets >> bucket_of(member.alive.node) & 1:
             continue
@@ -71,6 +73,7 @@ def compare(members: Members, reply: SyncReply, now_ms: int) -> SyncDelta:
             wanted.append(member.alive.node)
         elif (remote is None or remote < local) and member.taught:
             records.append(_record(member, now_ms))
+
     remote_versions.pop(own.alive.node, None)
     wanted += [node for node in remote_versions if not members.is_removed(node)]
     return SyncDelta(_truncate(records)[0], wanted[:RECORDS_MAX])

@@ -106,6 +106,7 @@ def check(configuration: Configuration) -> None:
     for ids in (configuration.voters, configuration.learners, configuration.outgoing):
         if any(a >= b for a, b in pairwise(ids)) or (ids and ids[0] <= 0):
             raise InvalidRequest("the replica IDs in a configuration must be positive, sorted and unique")
+
     if not configuration.voters:
         raise InvalidRequest("the configuration must have at least one voter")
     if set(configuration.voters) & set(configuration.learners):
@@ -114,6 +115,7 @@ def check(configuration: Configuration) -> None:
         raise InvalidRequest("an outgoing voter must remain a voter or a learner")
     if len(members_of(configuration)) > MEMBERS_MAX:
         raise InvalidRequest(f"at most {MEMBERS_MAX} replicas are allowed in a Raft group")
+
     configuration.lineage.check()
     if configuration.places:
         if tuple([replica for replica, _ in configuration.places]) != members_of(configuration):
@@ -133,6 +135,7 @@ def next_configuration(
     """
     if now.outgoing:
         raise ChangePending("cannot change membership while a joint configuration is in effect")
+
     old, highest = {*now.voters, *now.learners}, highest_of(now)
     new = {*voters, *learners}
     for replica in sorted(new - old):
@@ -143,6 +146,7 @@ def next_configuration(
     for replica in now.voters:
         if replica not in new:
             raise InvalidRequest(f"cannot remove replica {replica}: it is a voter; demote it to a learner first")
+
     highest = max(highest, *new, ReplicaId(0))
     goal = Configuration(
         voters, learners, (), highest, _place_members(now, new, places), now.recovered, now.lines, now.inherited
@@ -150,6 +154,7 @@ def next_configuration(
     check(goal)
     if (voters, learners) == (now.voters, now.learners):
         raise InvalidRequest("the requested configuration is already in effect")
+
     if voters == now.voters:
         return goal
     return msgspec.structs.replace(goal, outgoing=now.voters)

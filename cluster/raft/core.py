@@ -318,6 +318,7 @@ class Raft:
         term = state.term
         leader = state.leader
         configuration = state.configuration
+
         kind = type(event)
         may_quiesce = False
         if state.quiesced and kind not in _NOT_WAKING:
@@ -327,6 +328,7 @@ class Raft:
         elif kind is not Deadline or now_ms >= self.deadline_ms:
             EVENTS[state.role][kind](state, event, now_ms)
             may_quiesce = kind is Deadline or kind is LivenessChanged
+
         if state.role is LEADER:
             membership.settle(state, now_ms)
         if state.role is LEADER:
@@ -335,9 +337,11 @@ class Raft:
         _persist(state, now_ms)
         if may_quiesce:
             quiescence.quiesce_if_idle(state, now_ms)
+
         effects.role_changed = role is not state.role or term != state.term or leader != state.leader
         if state.configuration is not configuration and state.configuration != configuration:
             effects.configuration = state.configuration
+
         state.effects = NOTHING_ASKED
         if state.config.invariants_checked:
             state.invariants_all()
@@ -600,6 +604,7 @@ def _persist(state: State, now_ms: float) -> None:
     """Collect all durable changes of this step into one numbered write."""
     if not (state.unsaved_runs or state.unsaved_hard_state or state.unsaved_snapshot or state.unsaved_truncate):
         return
+
     state.sequence += 1
     state.effects.persist = Persist(
         state.term,
@@ -609,9 +614,11 @@ def _persist(state: State, now_ms: float) -> None:
         state.unsaved_runs,
         state.unsaved_snapshot,
     )
+
     if not state.writes:
         state.writes = []
     state.writes.append((state.sequence, state.term, state.log.last_index, now_ms))
+
     state.unsaved_hard_state = False
     state.unsaved_truncate = None
     state.unsaved_runs = NO_ITEMS

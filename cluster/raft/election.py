@@ -334,6 +334,7 @@ def on_pre_candidate_vote(state: State, sender: ReplicaId, reply: RequestVoteRep
     elif reply.term > state.term:
         roles.become_follower(state, reply.term, None, now_ms)
         return
+
     state.votes[sender] = reply.granted
     verdict = _verdict(state, now_ms)
     if verdict is VoteResult.WON:

@@ -148,10 +148,12 @@ class Log:
         """
         if not self.snapshot.index < first <= last <= self.last_index:
             raise KeyError(first)
+
         tail_first = self.tail_first
         if first < tail_first:
             runs = self._storage.runs(first, LogIndex(min(last, tail_first - 1)), bytes_max)
             return runs, sum([size_of(run.payloads) for run in runs])
+
         position = bisect_right(self._firsts, first) - 1
         result: list[Run] = []
         total = 0

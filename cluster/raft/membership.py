@@ -28,17 +28,20 @@ def on_change(state: State, event: ChangeConfiguration, now_ms: float) -> None:
     state.effects.refusal = refusal = _refusal(state)
     if refusal is not None:
         return
+
     try:
         wanted = configuration.next_configuration(state.configuration, event.voters, event.learners, event.places)
     except (ChangePending, InvalidRequest) as error:
         state.effects.refusal = error
         return
+
     for replica in wanted.voters:
         if replica in state.configuration.learners and not _close(state, replica, now_ms):
             state.effects.refusal = LearnerBehind(
                 f"cannot promote replica {replica}: it is too far behind", retry_after_ms=state.config.overloaded_retry_ms
             )
             return
+
     _append(state, wanted, now_ms)
     index = state.log.last_index
     state.effects.ticket = Ticket(state.term, index, index)

@@ -205,6 +205,7 @@ class Connection(FastPathConnection):
         if self._live is None:
             super().handle_websocket_upgrade(event)
             return
+
         self.connections.discard(self)
         try:
             self._upgraded = self._live.accept(self.transport, self.scope)
@@ -215,6 +216,7 @@ class Connection(FastPathConnection):
             self.transport.write(b"HTTP/1.1 %d Refused\r\nconnection: close\r\n%b\r\n%b" % (status, named, body))
             self.transport.close()
             return
+
         if self.flow.write_paused:
             self._upgraded.pause_writing()
         early, _ = self.conn.trailing_data

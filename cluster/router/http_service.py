@@ -34,6 +34,7 @@ class HttpService:
         edge = HttpEdge(
             at.unary, at.identity, self._watches, dependencies.has_page, at.unfinished, at.webhooks, dependencies.code_keeps
         )
+
         guard = Guard(
             edge,
             site,
@@ -44,6 +45,7 @@ class HttpService:
             body_limit=edge.body_limit,
             unfinished=at.unfinished,
         )
+
         files = ClientFiles(guard, site, lambda: at.dependencies().sites)
         self.app: App = LoginPath(files, site, at.identity, at.dependencies)
         self.direct = FastPathHandler(guard, edge, at.unary).start

@@ -166,6 +166,7 @@ class Health:
     def __init__(self, reasons: Mapping[Condition, str], suspected_offset: int | None = None) -> None:
         self._reasons = reasons
         self.suspected_offset = suspected_offset
+
         self.failed = reasons.get(Condition.FAILED, "")
         self.damaged = reasons.get(Condition.DAMAGED, "")
         self.halted = reasons.get(Condition.HALTED, "")
@@ -173,6 +174,7 @@ class Health:
         self.stalled = reasons.get(Condition.STALLED, "")
         self.no_room = reasons.get(Condition.NO_ROOM, "")
         self.log_lost = reasons.get(Condition.LOG_LOST, "")
+
         forbidden = frozenset[Ability]().union(*[FORBIDS[condition] for condition in reasons])
         self.may_vote = Ability.VOTE not in forbidden
         self.may_lead = Ability.LEAD not in forbidden
@@ -181,6 +183,7 @@ class Health:
         self.may_replay = Ability.REPLAY not in forbidden
         self.may_read = Ability.READ not in forbidden
         self.may_compare = Ability.COMPARE not in forbidden
+
         wrong = [each for each in Condition if each in reasons and each is not Condition.NO_ROOM]
         causes = [reasons[each] for each in wrong if Ability.PROPOSE in FORBIDS[each]]
         self.cause = causes[0] if causes else ""

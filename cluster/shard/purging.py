@@ -73,6 +73,7 @@ class Proposer:
         for name in [name for name in replica.fanout.guarding if name[0] in deleted]:
             replica.fanout.end_document(DocumentId(*name), space_deleted(name[0]), self._turn)
         yield from self._await_applied()  # earlier entries may create documents, but later ones cannot
+
         after = b""
         while self._leads and (first := replica.stored.read(replica.cache.generation, after, 1)):
             if deleted is not replica.services.metadata.deleted:
@@ -82,6 +83,7 @@ class Proposer:
                 after = keys.after_prefix(keys.checkpoint_name(DocumentId(space, "")))
                 yield 0.0
                 continue
+
             page = replica.stored.read(replica.cache.generation, after, BYTES_AT_ONCE)[:AT_ONCE]
             stored = {keys.document_of(name): body for name, body in page}
             doomed = [each for each in stored if (each.key if each.space == ACCOUNTS else each.space) in deleted]
@@ -189,6 +191,7 @@ class Sweeper:
     def _sweep_spaces(self, on_freed: Callable[[], None]) -> Job:
         replica, cache = self._replica, self._replica.cache
         arrivals = replica.stored.history_arrivals
+
         for space in cache.purged.unswept:
             through = cache.purged.through
             if not cache.floor(space).deleted or self._is_in_use(space):
@@ -198,6 +201,7 @@ class Sweeper:
             elif self._next_history(DocumentId(space, "")) is not None:
                 yield from self._free(space)
                 on_freed()
+
             if self._is_overtaken or arrivals != replica.stored.history_arrivals:  # rows may have arrived behind the sweep
                 return
             if cache.purged.through == through or not cache.floor(space).deleted:  # otherwise more history may be left
@@ -246,6 +250,7 @@ class Sweeper:
         self._replica.stored.history.delete_space(self._turn.batch, space)
         self._replica.cache.indexer.drop(self._turn.batch, space)
         yield PAUSE_MS
+
         generation = keys.checkpoints_prefix(shard, self._generation)
         prefixes = {
             Family.RECORDS: keys.checkpoint(generation, DocumentId(space, "")),

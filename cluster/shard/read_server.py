@@ -282,6 +282,7 @@ class ReadServer:
         fanout = self._replica.fanout
         if fanout.owes:
             fanout.serve_answered(turn)
+
         if fanout.deferred:
             waiting: dict[tuple[Name, StreamKey], set[int]] = {}
             commands = [
@@ -294,6 +295,7 @@ class ReadServer:
                     waiting.setdefault((name, stream), set()).add(operation)
             for (name, stream), operations in waiting.items():
                 fanout.withhold(name, stream, operations, turn)
+
         self._answered = self.reader.answered = NO_ITEMS
 
     # -- reads that wait again -----------------------------------------------------------------------------------------

@@ -166,6 +166,7 @@ class RequestTracker:
         self._only_commands = True
         commands: list[tuple[StreamKey, list[Operation]]] = []
         orders = sum(operation.kind == Kind.WORK for _, operations in arrived for operation in operations)
+
         for stream, operations in arrived:
             wanted = [operation for operation in operations if operation.kind in COMMAND_KINDS]
             if wanted:
@@ -253,6 +254,7 @@ class RequestTracker:
             self._replica.proposer.proposals.remove_applied(proposed)
         if not moved:
             return
+
         cache, term = self._replica.cache, self.led_term
         arrived, self._arrived = [*self._replica.proposer.take_waiting().arrived, *self._arrived], NO_ITEMS
         self.answer_all(turn)
@@ -262,6 +264,7 @@ class RequestTracker:
                 self.submit(stream, owned)
             gone = [each for each in operations if each.key and not cache.owns(each.space, each.key)]
             refuse_all([(stream, gone)], cache.moved_away("the document"), turn)
+
         if term is not None:
             self.lead(term)
 

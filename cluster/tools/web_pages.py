@@ -56,6 +56,7 @@ class PageServer(uvicorn.Server):
         """Yield the events until the server begins to shut down."""
         stop_requested = asyncio.ensure_future(self._stop_requested.wait())
         coming: asyncio.Future[bytes] | None = None
+
         try:
             while True:
                 coming = asyncio.ensure_future(anext(events))

@@ -116,6 +116,7 @@ def check_role(access: Access, caller: str, method: str, request: dict[str, Any]
     who = Principal.parse(caller)
     if access.allows(who, Role.OPERATOR):
         return
+
     needs = NEEDS.get(method, RequiredRole.OPERATOR)
     missing = "operator"
     if needs in (RequiredRole.ANY_ROLE, RequiredRole.OBSERVER, RequiredRole.OBSERVER_OR_OWNER):
@@ -132,6 +133,7 @@ def check_role(access: Access, caller: str, method: str, request: dict[str, Any]
         if spaces and not foreign:
             return
         missing = f"owner:{foreign[0]}" if foreign else "operator"
+
     raise PermissionDenied(
         f"{caller} needs the role {missing} for {method}; an operator can grant it: moot access grant {caller} {missing}",
         role=missing,

@@ -75,10 +75,12 @@ class TokenIdentity:
         self._removed = removed
         self._selections = selections
         self._clock_s = clock_s
+
         self.guests = GuestAdmission()
         """Admits no guests until the node replaces it, once it can read the deployed code."""
         self.streams: set[StreamToken] = set()
         """The tokens of all open streams."""
+
         self._known_access: Access | None = None
         self._authorities: dict[str, frozenset[str]] = {}
         """The spaces to which each authority's users are restricted (empty means all), cached from `_known_access`."""
@@ -261,14 +263,17 @@ class TokenIdentity:
         self._known_access = access
         if previous is not None and _authentication_settings(previous) == _authentication_settings(access):
             return
+
         accepted = [each for each in access.authorities if each.anonymous != ()]
         self._authorities = {NODE_AUTHORITY: frozenset()} | {each.name: frozenset(each.spaces) for each in accepted}
         anonymous = next((each for each in accepted if each.anonymous), None)
         self._anyone = f"{ANYONE}@{anonymous.name}" if anonymous is not None else ""
         self._open_spaces = frozenset(anonymous.spaces) if anonymous is not None else frozenset()
+
         self._revoked = {each.principal: each.until_s for each in access.revocations}
         self._delegates = access.delegates
         self._with_role = frozenset(each.principal for each in access.grants)
+
         self._verifier.know(access.authorities)
         if self.streams:
             asyncio.get_running_loop().call_soon(
@@ -291,20 +296,24 @@ class TokenIdentity:
             if guest in self._revoked:
                 _refuse("revoked", f"an operator has revoked the guest {guest}")
             return Caller(guest, guests=self.guests)
+
         if authority not in self._authorities:
             if authority in self._removed():
                 _refuse("revoked", f"an operator has removed the authority {authority!r} from this cluster")
             _refuse("authority", f"this cluster has no authority {authority!r}: moot authority add NAME --cluster")
+
         if self._revoked and proven.issued_s <= (until_s := self._revoked.get(str(proven.principal), 0)):
             if proven.issued_s > until_s - REVOKED_AHEAD_S:
                 _refuse("revoked_lately", f"the tokens of {proven.principal} were just revoked: get a new one in a few seconds")
             _refuse("revoked", f"the tokens of {proven.principal} were revoked: log in again, or ask an operator for a new one")
+
         if proven.delegate is not None:
             if user:
                 _refuse_header()
             if str(proven.delegate.principal) not in self._delegates:
                 _refuse("revoked", f"{proven.delegate.principal}, which issued this token, is no longer a delegate")
             return self.caller_of(VerifiedCredentials(proven.delegate, str(proven.principal)))
+
         caller = Caller(str(proven.principal), self._restrict_spaces(authority, proven.spaces))
         return self._acting_for(user, caller) if user else caller
 

@@ -64,6 +64,7 @@ class WebhookSecrets:
                 if version != self._version:
                     _log.error("all webhooks are rejected: %(why)s", log_event("webhook_secrets_invalid", why=error.message))
             self._version = version
+
         if self._endpoints is None:
             raise Unavailable("this node cannot load its webhook secrets; see its log", retry_after_ms=RETRY_MS)
         endpoint = self._endpoints.get((space, name))
@@ -121,6 +122,7 @@ def _endpoint(table: dict[str, object]) -> Endpoint:
     scheme = SCHEMES.get(str(table.get("scheme")))
     if scheme is None:
         raise ValueError(f"scheme must be one of {', '.join(SCHEMES)}")
+
     secrets = _strings(table, "secrets")
     try:
         keys = tuple(scheme.key_of(secret) for secret in secrets)
@@ -128,6 +130,7 @@ def _endpoint(table: dict[str, object]) -> Endpoint:
         raise ValueError("a secret of this scheme must be `whsec_` or `whpk_` followed by base64") from None
     if len(keys) > SECRETS_MAX or any(isinstance(key, bytes) and len(key) < KEY_BYTES_MIN for key in keys):
         raise ValueError(f"a webhook has at most {SECRETS_MAX} secrets, each of at least {KEY_BYTES_MIN} bytes")
+
     limit = table.get("body_bytes_max", REQUEST_BODY_BYTES_MAX)
     if not isinstance(limit, int) or not REQUEST_BODY_BYTES_MAX <= limit <= DELIVERY_BYTES_MAX:
         raise ValueError(f"body_bytes_max must be an integer from {REQUEST_BODY_BYTES_MAX} to {DELIVERY_BYTES_MAX}")

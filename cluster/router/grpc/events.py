@@ -61,6 +61,7 @@ def encode_event(response: wire.SessionResponse, event: Reply | Delta) -> None:
                 reply.position.index = event.index
             fill_error(reply.error, failure)
         return
+
     delta = response.events.add().delta
     delta.watch = event.watch
     if event.code:
@@ -86,12 +87,14 @@ def _fill_change(message: wire.Delta | wire.WatchResponse, event: Delta) -> None
     position = message.position
     position.epoch = event.epoch
     position.index = event.index
-    for one in event.emitted or ():
+
+    for emission in event.emitted or ():
         emitted = message.events.add()
-        emitted.name = one.name
-        emitted.payload = one.payload
-        emitted.position.epoch = one.epoch
-        emitted.position.index = one.index
+        emitted.name = emission.name
+        emitted.payload = emission.payload
+        emitted.position.epoch = emission.epoch
+        emitted.position.index = emission.index
+
     if event.reset:
         message.view = event.body
         return

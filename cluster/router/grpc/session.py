@@ -33,11 +33,13 @@ class GrpcSession(GrpcStream):
         self._is_detached = False
         """Whether another stream has taken the session over."""
         self._tasks: list[asyncio.Task[None]] = []
+
         self._dependencies = entrance.dependencies
         self._session = Session(entrance.backend, entrance.limits, caller, entrance.clock_ms)
         self._backlog = call.backlog if isinstance(call, QueuedCall) else None
         """The response budget, if the caller has no account."""
         self._throttle = None if self._backlog is None else AnonymousSessionThrottle(self._session, self._backlog)
+
         self._reading_done = False
         self._goodbye: wire.SessionResponse | None = None
         """A GoAway that has not been written yet."""
@@ -150,6 +152,7 @@ class GrpcSession(GrpcStream):
             else:
                 await self._ration(self._throttle, frame)
             frame = await self._call.read()
+
         self._reading_done = True
         self._arrived.set()
 

@@ -83,9 +83,11 @@ class SharedUser:
         self.peer = stream.peer
         self.since_s = now_s
         """When the user connected or was last asked to move."""
+
         self._caller: Caller
         self._session: Session | None = None
         self._proof: StreamToken | None = None
+
         self._held: deque[bytes] = deque()
         """Requests that were deferred while this user was backlogged."""
         self._held_bytes = 0
@@ -95,6 +97,7 @@ class SharedUser:
         """Whether this user is in the stream's write queue."""
         self._sent_bytes = 0
         """The bytes of this user's events in the current frame."""
+
         self._greeting: wire.SessionResponse | None = None
         self.goodbye: wire.SessionResponse | None = None
         """A GoAway that has not been written yet."""
@@ -138,6 +141,7 @@ class SharedUser:
         """Process a request, or defer it while this user is backlogged. Raises ClusterError."""
         session = self._session
         assert session is not None
+
         if self._held or session.crowded:
             encoded = request.SerializeToString()  # the parsed request would keep the whole frame alive
             self._held.append(encoded)
@@ -150,6 +154,7 @@ class SharedUser:
                 )
             self._stream.count(self)
             return
+
         if request.token and self._proof is not None:
             self._proof.renew(request.token)
             self._greet(session.build_opened(self._stream.entrance.dependencies(), self._proof))
@@ -176,6 +181,7 @@ class SharedUser:
                 self.goodbye = None
             if self._is_leaving:
                 self.failure = failure_of(Unavailable("this gateway redirected the user to another gateway"))
+
         if self.failure is not None:
             part = frame.users.add()
             part.user = self.number
@@ -325,6 +331,7 @@ class SharedStream(GrpcStream):
     def _take(self, part: wire.UserRequest) -> None:
         number = part.user
         opens = bool(part.authorization or part.principal)
+
         user = self._users.get(number)
         if user is None:
             if number <= self._last and not opens:
@@ -404,6 +411,7 @@ class SharedStream(GrpcStream):
         """Fill a frame with queued output in round-robin order, and return the users that were served."""
         users: list[SharedUser] = []
         size, size_max = 0, self._limits.response_frame_bytes
+
         while self._queue and size < size_max:
             user = self._queue.popleft()
             if self._users.get(user.number) is not user:

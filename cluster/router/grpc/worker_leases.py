@@ -95,11 +95,13 @@ class Worker:
         self._caller = caller
         self._call = call
         self.peer: str = call.peer()
+
         self._stream: Stream | None = None
         self._space = ""
         self._take = 1
         self._undoes = False
         self._lease_ms = LEASE_MS_DEFAULT
+
         self._held: dict[Ask, int] = {}
         """The worker's unfinished asks, each with its shard."""
         self._started: set[Ask] = set()
@@ -110,6 +112,7 @@ class Worker:
         """The finished or returned asks whose leases must be released, by shard."""
         self._postponed: dict[int, list[tuple[str, str, int]]] = {}
         """The asks to postpone, each with a delay in milliseconds, by shard."""
+
         self._next_id = 1
         self._waiting: dict[int, int] = {}
         """The open long polls: for each operation ID, its shard."""
@@ -117,6 +120,7 @@ class Worker:
         """The shards that have reported available asks, in order."""
         self._taking: tuple[int, int] | None = None
         """The ID and shard of the lease request in flight."""
+
         self._outgoing: list[wire.LeasedAsk] = []
         self._arrived = asyncio.Event()
         self._is_probed = False
@@ -131,6 +135,7 @@ class Worker:
             raise InvalidRequest("the first frame of a worker must carry `open`")
         self._open(first.open)
         await self._call.write(wire.WorkResponse(postpones=True, answers_probes=True, confirms_starts=True))
+
         self._stream = self._backend.open(self._deliver, self._caller.principal)
         tasks = [asyncio.ensure_future(self._read()), asyncio.ensure_future(self._write())]
         try:
@@ -141,6 +146,7 @@ class Worker:
             for task in tasks:
                 task.cancel()
             self._close()
+
         for task in tasks:
             if task.done() and not task.cancelled() and (error := task.exception()) is not None:
                 raise error
@@ -319,9 +325,11 @@ class Worker:
             if ask in self._started:
                 lost.setdefault(part, []).append(ask)
         self._held = {}
+
         for part, asks in lost.items():
             self._submit(part, {"lost": asks})  # sent separately, because leaders before 0.6 reject it
         self._postpone()
+
         self._closing = self._taking is not None
         for part in list(self._released):
             self._order(part)

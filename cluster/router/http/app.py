@@ -175,6 +175,7 @@ class HttpEdge:
         """Handle one request. The guard has read its body."""
         if scope["type"] != "http":
             return
+
         try:
             if self.is_upload(scope):
                 await self._upload(scope, receive, send)
@@ -189,6 +190,7 @@ class HttpEdge:
             return
         except Exception as error:
             status, headers, body = answer_to_error(scope, error)
+
         await send_whole(send, status, headers, body)
 
     def _serves(self, space: str, key: str, name: str) -> bool:
@@ -248,6 +250,7 @@ class HttpEdge:
         """
         if HOSTED_FILE in scope:
             return False
+
         try:
             space, key, path = _split_path(scope["raw_path"])
             query, headers = _query(scope["query_string"]), _headers(scope["headers"])
@@ -255,6 +258,7 @@ class HttpEdge:
             return False  # the handler reports the error later
         if webhook_in(scope["method"], path) and self._serves(space, key, WEBHOOK):
             return False  # the signature covers the body, which has not been read yet
+
         try:
             principal, _ = self._principal(scope, headers, query, space)
         except Unauthenticated as error:
@@ -502,6 +506,7 @@ def _split_path(raw_path: bytes) -> tuple[str, str, str | None]:
     """
     if len(raw_path) > PATH_BYTES_MAX:
         raise TooLarge(f"the path must be at most {PATH_BYTES_MAX} bytes", limit="request_path_bytes_max")
+
     quoted = raw_path.split(b"/")[1:]
     try:
         parts = [part.decode() for part in (map(unquote_to_bytes, quoted) if b"%" in raw_path else quoted)]
@@ -509,6 +514,7 @@ def _split_path(raw_path: bytes) -> tuple[str, str, str | None]:
         raise InvalidRequest("the path is not valid UTF-8") from None
     if len(parts) < 2:
         raise InvalidName("the path must have the form /SPACE/KEY/...")
+
     space, key, *rest = parts
     check_space(space)
     check_key(key)

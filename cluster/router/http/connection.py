@@ -55,12 +55,14 @@ class FastPathConnection(H11Protocol):
             self._early += data
             self.flow.pause_reading()
             return True
+
         is_new = self.conn.their_state is h11.IDLE and not self.conn.trailing_data[0]
         if self.direct is never or not is_new or self.flow.write_paused:
             return False
         request = self._asked = whole_request(data)
         if request is None:
             return False
+
         path, _, query = request.target.partition(b"?")
         scope = {
             "type": "http",
@@ -71,6 +73,7 @@ class FastPathConnection(H11Protocol):
             "headers": request.headers,
             "client": self.client,
         }
+
         if self.direct(scope, request.body, self):
             return True
         self._asked = None

@@ -39,14 +39,16 @@ class ParsedRequest(NamedTuple):
 def whole_request(data: bytes) -> ParsedRequest | None:
     """Parse `data` if it is exactly one conventional request, or else return None."""
     end = data.find(_END, 0, HEAD_BYTES_MAX) + len(_END)
-    found = _HEAD.fullmatch(data, 0, end)
-    if found is None:
+    head = _HEAD.fullmatch(data, 0, end)
+    if head is None:
         return None
-    method, target, lines = found.groups()
+
+    method, target, lines = head.groups()
     headers = []
     for line in lines[:-2].split(b"\r\n"):
         name, _, value = line.partition(b":")
         headers.append((name.lower(), value.strip(b" \t")))
+
     named = dict(headers)
     stays_open = _STAYS_OPEN.get(named.get(b"connection", b"keep-alive").lower())
     if (

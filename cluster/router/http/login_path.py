@@ -43,6 +43,7 @@ class LoginPath:
         if scope["type"] != "http" or scope["path"] != PATH or scope["method"] != "GET":
             await self._app(scope, receive, send)
             return
+
         headers = [
             (b"cache-control", b"no-store"),
             (b"referrer-policy", b"no-referrer"),
@@ -52,12 +53,14 @@ class LoginPath:
             headers += [(b"location", page), (b"content-length", b"0")]
             await send_whole(send, 303, headers)
             return
+
         dependencies = self._dependencies()
         providers = [{name: getattr(each, name) for name in PUBLIC_FIELDS} for each in dependencies.logins if each.client_id]
         shared = shared_with(dict(scope["headers"]), self._site, dependencies.sites)
         if shared is None:
             await self._app(scope, receive, send)
             return
+
         body = msgspec.json.encode({"secure": self._secure, "providers": providers})
         headers += [
             *shared,

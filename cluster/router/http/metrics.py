@@ -58,11 +58,13 @@ class MetricsPath:
         client = scope.get("client")
         address = (client or ("",))[0]
         metadata = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in scope["headers"]]
+
         try:
             caller = self._identity.authenticate(peer_name(client), metadata)
         except Unauthenticated as error:
             audit.failed_proof(address, SAME_AS, error.details.get("cause", ""))
             raise
+
         outcome = "ok"
         try:
             caller.check("")

@@ -50,6 +50,7 @@ def hosted_file(scope: Scope, space: str, key: str, request: Request, headers: M
             return status, lines, body
         if file.reason != UnknownRoute.reason:
             break
+
     if target.path == ICON:
         return 204, [(b"cache-control", b"no-store")], b""
     assert isinstance(file, Failure)
@@ -73,11 +74,13 @@ def static_answer(file: Reply, method: str, headers: Mapping[str, str]) -> Steps
     status, lines, body = answer_of(file, headers, reads=True)
     if failed := failed_precondition(status, lines, headers.get("if-match")):
         return failed
+
     lines.append(BY_ENCODING)
     named, ranged = dict(lines), headers if method == "GET" else {}
     weak_tag = b"W/" + named.get(b"etag", b"").removeprefix(b"W/")
     if status == 304 and weak_tag.decode() in headers.get("if-none-match", ""):
         return status, _replace_headers(lines, {b"etag": weak_tag}), body
+
     is_wanted = status == 200 and "range" not in ranged and accepts_gzip(headers.get("accept-encoding", ""))
     if is_wanted and is_compressible(named.get(b"content-type", b""), len(body)):
         compressed: bytes | None = yield Compress(body)

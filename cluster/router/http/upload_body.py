@@ -51,6 +51,7 @@ class UploadBody:
                         raise InvalidRequest("the request body is incomplete")
         except TimeoutError:
             raise InvalidRequest("timed out waiting for the request body") from None
+
         chunk = bytes(self._buffer[:PART_BYTES])
         del self._buffer[:PART_BYTES]
         return chunk

@@ -121,6 +121,7 @@ class FrameParser:
         """Yield the messages that `data` completes. Raises InvalidRequest or TooLarge, after which input is ignored."""
         if self._header:
             data, self._header = self._header + data, b""
+
         at, size, frames = 0, len(data), 0
         while at < size and not self._stopped:
             if not self._missing:
@@ -138,6 +139,7 @@ class FrameParser:
                     at = end
                     continue
                 self._missing = end - at
+
             part = data[at : at + self._missing]
             at += len(part)
             self._missing -= len(part)

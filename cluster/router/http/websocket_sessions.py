@@ -170,11 +170,13 @@ class WebSocketSessions:
             raise
         if scope["path"] != PATH:
             raise InvalidRequest(f"WebSockets are served only at {PATH}")
+
         transport.write(websocket_protocol.accept(headers, SUBPROTOCOL))
         connection = WebSocketConnection(self, transport, scope["client"])
         connection.stays = self._stays(headers)
         connection.dialed = dialed_address(headers)
         self.connections.add(connection)
+
         try:
             if not self._site.is_open_to(headers, self.dependencies().nodes):
                 connection.site = b" ".join([value for name, value in headers if name == b"origin"]).decode("latin-1")
@@ -259,10 +261,12 @@ class WebSocketConnection:
         """Whether the client can use only this node, and therefore gets no other addresses."""
         self.dialed = ""
         """The address to which the client connected, or empty if it is known to use a proxy."""
+
         self._limits = sessions.limits
         self._loop = asyncio.get_running_loop()
         self.since_s = self._loop.time()
         """When the client connected or was last asked to move."""
+
         self._incoming = websocket_protocol.FrameParser(self._limits.frame_bytes_max)
         self._stranger: Client | None = client or NO_ADDRESS
         """The client's key in the `RequestBudget` quotas, or None once it has authenticated with an account."""
@@ -271,12 +275,14 @@ class WebSocketConnection:
         self._backlog: Backlog | None = None
         self._throttle: AnonymousSessionThrottle | None = None
         """Created when a client without an account opens a session."""
+
         self._session: Session | None = None
         self._work: WebSocketWork | None = None
         self._caller: Caller | None = None
         """The caller that opened the session."""
         self._name = b""
         """The session ID, if the session is resumable."""
+
         self._writable = True
         self._taking = False
         self._over = False
@@ -298,6 +304,7 @@ class WebSocketConnection:
         if self._over:
             self._await_close(data)
             return
+
         self._heard = True
         self._taking = True
         try:
@@ -318,6 +325,7 @@ class WebSocketConnection:
             self.fail(internal_failure(error, "a session over a WebSocket"))
         finally:
             self._taking = False
+
         self._flush()
 
     def _follow_protocol(self) -> None:
@@ -429,6 +437,7 @@ class WebSocketConnection:
         if self._caller is not None and (work := frames.decode_work(text)) is not None:
             self._take_work(self._caller, work)
             return
+
         request, metadata = frames.decode_request(text)
         if self._session is None:
             self._open(request, metadata)
@@ -439,6 +448,7 @@ class WebSocketConnection:
             self._greet(self._session.build_opened(self._dependencies(), self._proof))
         elif text == frames.HELLO:
             self._write(Opcode.TEXT, frames.HELLO)
+
         if self._throttle is not None:
             self._throttle.put(request)
         elif self._session is not None:
@@ -458,17 +468,20 @@ class WebSocketConnection:
             caller = caller.from_site(self.site, sessions.spaces_open_to(self.site))
         name = first.open.session if first.open.resumes else b""
         earlier = sessions.resume_session(name, caller)
+
         self._caller = caller
         sessions.opened.add(self)
         if has_account(sessions.identity, caller):
             self._hold(0)
             self._stranger = None
+
         limits = self._limits if self._stranger is None else sessions.limits_without_account
         session = self._session = earlier or Session(sessions.backend, limits, caller, sessions.clock_ms)
         if self._stranger is not None:
             self._backlog = Backlog(sessions.unfinished.untaken, self._transport, is_paused=not self._writable)
             self._backlog.wakes.add(self._count)
             self._transport, self._throttle = self._backlog.transport, AnonymousSessionThrottle(session, self._backlog)
+
         self._greet(session.open(first, self._dependencies(), self._on_events, self._fail_soon, self._proof))
         self._set_writable(self._writable)
         if name:
@@ -476,6 +489,7 @@ class WebSocketConnection:
             sessions.keep(name, self)
         if earlier is not None:
             self._loop.call_later(self._limits.grace_ms / 1000, session.end_left, session.left)
+
         self._timer.cancel()
         self._timer = self._loop.call_later(self._limits.ping_ms / 1000, self._ping)
 
@@ -545,6 +559,7 @@ class WebSocketConnection:
             self._end()  # it has been silent for longer than the grace period
             self._transport.abort()  # `close` would wait for the client to read everything
             return
+
         if self.site and self._caller is not None:
             try:
                 if not self._caller.spaces <= self._sessions.spaces_open_to(self.site):
@@ -552,6 +567,7 @@ class WebSocketConnection:
             except ClusterError as error:
                 self.fail(failure_of(error))
                 return
+
         self._heard = False
         self._unsent = unsent
         self._write(Opcode.PING, b"")

@@ -157,6 +157,7 @@ def session_operation(
     key = document.key
     check_space(space)
     check_key(key)
+
     if kind == "send":
         send = request.send
         channel = send.channel
@@ -194,6 +195,7 @@ def session_operation(
         operation = read_operation(document, read.consistency, _at_least(read), principal, read.arguments, read.blob)
         operation.id = request.id
         return operation
+
     sequence, acked_through = request.sequence, request.acked_through
     _check_write(payload, payload_bytes_max, sequence, acked_through)
     pin = 0 if kind == "create" else _checked_pin(request.epoch)
@@ -262,6 +264,7 @@ def send_run(run: wire.SendRun, principal: str, session: bytes) -> list[Operatio
     check_space(space)
     check_key(key)
     check_channel(channel)
+
     id, sequence, acked_through = run.first_id, run.first_sequence, run.acked_through
     if not acked_through < sequence <= NUMBER_MAX - len(run.payloads):
         raise InvalidRequest(
@@ -269,6 +272,7 @@ def send_run(run: wire.SendRun, principal: str, session: bytes) -> list[Operatio
             sequence=sequence,
             acked_through=acked_through,
         )
+
     return [
         Operation(id + offset, _SEND, space, key, principal, channel, payload, session, sequence + offset, acked_through)
         for offset, payload in enumerate(run.payloads)
@@ -322,18 +326,21 @@ def write_operation(
     """
     check_space(document.space)
     check_key(document.key)
+
     if kind is Kind.SEND and channel == ADOPT_CHANNEL:
         payload = adoption_payload(payload, principal)
     elif channel == IDENTIFY_CHANNEL and identify is not None:
         payload = identify(payload)
     elif kind is Kind.SEND:
         check_channel(channel)
+
     if len(payload) > limits.payload_bytes_max:
         raise payload_too_large(payload, limits.payload_bytes_max)
     if len(idempotency_key) > IDEMPOTENCY_KEY_BYTES_MAX:
         raise TooLarge(
             f"an idempotency key must be at most {IDEMPOTENCY_KEY_BYTES_MAX} bytes", limit="idempotency_key_bytes_max"
         )
+
     session = key_of_call(principal, idempotency_key)
     return Operation(0, kind.value, document.space, document.key, principal, channel, payload, session)
 
@@ -363,9 +370,11 @@ def read_operation(
     level = _CONSISTENCY.get(consistency)
     if level is None:
         raise InvalidRequest(f"unknown consistency {consistency}")
+
     payload = checked_arguments(arguments)
     if blob and not _BLOB.fullmatch(blob):
         raise InvalidRequest("a blob hash must be a SHA-256 digest in 64 lower-case hexadecimal digits")
+
     operation = Operation(0, _READ, document.space, document.key, principal, blob, payload, consistency=level)
     if at_least is not None:
         operation.epoch, operation.index = checked_position(at_least)
@@ -420,6 +429,7 @@ def watch_operation(
         check_key(document.key)
     elif document.key:
         raise InvalidRequest("cannot watch an aggregate with a document key: omit the key")
+
     credit = min(credit_bytes or limits.watch_credit_bytes, limits.watch_credit_bytes_max)
     operation = Operation(0, _WATCH, document.space, document.key, principal, credit=credit)
     operation.arguments = checked_arguments(arguments)

@@ -244,6 +244,7 @@ def _reply(reply: Reply) -> bytes:
 def _delta(delta: Delta) -> bytes:
     if not (delta.reset or delta.failure or delta.arguments or delta.from_arguments or delta.code or delta.emitted):
         return _PATCH % (delta.watch, delta.epoch, delta.index, delta.from_epoch, delta.from_index, delta.body)
+
     parts = [b'"watch":%d' % delta.watch, _position(b"position", delta.epoch, delta.index)]
     if delta.arguments:
         parts.append(b'"arguments":%d' % delta.arguments)
@@ -256,6 +257,7 @@ def _delta(delta: Delta) -> bytes:
         if delta.from_arguments:
             parts.append(b'"base_arguments":%d' % delta.from_arguments)
         parts.append(b'"patch":' + delta.body)
+
     if delta.code:
         parts.append(b'"code":"%b"' % delta.code.encode())
     if delta.emitted:

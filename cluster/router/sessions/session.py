@@ -126,9 +126,11 @@ class Session:
         self._caller = caller
         self._principal = caller.principal
         self._clock_ms = clock_ms
+
         self._arrived: Callable[[], None]
         self._failed: Callable[[ClusterError], None]
         self._proof: StreamToken | None
+
         self._identity = b""
         self._resumes = False
         """Whether the client reopens its watches under the same IDs after a reconnect, to this gateway or another."""
@@ -136,6 +138,7 @@ class Session:
         """Whether the client supports run-encoded replies."""
         self.write_through: Callable[[list[Reply | Delta]], None] | None = None
         """Writes one frame of events immediately. While a connection sets it, events bypass an empty queue."""
+
         self._stream: Stream | None = None
         self._open: set[int] = set()
         self._watches: dict[int, _Watch] = {}
@@ -143,6 +146,7 @@ class Session:
         """The number of watches that are ending. They count as open operations, but not toward `watches_max`."""
         self.left: set[int] = set()
         """The IDs of the operations and watches of a lost connection. A watch is removed when it is reopened."""
+
         self._outgoing: list[Reply | Delta] = []
         self._outgoing_bytes = 0
         self._much_since_ms = 0
@@ -330,6 +334,7 @@ class Session:
             raise InvalidRequest(f"one of the operation ids from {ids.start} to {ids.stop - 1} is already in use")
         if ids.start == 0 or ids.stop > NUMBER_MAX:
             raise InvalidRequest(f"operation id {ids.start} is 0 or too large")
+
         try:
             self._caller.check(run.document.space)
             operations = send_run(run, self._principal, self._identity)
@@ -337,6 +342,7 @@ class Session:
             for identifier in ids:
                 self._refuse(identifier, error)
             return []
+
         submitted: list[Operation] = []
         for operation in operations:
             if len(operation.payload) > self._limits.payload_bytes_max:
@@ -369,6 +375,7 @@ class Session:
                 limit="watches_max",
             )
         self._caller.check(request.document.space)
+
         watch = request.watch
         resume = watch.resume_after if watch.HasField("resume_after") else None
         options = (watch.arguments, watch.arguments_version, watch.presence, watch.query)
@@ -378,6 +385,7 @@ class Session:
             operation.session = self._identity
         if before is not None and (before.space, before.key) != (operation.space, operation.key):
             raise InvalidRequest(f"id {request.id} already belongs to a watch on {before.space}/{before.key}")
+
         self.left.discard(request.id)
         self._watches[request.id] = _Watch(operation.space, operation.key, operation.credit)
         return operation
@@ -475,6 +483,7 @@ class Session:
                 break
             size += event_size
             end += 1
+
         events = self._outgoing
         self._outgoing = events[end:]  # usually empty
         if self._outgoing:

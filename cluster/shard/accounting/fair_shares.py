@@ -136,6 +136,7 @@ class FairShareAccounting:
         """Divide the time that an entry took among the senders of its commands, in proportion to their steps."""
         total = sum(steps + MESSAGE_STEPS * commands for commands, steps in costs.values())
         took_ms = max(took_ms, LEAST_MS * total / MESSAGE_STEPS)
+
         by_space: dict[SpaceAccount, float] = {}
         for (space_name, principal), (commands, steps) in costs.items():
             cost_ms = took_ms * (steps + MESSAGE_STEPS * commands) / total
@@ -147,6 +148,7 @@ class FairShareAccounting:
             account.floor_ms = STEP_MS_MIN * steps / commands if steps > CHEAP_STEPS_MAX * commands else 0.0
             account.charge(now_ms, cost_ms)
             by_space[space] = by_space.get(space, 0.0) + cost_ms
+
         for space, cost_ms in by_space.items():
             space.charge(now_ms, cost_ms)
 

@@ -127,12 +127,14 @@ class RecentWork:
         took_s = now_s - began_s
         if took_s <= 0:
             return now_s
+
         now = self._slices.now(now_s)
         if took_s < DIVIDED_S or len(commands) == 1 or not outcomes:
             self._add(now, took_s, (document, commands[0].principal, False))
             if outcomes:
                 now.record_handler((document[0], commands[0].channel), took_s, len(commands))
             return now_s
+
         steps = [MESSAGE_STEPS + outcome.steps for outcome in outcomes]
         each_s = took_s / sum(steps)
         by_principal: dict[str, int] = {}
@@ -140,6 +142,7 @@ class RecentWork:
         for command, count in zip(commands, steps, strict=True):
             by_principal[command.principal] = by_principal.get(command.principal, 0) + count
             by_channel[command.channel].append(count)
+
         for channel, counts in by_channel.items():
             now.record_handler((document[0], channel), sum(counts) * each_s, len(counts))
         for principal, count in by_principal.items():

@@ -137,6 +137,7 @@ class Traces:
         self.node = node
         self.since_ms = 0
         self.spans: list[Span] | None = None
+
         self.waiting: OrderedDict[Origin, tuple[Context, float]] = OrderedDict()
         """The operations that have not been logged yet, with their arrival times."""
         self.forwarded: OrderedDict[Origin, tuple[Context, Context, float, NodeId]] = OrderedDict()
@@ -148,6 +149,7 @@ class Traces:
         """The last traced entry applied in each shard. A replica that installs a peer's checkpoints reapplies some entries."""
         self.shown: dict[ShardId, list[tuple[Context, Name, float]]] = {}
         """The changed documents whose viewers have not been sent the changes yet."""
+
         self.causes: OrderedDict[tuple[str, str, int], Context] = OrderedDict()
         """The contexts of commands that may cause further commands, by document and position."""
         self._rung: OrderedDict[tuple[str, str, str], None] = OrderedDict()
@@ -219,6 +221,7 @@ class Traces:
             parent, since_ms = waiting.pop(origins[offset])
             self._note("moot.queue", parent, self._within("moot.queue", parent, origins[offset]), since_ms)
             traced.append((offset, parent))
+
         if self.causes or self._asked:
             known = dict(traced)
             for offset in [
@@ -226,6 +229,7 @@ class Traces:
             ]:
                 if (cause := self._cause_of(commands[offset])) is not None:
                     traced.append((offset, cause))
+
         if not traced:
             return None
         self.encoded.append((commands, traced))

@@ -55,6 +55,7 @@ def failure_of_outcome(kind: int, code: int, answer: bytes) -> Failure | None:
         return None
     if kind == CommandKind.DELIVER:  # the sending document receives the raw response
         return failure_of(AnsweredError(f"outcome {code}", code=code))
+
     body = msgspec.json.decode(answer) if answer else {}
     error: ClusterError
     if code == Code.REFUSED:
@@ -75,6 +76,7 @@ def failure_of_outcome(kind: int, code: int, answer: bytes) -> Failure | None:
         error = Poisoned()
     else:
         error = AnsweredError(f"outcome {code}")
+
     if "kept" in body and code in (Code.FAILED, Code.BUDGET):
         error.message += _KEPT
         error.details["kept"] = "yes"

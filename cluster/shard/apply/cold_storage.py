@@ -145,6 +145,7 @@ def reload(live: LiveDocument, body: bytes, program: Program) -> bool:
     record = decode_record(body)
     if record.chain != live.chain:
         return False
+
     live.instance = program.load(live.id, record.state)
     live.program = program
     live.sessions = SessionTable(record.sessions)

@@ -77,6 +77,7 @@ def decode_log(name: str, body: bytes, cluster: str) -> list[Piece]:
             runs = _decode_runs(frame)
         except msgspec.DecodeError as error:
             raise ArchiveDamaged(f"{name}, shard {part.shard}: {error}", object=name) from error
+
         after = part.first - 1
         for run in runs:
             if run.first_index != after + 1 or not run.payloads:

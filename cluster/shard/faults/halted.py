@@ -132,9 +132,11 @@ def discard_if_overruled(replica: ShardReplica, isolation: Isolation, turn: Read
         return
     if _lags_behind(replica, document, isolation.index):
         return  # the document will apply the isolation when it catches up
+
     record = replica.cache.record(document)
     if record is None or not (head := decode_head(record)).applied_through:
         return  # a purge has removed any effect of the command
+
     if head.epoch < isolation.epoch:
         replica.health = replica.health.after(
             HealthEvent.STATE_WRONG, "the replica applied a command that has since been isolated"

@@ -76,6 +76,7 @@ def catch_up(
     if parked.live is None:
         parked.live = cache.load_parked(parked, raft.configuration_at(LogIndex(parked.next_index - 1)).lineage)
         parked.applier = applier.only_for(parked.live, lambda: parked.repeats)
+
     parked.waits = parked.waits and not is_decided(replica, parked)
     last = LogIndex(parked.command.entry - 1) if parked.waits else replica.applied
     sizes = read_sizes(READ_BYTES)
@@ -87,6 +88,7 @@ def catch_up(
                 parked.next_index = LogIndex(parked.next_index + 1)
                 if expired() and parked.next_index <= last:
                     return
+
     if not parked.waits:
         cache.unpark(parked)
         replica.leader_tasks.on_applied(parked.live, turn)
@@ -98,12 +100,14 @@ def _apply(replica: ShardReplica, parked: ParkedState, term: Term, payload: byte
     index, live, applier = parked.next_index, parked.live, parked.applier
     assert live is not None, "the document is loaded"
     assert applier is not None, "the applier is created with the document"
+
     if not payload:
         if (lineage := replica.raft.configuration_at(index).lineage).forks:
             raise_epoch(live, lineage)
         return True
     if payload[0] == SPLIT_MARK or parked.id.key.encode() not in payload:
         return True
+
     commit = replica.raft.commit_index
     isolated = replica.isolations.of_entry(index, term, payload, commit)
     if parked.repeats:
@@ -111,6 +115,7 @@ def _apply(replica: ShardReplica, parked: ParkedState, term: Term, payload: byte
     else:
         is_retry = index == parked.command.entry and parked.retried and not isolated
         applier.patience = RETRY_PATIENCE if is_retry else patience_of(replica)
+
     applier.apply(index, payload, None, turn, now_ms, isolated, replica.isolations.undecided_aborts(index, term, commit))
     for interrupted in applier.interrupted:
         park(replica, interrupted, turn)

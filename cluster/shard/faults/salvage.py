@@ -77,15 +77,18 @@ class Salvage:
         log, knows_votes = ShardLog.open_damaged(engine, shard)
         self.log = log
         self.records = records = CheckpointStore(engine, shard)
+
         Isolations(records, log)  # raises if this metadata is corrupt, because the replica could not be opened
         AppliedBound(records, 0)
         read_purged(records)
         if damage := records.transfer_note(keys.SHARD_DAMAGED):
             raise StorageDamaged(damage.decode(errors="replace"), shard=shard)
+
         self._metadata = msgspec.msgpack.decode(records.metadata() or b"\x90", type=ShardMetadata)
         self.applied = max(log.snapshot.index, records.written_through())
         self._configurations = {log.snapshot.configured: log.snapshot.configuration if log.snapshot.index else first}
         self.splits: list[tuple[SplitEntry, LogIndex]] = []
+
         damaged = self._read(log)
         later = [index for index in damaged if index > self.applied]
         self.last_index = LogIndex(later[0] - 1) if later else max(log.last_index, self.applied)
@@ -93,12 +96,14 @@ class Salvage:
         self.last_term = log.term(min(self.last_index, log.last_index))
         self.term = max(log.hard_state.term, log.term(log.last_index))
         self.configuration = [*self._configurations.values()][-1]
+
         is_whole = knows_votes and self.last_index == log.last_index and set(damaged).isdisjoint(log.hard_state.configured)
         self.is_lossless = is_whole and bool(damaged) and records.newest_saved() <= self.last_index
         timeline, self.saved = (0, self.applied) if self.is_lossless else _newest_in(records)
         self._cut = max([log.snapshot.index, *[index for index in damaged if index <= self.applied]])
         if self.saved > self.last_index or self.applied > log.last_index:
             self._cut = self.applied  # the log no longer leads to these checkpoints, so new replicas need a snapshot
+
         if timeline > self.configuration.lineage.timeline or (self.saved > self.last_index and not self._cut):
             raise StorageDamaged(f"the log of shard {shard} is missing entries that its checkpoints depend on", shard=shard)
         if self.damaged_through and not self.last_index:  # it would pass for an empty replica, which no plan names
@@ -118,6 +123,7 @@ class Salvage:
                 self.splits += [(decode_split(payload), index)] if index > self.applied else []
             elif payload and index <= self.applied:
                 timed = payload
+
         if timed:
             self._metadata = ShardMetadata(max(self._metadata.now_ms, decode_entry(timed).now_ms))
         return damaged
@@ -186,11 +192,13 @@ class Salvage:
         configured = max(index for index in self._configurations if index <= self._cut)
         cut_term = log.term(min(self._cut, log.last_index))
         snapshot = SnapshotMeta(self._cut, cut_term, self._configurations[configured], configured)
+
         kept = tuple([index for index in self._configurations if index > self._cut])
         vote = log.hard_state.vote if log.hard_state.term == self.term else ReplicaId(0)
         hard_state, end = HardState(Term(self.term), vote, kept), LogIndex(self.last_index + 1)
         log.persist(batch, Persist(self.term, 0, hard_state, end, [], snapshot if self._cut > log.snapshot.index else None))
         self.records.put_metadata(batch, msgspec.msgpack.encode(self._metadata))
+
         if self._cut > self.log.snapshot.index:
             self._note_gap(batch)
         if not self.is_lossless:

@@ -94,14 +94,17 @@ class UploadedFiles:
         if operation.payload:
             steps = len(operation.payload) // BYTES_PER_STEP
             self._usage.charge_read(operation.space, operation.key, operation.principal, steps)
+
         hold = self._uploads.take(operation, turn.batch, now_ms)
         if hold is None:
             return b'{"upload":"%b"}' % operation.upload.encode()
+
         if operation.payload:
             if self._files.has(hold.hash):  # a new leader may receive a chunk again while it has a hold but not the file
                 turn.files_kept.append(hold.upload)
             self._files.want(((hold.space, hold.key), hold.upload))
             return b'{"upload":"%b"}' % operation.upload.encode()
+
         if self._voters.do_not_know(((hold.space, hold.key), hold.upload)):  # the contents were lost with the previous leader
             self._files.release(hold, turn.batch)
             raise UploadLost

@@ -88,6 +88,7 @@ class Files:
         self.hold_ms = hold_ms
         self._receipts = 0
         self.store = FileStore(engine)
+
         self.holds: dict[str, Hold] = {}
         self._of: dict[Name, dict[str, Hold]] = {}
         """The promises in `holds`, by document."""
@@ -96,6 +97,7 @@ class Files:
         self.unnamed: Counter[str] = Counter()
         self._named: set[str] = set()
         """The uploads that a document references, which do not count toward `unnamed`."""
+
         self.holders: dict[str, set[NodeId]] = {}
         self.wanted: dict[Upload, None] = {}
         self.unknown: dict[Upload, set[NodeId]] = {}
@@ -106,6 +108,7 @@ class Files:
         self.lacked_by: dict[str, set[NodeId]] = {}
         self.unread: dict[ShardId, bytes | None] = {}
         """The last name scanned in each shard, or None to start from the beginning, as after a snapshot."""
+
         self.away: dict[str, int] = {}
         self.not_archived: set[str] = set()
         self.read: dict[str, None] = {}
@@ -120,6 +123,7 @@ class Files:
         self.has_news = True
         """Whether the node core's file task must examine this state."""
         self.no_room = ""
+
         for body in self.store.notes():
             self._add(_decode(body))
 
@@ -194,11 +198,13 @@ class Files:
         del self.holds[hold.upload], self._of[name][hold.upload]
         if not self._of[name]:
             del self._of[name]
+
         self.held[hold.hash] -= 1
         if not self.held[hold.hash]:
             del self.held[hold.hash]
             if doubted:
                 self.doubtful[hold.hash] = None
+
         if hold.upload in self._named:
             self._named.discard(hold.upload)
         else:

@@ -83,15 +83,18 @@ class Uploads:
             return  # a retry after a lost response
         if operation.upload in self._files.holds:
             raise UploadLost
+
         if size <= BLOB_BYTES_MAX:
             raise InvalidRequest(f"a file of at most {BLOB_BYTES_MAX} bytes must be sent inline with its message")
         if self._files.no_room:
             raise StorageFull(self._files.no_room, retry_after_ms=1000)
+
         own = self._in_progress(quota_holder(who, operation.space))
         if who != importer_of(operation.space):
             self._check_quotas(operation, referenced, settings)
         if len(own) >= UPLOADS_OF_ONE_MAX or not self._find_slot(batch, now_ms, is_first=not own):
             raise Overloaded("too many files are being uploaded", retry_after_ms=RETRY_MS, bound="uploads_max")
+
         receipt = self._files.new_receipt()
         self._files.store.begin(batch, receipt)
         self._open[(name, operation.upload)] = _Upload(who, size, receipt, now_ms)
@@ -123,6 +126,7 @@ class Uploads:
         file_max = FILE_BYTES if settings is None or settings.file_bytes_max is None else settings.file_bytes_max
         if size > file_max:
             raise TooLarge(f"the file exceeds the space's limit of {file_max} bytes", limit="file_bytes_max")
+
         files_max = FILES_BYTES if settings is None or settings.files_bytes_max is None else settings.files_bytes_max
         promised = self._files.promised_files(name)
         arriving = sum(upload.size for (document, _), upload in self._open.items() if document == name)
@@ -130,6 +134,7 @@ class Uploads:
         free = files_max + exempt - sum({**referenced, **promised}.values()) - arriving - size
         if free < 0:
             raise TooLarge(f"a document's files must not exceed {files_max} bytes in total", limit="files_bytes_max")
+
         holder = quota_holder(who, operation.space)
         own = self._in_progress(holder)
         unnamed = self._files.unnamed_in(name, holder) + sum(each for document, each in own if document == name)
@@ -167,22 +172,26 @@ class Uploads:
         hold = self._files.find(name, operation.upload)
         if hold is not None:
             return hold
+
         upload = self._open.get((name, operation.upload))
         if upload is None or upload.who != operation.principal or operation.offset > upload.received:
             raise UploadLost
         if operation.offset < upload.received:
             return None
+
         data, number = operation.payload, operation.offset // part_bytes(upload.size, 0)
         if len(data) != part_bytes(upload.size, number):
             raise InvalidRequest(
                 f"chunk {number} of this file must have {part_bytes(upload.size, number)} bytes, not {len(data)}"
             )
+
         upload.last_chunk_ms = now_ms
         upload.sha.update(data)
         upload.received += len(data)
         self._files.store.put_part(batch, upload.receipt, number, data)
         if upload.received < upload.size:
             return None
+
         del self._open[(name, operation.upload)]
         hash = upload.sha.hexdigest()
         self._files.complete(hash, StoredFile(upload.receipt, upload.size), batch)

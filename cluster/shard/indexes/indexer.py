@@ -93,11 +93,13 @@ class Indexer:
         self.progress: dict[str, Progress] = NO_ENTRIES
         self.is_busy = False
         self.failures = self._cleared = self._slices = 0
+
         try:
             for space, body in () if is_staged else self._root.scan(_PROGRESS):
                 self._advance(space.decode(), msgspec.msgpack.decode(body, type=Progress))
         except IndexDamaged:
             self.note_damage()
+
         self.narrow(end)
         with suppress(StorageDamaged):  # a use of that checkpoint reports the corruption
             if _SURVEY not in self.progress and (is_staged or any(records.walk(generation, b""))):

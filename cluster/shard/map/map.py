@@ -200,6 +200,7 @@ def bootstrap(
         raise ConfigurationInvalid(f"shards must be 1 to {SHARDS_MAX}, not {shard_count}")
     if not replication_factor >= 1:
         raise ConfigurationInvalid("replication factor must be at least 1")
+
     ordered = sorted(nodes)
     voters = first_voters(ordered, min(replication_factor, len(ordered)), hosts)
     shards = []

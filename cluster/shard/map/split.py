@@ -44,6 +44,7 @@ def find_split_point(weights: Iterable[tuple[int, int]], start: int, end: int) -
     Returns the midpoint if there is no weight, or if no hash divides it. In the latter case, `smaller` is 0.
     """
     assert end - start >= 2, "an interval of one hash has no middle"
+
     by_hash: dict[int, int] = {}
     for at, weight in weights:
         by_hash[at] = by_hash.get(at, 0) + weight
@@ -51,6 +52,7 @@ def find_split_point(weights: Iterable[tuple[int, int]], start: int, end: int) -
     middle = (start + end) // 2
     if not total:
         return SplitPoint(middle, 0.5)
+
     best = middle
     best_below = 0
     below = 0
@@ -59,6 +61,7 @@ def find_split_point(weights: Iterable[tuple[int, int]], start: int, end: int) -
             best = at
             best_below = below
         below += by_hash[at]
+
     if not best_below:
         best_below = sum(weight for at, weight in by_hash.items() if at < middle)
     return SplitPoint(best, best_below / total)
@@ -76,16 +79,19 @@ def plan_split(state: MapState, shard: ShardId, at: int, next_shard: int = 0) ->
         raise UnknownShard(f"there is no shard {shard}")
     if shard == SYSTEM_SHARD:
         raise InvalidSplit("the system shard is one document, which can not be divided")
+
     planned = known.planned_split(shard)
     if planned is not None:
         if planned.at == at:
             return state, planned
-        what = f"shard {shard} is being divided at {planned.at:08x} already"
-        raise InvalidSplit(what, at=planned.at, child=planned.child)
+        message = f"shard {shard} is being divided at {planned.at:08x} already"
+        raise InvalidSplit(message, at=planned.at, child=planned.child)
+
     if not before.start < at < before.end:
         raise InvalidSplit(f"shard {shard} owns {before.start:08x} to {before.end - 1:08x}: it can not be divided at {at:08x}")
     if len(state.shards) + len(state.splits) > SHARDS_MAX:
         raise InvalidSplit(f"a cluster has at most {SHARDS_MAX} shards")
+
     highest = max([each.shard for each in state.shards] + [split.child for split in state.splits])
     split = Split(shard, at, ShardId(max(highest + 1, next_shard)))
     return replace(state, version=state.version + 1, splits=(*state.splits, split)), split

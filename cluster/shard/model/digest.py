@@ -86,6 +86,7 @@ class AppliedDigest:
         """Add entry `index`, after which its documents have these chains. Skipped indexes count as having changed nothing."""
         if self._sums is _NO_SUMS:
             self._sums = [0]
+
         sums = self._sums
         last = sums[-1]
         missing = index - self._first - len(sums)
@@ -95,8 +96,10 @@ class AppliedDigest:
             self._first = LogIndex(index - 1)
         elif missing:
             sums.extend([last] * missing)
+
         effect = int.from_bytes(blake2b(index.to_bytes(8, "big") + chains, digest_size=8).digest(), "big")
         sums.append((last + effect) & _MODULUS_MASK)
+
         if len(sums) >= 2 * SUMS_KEPT:
             del sums[:SUMS_KEPT]
             self._first = LogIndex(self._first + SUMS_KEPT)

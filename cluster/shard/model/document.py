@@ -143,6 +143,7 @@ def waiting_of(body: bytes) -> PendingWork:
         record = decode_record(body)
     except StorageDamaged:
         return NOT_WAITING
+
     files = _sort_files(files_of(record.state))
     if record.frozen:
         return PendingWork(files=files, repair=record.alive and record.frozen == FREEZE_AFTER_POISON)
@@ -150,6 +151,7 @@ def waiting_of(body: bytes) -> PendingWork:
         return PendingWork(erased_ms=record.erased_ms)
     if record.ended_ms and not record.parting:
         return PendingWork(ended_ms=record.ended_ms)
+
     waits = waits_of(record.state)
     due_ms = first_due_ms(waits.due_ms, record.lifetime)
     return PendingWork(
@@ -282,6 +284,7 @@ class LiveDocument:
         self.frozen = ""
         self.pack = ""
         self.last_row: tuple[int, int] | None = None
+
         self.code_hash = b""
         self.program: Program | None = None
         self.instance: Instance | None = None
@@ -292,6 +295,7 @@ class LiveDocument:
         self.aborted_ms: tuple[int, ...] = ()
         self.imported = b""
         self.chain = NO_CHAIN
+
         self.applied_through = 0
         self.replay_through = 0
         self.first_unsaved = 0
@@ -300,6 +304,7 @@ class LiveDocument:
         self.touched_ms = 0.0
         self.stored_waiting = NOT_WAITING
         """The value of `waiting` that the on-disk index reflects."""
+
         self.events: EventBuffer | None = None
         self.watchers: Watchers | None = None
         self.ring: deque[tuple[int, Any, int]] = deque()
@@ -316,6 +321,7 @@ class LiveDocument:
     def load(cls, document: DocumentId, body: bytes, program: Program | None) -> LiveDocument:
         """Load a document from its checkpoint. `program` is None unless the checkpoint `runs`. Raises StorageDamaged."""
         record = decode_record(body)
+
         live = cls(document)
         live.epoch = record.epoch
         live.index = record.index
@@ -335,10 +341,12 @@ class LiveDocument:
         live.created_epoch = record.created_epoch
         live.take_sent(record)
         live.applied_through = live.replay_through = record.applied_through
+
         if record.runs:
             assert program is not None, "an existing document needs its code"
             live.program = program
             live.instance = program.load(document, record.state)
+
         live.stored_waiting = live.waiting
         live.shown = record.shown if record.alive else None
         live.rested = True
@@ -351,6 +359,7 @@ class LiveDocument:
         self.code_hash = code_hash
         self.epoch = epoch
         self.index = index
+
         self.frozen = ""
         self.aborted_ms = ()
         self.imported = b""
@@ -404,6 +413,7 @@ class LiveDocument:
         instance = self.instance
         blobs = None if instance is None else instance.blobs
         files = () if blobs is None else _sort_files(blobs.files)
+
         if self.frozen:
             return PendingWork(files=files, repair=self.awaits_repair)
         if self.erased_ms:
@@ -412,6 +422,7 @@ class LiveDocument:
             return PendingWork(ended_ms=self.ended_ms)
         if instance is None:
             return PendingWork(sends=True) if self.parting else NOT_WAITING
+
         has_link_handlers = instance.links is not None and instance.links.wakes
         due_ms, asked = (None, ()) if instance.pending is None else (instance.pending.due_ms, instance.pending.asked)
         return PendingWork(
@@ -497,10 +508,12 @@ class LiveDocument:
         """Encode the current state as a `DocumentCheckpoint`. This finishes `dump`, unless its tree has been replaced."""
         if self.pack:
             return self._stub()
+
         if dump is not None and dump.root is self.tree:
             state = dump.finish()
         else:
             state = self.instance.dump() if self.instance is not None else b""
+
         return _encoder.encode(
             (
                 RECORD_FORMAT,

@@ -39,6 +39,7 @@ class MetadataCache:
         self._system_code = system_code
         self._usage = usage
         self._compilations = compilations
+
         self.current = ClusterMetadata()
         self.settings = SettingsIndex(history_ms)
         self.unlisted = UnlistedCode()
@@ -50,6 +51,7 @@ class MetadataCache:
         """The space of each assigned host name."""
         self.on_deployed: Callable[[str], None] = lambda space: None
         """Called with each space whose code has changed, or that was deleted."""
+
         self._spaces: dict[str, Space] = {}
         self._isolated: dict[tuple[int, int], dict[int, IsolatedCommand]] = {}
         """Isolated commands by shard and log index, then by offset."""
@@ -70,6 +72,7 @@ class MetadataCache:
         """Replace the cached metadata if `metadata` is newer. Return whether it was."""
         if metadata.version <= self.current.version:
             return False
+
         self.newly_isolated = [
             item for item in metadata.isolated if self.isolation_at(item.shard, item.index, item.offset) is None
         ]
@@ -80,10 +83,12 @@ class MetadataCache:
             self._usage.forget_spaces(self.deleted)
         if metadata.hosts != self.current.hosts:
             self.hosts = dict(metadata.hosts)
+
         self.current = metadata
         self.unlisted.recovered_ms = metadata.recovered_ms
         self._usage.adopt_balances(metadata.balances)
         self.settings.adopt(metadata.settings)
+
         if metadata.spaces != tuple(self._spaces.values()):
             before, self._spaces = self._spaces, {space.name: space for space in metadata.spaces}
             for name, space in before.items():
@@ -91,6 +96,7 @@ class MetadataCache:
                     self.on_deployed(name)
             self._compilations.keep(self.codes)
             self.unlisted.timelines_changed()
+
         self._isolated = {}
         for item in metadata.isolated:
             self._isolated.setdefault((item.shard, item.index), {})[item.offset] = item

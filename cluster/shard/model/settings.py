@@ -210,12 +210,14 @@ def parse(name: str, encoded: str) -> int | str | tuple[str, ...] | None:
         near = difflib.get_close_matches(name, SETTINGS, n=1)
         meant = f"did you mean {near[0]}?" if near else f"there are {', '.join(SETTINGS)}"
         raise InvalidSetting(f"a space has no setting {name[:63]!r}; {meant}", setting=name[:63])
+
     try:
         value = msgspec.json.decode(encoded)
     except (msgspec.DecodeError, RecursionError):
         raise _invalid_setting(name, described, encoded) from None
     if value is None:
         return None
+
     if name == PAGE_POLICY:
         if not isinstance(value, str):
             raise _invalid_setting(name, described, value)
@@ -223,11 +225,13 @@ def parse(name: str, encoded: str) -> int | str | tuple[str, ...] | None:
             return checked_extension(value) or None
         except ValueError as error:
             raise _invalid_setting(name, described._replace(legal=str(error)), value) from None
+
     if isinstance(described.legal, Range):
         number: Any = number_of(name, value) if isinstance(value, str) else value
         if number in described.legal:
             return int(number)
         raise _invalid_setting(name, described, value)
+
     listed = [part.strip() for part in value.split(",") if part.strip()] if isinstance(value, str) else value
     is_valid = _is_space if name == PAGE_SPACES else _is_origin
     if not isinstance(listed, list) or len(listed) > ORIGINS_MAX or not all(map(is_valid, listed)):

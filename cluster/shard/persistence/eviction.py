@@ -49,6 +49,7 @@ def evict(
     """
     budget, documents = cache.budget, cache.documents
     current = cache.eviction = cache.eviction or EvictionPass(least_recently_used(documents))
+
     while cache.size_bytes > kept_bytes and budget.used_bytes > budget.target_bytes:
         if not current.leaving:
             if (leaving := next(current.candidates, None)) is None:
@@ -57,6 +58,7 @@ def evict(
             if expired():
                 return False
             continue
+
         name = current.leaving.pop()
         live = documents.get(name)
         if live is None or name in pinned or name == spared or (live.first_unsaved and not cache.writes_checkpoints):
@@ -65,6 +67,7 @@ def evict(
             if expired():
                 current.leaving.append(name)
                 return False
+
         is_slow = bool(live.first_unsaved) or live.weighed_bytes >= BYTES_MAX
         if live.first_unsaved and not cache.save_soon(live, batch):
             continue
@@ -73,6 +76,7 @@ def evict(
         del documents[name]
         if current.leaving and (is_slow or len(current.leaving) % WEIGHED_AT_ONCE == 0) and expired():
             return False
+
     cache.eviction = None
     return True
 

@@ -52,14 +52,17 @@ class HistoryTruncator:
         first = self._history.first(document)
         if first is None or row_time_ms(first.body) >= before_ms or not self._cache.owns(document.space, document.key):
             return
+
         row, last = decode_first_row(first.body), self._history.last(document)
         assert last is not None, "the history is not empty"
         unused = row_time_ms(last.body) < before_ms
         if unused and first == last and not row.record:
             return
+
         stored = self._cache.read_checkpoint(document)
         if stored is None or decode_head(stored).frozen or (document.space, document.key) in self._cache.held:
             return
+
         if unused:
             live = self._cache.peek(document.space, document.key)
             saved = _end_of(stored) == last.last and (live is None or not live.first_unsaved)

@@ -83,6 +83,7 @@ class HousekeepingPass:
                 if _rests(live, now_ms) or (live.first_unsaved <= cut and slicing.is_worth_saving(live, 0))
             ]
             self._saving = due[::-1]
+
         while self._saving:
             live = self._saving.pop()
             if cache.unsaved.get(live.id) is live and not slicing.postpone(cache, live):

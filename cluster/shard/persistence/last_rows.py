@@ -58,12 +58,15 @@ def drop_packed(cache: DocumentCache, history: HistoryStore, document: DocumentI
     name = (document.space, document.key)
     if not cache.owns(*name) or name in cache.held or cache.peek(*name) is not None:
         return False
+
     first, last, packed = history.first(document), history.last(document), cache.packed_row(document)
     if first is None or last is None or packed is None:
         return False
+
     if last.first < packed:
         history.delete(batch, document)
         return True
+
     if first != last or packed != first.first:
         return False
     is_same = is_cut(first.body) != _begins(decode_row(first.body)) or first.first == (1, 1)  # no row can precede (1, 1)

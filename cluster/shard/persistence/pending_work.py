@@ -71,14 +71,16 @@ class PendingWorkScanner:
 
         Call this before the turn writes anything, so that the index covers all saved documents.
         """
-        found: list[LiveDocument] = []
+        documents: list[LiveDocument] = []
         if now_ms < self.due_ms:
-            return found
+            return documents
+
         self.due_ms = now_ms + pause_ms if pause_ms else -_NEVER
         if not self._names:
             self._read_on(now_ms)
+
         budget = self._cache.begin_slice()
-        while self._names and len(found) < AT_ONCE and budget.take_row():
+        while self._names and len(documents) < AT_ONCE and budget.take_row():
             name = self._names.pop()
             try:
                 live = self._cache.find_or_halt(*name)
@@ -91,8 +93,8 @@ class PendingWorkScanner:
                 break
             else:
                 if live is not None:
-                    found.append(live)
-        return found
+                    documents.append(live)
+        return documents
 
     def _read_on(self, now_ms: float) -> None:
         """Read the next batch of names."""
@@ -100,11 +102,13 @@ class PendingWorkScanner:
             self._cursor, self._names = b"", self._first()
             if self._names:
                 return
+
         try:
             stored = self._index(self._cursor, AT_ONCE)
         except StorageDamaged as error:
             self._cache.unreadable, self.due_ms = error.message, now_ms + LATER_MS
             return
+
         if stored:
             self._cursor = stored[-1]
             self._names = [document_of(name) for name in reversed(stored)]

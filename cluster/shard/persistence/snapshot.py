@@ -154,8 +154,10 @@ class StoredShard:
         self._history = history
         self._log = log
         self._cache = cache
+
         point = LogIndex(self.metadata().replay_point)
         self._replay_point = point if point <= min(cache.written_through, log.last_index) else LogIndex(0)
+
         self.partial = self._load_partial()
         self.lacking = self._load_lacking()
         self.changed: ChangedDocuments | None = None
@@ -164,6 +166,7 @@ class StoredShard:
         self.asked_in_vain = False
         self.history_arrivals = 0
         self.inherits_until_ms = 0.0
+
         self.damaged = self._load_damage()
         self.leaving = self._load_leaving()
         self._stale_after: DocumentId | None = None
@@ -260,12 +263,14 @@ class StoredShard:
         if self.leaving is not None:
             whole_through = min(whole_through, self.leaving.heir.whole_through)
         left = SplitChild(heir, self._cache.interval[1], whole_through)
+
         self._cache.on_change = None
         for live in self._cache.unsaved.values():  # the index may list files that their stored checkpoints do not
             if live.stored_waiting.files and not interval[0] <= key_hash(*live.id) < interval[1]:
                 named = PendingWork(files=live.stored_waiting.files)
                 self._records.index(batch, self._cache.generation, live.id, named, NOT_WAITING)
                 self._files.doubt(named.files, ())
+
         self._cache.narrow(interval)
         self._records.interval = interval
         self._records.put_transfer_note(batch, keys.SHARD_LEAVING, msgspec.msgpack.encode(left))
@@ -273,6 +278,7 @@ class StoredShard:
             self._records.beside(heir).put_transfer_note(batch, keys.SHARD_CUT, _YES)
         if (floors := self._cache.purged.floors) and heir != NO_HEIR:
             self._records.beside(heir).put_transfer_note(batch, keys.SHARD_PURGED, msgspec.msgpack.encode(PurgeRecord(floors)))
+
         self.leaving = SplitCleanup(left, self._records, self._history)
         if self.lacking is not None:
             self.leaving.gaps_through = self.lacking.last
@@ -402,6 +408,7 @@ class StoredShard:
         _check_rising(partial.after, pieces)
         for name, _ in pieces:
             keys.check_checkpoint_name(name)
+
         for name, body in pieces:
             document = keys.document_of(name)
             if not (self._cache.owns(document.space, document.key) or owned[0] <= key_hash(*document) < owned[1]):
@@ -414,11 +421,13 @@ class StoredShard:
                 if head.alive:
                     self._programs.name_code(head.code_hash, turn.batch)
                     changed_at = head.applied_through
+
             if self._collected is not None:
                 self._collected.add(name, changed_at)
             waiting = waiting_of(body)
             if waiting != NOT_WAITING:
                 self._records.index(turn.batch, partial.generation, document, NOT_WAITING, waiting)
+
         after = max(last_name, pieces[-1][0] if pieces else partial.after)
         interval_end = min(filter(None, (partial.interval_end, interval_end)), default=0)
         through, doubted = max(partial.through, through), partial.doubted or doubted
@@ -610,6 +619,7 @@ def read_history(
     rows: list[Piece] = []
     before: Piece | None = None
     looked_at, through, read_bytes = scan_since(history, lacking.first, lacking.after, bytes_max, documents)
+
     for piece in looked_at:
         row = _row_of(piece[1])
         index = row_index(row)
@@ -621,6 +631,7 @@ def read_history(
         before = None
         if index <= lacking.last or is_cut(row):
             rows.append(piece)
+
     if before is not None and before[0] == through:
         rows.append(before)  # the rows that follow it are in the next chunk
     return rows, through, read_bytes

@@ -48,18 +48,21 @@ class _MoveSearch:
         """For each node and `ShardNodes`, the shards that may move off the node. The last one moves first."""
         self._hopeless: set[tuple[NodeId, NodeId]] = set()
         """Pairs of nodes between which no replica can move, regardless of other orders."""
+
         counts = [draft.replicas[node] for node in draft.targets]
         if not counts or max(counts) - min(counts) < 2:
             return  # the counts are even, so skip indexing thousands of shards
+
         by_placement = {placement: list(at_rest) for placement, at_rest in draft.at_rest.items()}
         for shard in shards:
             if shard != SYSTEM_SHARD:
                 by_placement.setdefault(draft.known[shard].place, []).append(shard)
-        for placement, found in by_placement.items():
-            found.sort(reverse=True)
+
+        for placement, movable in by_placement.items():
+            movable.sort(reverse=True)
             for voter in placement.voters:
                 if voter in self._held:
-                    self._held[voter][placement] = found
+                    self._held[voter][placement] = movable
 
     def next(self) -> Generator[None, None, tuple[ShardId, NodeId, NodeId] | None]:
         """Return the next useful move as (shard, source node, target node), or None."""

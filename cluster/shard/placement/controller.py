@@ -54,6 +54,7 @@ class Controller:
         self._term = Term(0)
         self._warm = False
         self._regrouping = CopysetRebalancer()
+
         self._nodes: NodeStates = ()
         self._unchanged_since_ms = 0.0
         self._load_moved_ms = 0.0
@@ -63,6 +64,7 @@ class Controller:
         """When a shard was last seen to split, or was transferred because of load."""
         self._splittable_since_ms: dict[ShardId, float] = {}
         """The shards that a split would relieve, each with the time since which that has been so."""
+
         self._transfers: dict[tuple[ShardId, NodeId], float] = {}
         """The pending leadership transfers, each with the time at which it was first ordered."""
         self._avoid: dict[tuple[ShardId, NodeId], float] = {}
@@ -74,11 +76,13 @@ class Controller:
         self._avoid = {refused: until for refused, until in self._avoid.items() if until > now_ms}
         draft = Draft(view, self._rules, now_ms, frozenset(self._avoid))
         yield from draft.take_in()
+
         self._regrouping.observe(draft)
         standstill = self._standstill(draft)
         if not standstill:
             yield from self._decide(draft)
         self._note_transfers(draft)
+
         return Plan(
             term=view.term,
             orders=tuple([draft.orders[shard] for shard in sorted(draft.orders)]),
@@ -141,6 +145,7 @@ class Controller:
     def _decide(self, draft: Draft) -> Iterator[None]:
         free = [shard for shard in draft.looked_at if self._may_change(draft, shard, draft.known[shard].held)]
         yield from leaders.leave_nodes(draft, free)
+
         repairs: dict[tuple[bool, Cause], list[Repair]] = {}
         sound = []
         for shard in free:
@@ -152,6 +157,7 @@ class Controller:
             else:
                 sound.append(shard)
             yield
+
         for urgency in sorted(repairs):
             for repair in repairs[urgency]:
                 order_repair(draft, repair)
@@ -159,6 +165,7 @@ class Controller:
         for shard in sound:
             _finish_learner(draft, shard, self._regrouping)
             yield
+
         stable = [shard for shard in sound if shard not in draft.orders and shard not in draft.explained]
         load_due_ms = self._schedule_load_splits(draft, stable)
         splits.order_splits(draft, stable, load_due_ms)
@@ -192,12 +199,14 @@ class Controller:
             return  # the counts would omit the unknown shards
         if draft.awaits_hosts:
             return
+
         if draft.now_ms < due_ms:
             draft.look_again(due_ms)
             draft.uneven = yield from self._regrouping.is_uneven(draft, shards)
             return
         if splits.order_growth(draft):
             return
+
         measured_ms = self._load_moved_ms + LOAD_PERIODS_MAX * self._rules.split_load_after_ms
         if leaders.balance_load(draft, shards, measured_ms):
             self._load_moved_ms = self._reshaped_ms = draft.now_ms
@@ -225,6 +234,7 @@ def _notes(draft: Draft) -> dict[NodeId, NodeSummary]:
     """Return each node's known replica and leader counts, with a remark for operators."""
     replicas, leads = draft.holds, draft.led
     unknown = len(draft.view.shards) - len(draft.known)
+
     notes = {}
     for node, view in draft.view.nodes.items():
         why = ""

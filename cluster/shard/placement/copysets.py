@@ -111,18 +111,20 @@ def assign(
     """Return the destination of each shard that must move to reach a layout. Those that need the fewest moves come first."""
     room, unassigned = layout.copy(), dict(current)
     destinations = {}
+
     for kept in range(factor, -1, -1):
         containing: dict[Copyset, list[Copyset]] = {}
         for copyset in +room:
             for part in combinations(copyset, kept):
                 containing.setdefault(part, []).append(copyset)
+
         for shard, voters in list(unassigned.items()):
             fitting = (each for part in combinations(voters, kept) for each in containing.get(part, ()) if room[each])
-            if (found := next(fitting, None)) is not None:
-                room[found] -= 1
+            if (destination := next(fitting, None)) is not None:
+                room[destination] -= 1
                 del unassigned[shard]
-                if found != voters:
-                    destinations[shard] = found
+                if destination != voters:
+                    destinations[shard] = destination
             yield
     return destinations
 

@@ -135,6 +135,7 @@ class Draft:
         here = {node for node, view in self.view.nodes.items() if not view.liveness.away}
         special = self._special()
         lag_max = self.rules.catch_up_entries
+
         at_rest: dict[ShardNodes, list[ShardId]] = {}
         for shard, report in self.view.shards.items():
             if report is None or report.place.leader not in here:
@@ -149,6 +150,7 @@ class Draft:
                     self._count(report.place, [shard])
                     self._count_learners(report)
             yield
+
         for placement, shards in at_rest.items():
             self._count(placement, shards)
             assert placement.leader is not None, "only leaders report"
@@ -344,6 +346,7 @@ class Draft:
         report = self.known[shard]
         self.orders[shard] = Move(shard, leaving, joining, cause, why)
         self.explained[shard] = Explanation(State.MOVING, f"{_route(leaving, joining)}: {why}")
+
         voters = report.voters
         if leaving in voters and shard != SYSTEM_SHARD:
             assert leaving is not None

@@ -70,22 +70,23 @@ def blocks_decommission(
     nodes: Set[NodeId], shards: Iterable[Shard], others: RemainingNodes, *, answering: Set[NodeId]
 ) -> list[Blocker]:
     """Return the shards that would lose their quorum or have too few voters. `answering` has the live ones of `nodes`."""
-    found = []
+    blockers = []
     for shard, stay in _shards_with_voter_on(nodes, shards):
         voters = len(shard.replicas)
         living = len(stay & others.alive) + sum(placement.node in answering for placement in shard.replicas)
         wanted = min(others.replication_factor, voters)
         spare = others.able - stay
+
         if living < voters // 2 + 1:
             why = f"{living} of its {voters} voters are alive, but a membership change needs {voters // 2 + 1}"
-            found.append(Blocker(shard.shard, Impairment.QUORUM, why))
+            blockers.append(Blocker(shard.shard, Impairment.QUORUM, why))
         elif len(stay & others.alive) + min(len(spare), max(0, wanted - len(stay))) < wanted // 2 + 1:
             why = f"too few of its remaining voters are alive ({_names(stay & others.alive)})"
-            found.append(Blocker(shard.shard, Impairment.QUORUM, why))
+            blockers.append(Blocker(shard.shard, Impairment.QUORUM, why))
         elif len(stay) + len(spare) < wanted:
             why = f"it should have {wanted} voters, but too few nodes can take a replica (remaining voters: {_names(stay)})"
-            found.append(Blocker(shard.shard, Impairment.REPLICAS, why))
-    return found
+            blockers.append(Blocker(shard.shard, Impairment.REPLICAS, why))
+    return blockers
 
 
 def _shards_with_voter_on(nodes: Set[NodeId], shards: Iterable[Shard]) -> list[tuple[Shard, frozenset[NodeId]]]:

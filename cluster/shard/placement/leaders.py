@@ -170,6 +170,7 @@ def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> bool:
     """
     limit = 1000 * draft.rules.split_load
     loads = leader_loads(draft)
+
     best: tuple[float, ShardId, NodeId] | None = None
     for shard in shards:
         report = draft.known[shard]
@@ -182,11 +183,13 @@ def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> bool:
             highest = max(loads[leader] - load, loads[to] + load)
             if _is_relief(draft, loads[leader], highest) and draft.leads[to] <= draft.leads[leader]:
                 best = min(best or (highest, shard, to), (highest, shard, to))
+
     if best is None:
         return False
     if draft.now_ms < due_ms:
         draft.look_again(due_ms)  # a steady load triggers no report, so set a timer
         return False
+
     _, shard, to = best
     busy = draft.known[shard].status.leader
     draft.transfer(shard, to, Cause.LEADERS, f"the shards that {busy} leads use {loads[busy] / 10:.0f} % of a core")

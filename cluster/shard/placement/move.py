@@ -130,6 +130,7 @@ def next_step(
     unsettled = _wait_if_unsettled(status)
     if unsettled is not None:
         return unsettled
+
     old = status.on(leaving)
     new = status.on(joining)
     if leaving is not None and old is None and joining is not None and (new is None or new.replica not in status.voters):
@@ -138,6 +139,7 @@ def next_step(
         replica = ReplicaId(status.highest + 1)
         more = tuple(sorted((*status.learners, replica)))
         return Step(Action.CHANGE, f"adding a learner on {joining}", status.voters, more, ((replica, joining),))
+
     voters = set(status.voters)
     learners = set(status.learners)
     if new is not None and new.replica in learners:
@@ -147,6 +149,7 @@ def next_step(
         voters.add(new.replica)
     elif new is not None and old is not None and old.replica in voters:
         raise InvalidRequest(f"cannot move a replica to {new.node}: it is already a voter of shard {status.shard}")
+
     if old is not None and old.replica in voters:
         voters.discard(old.replica)
         learners.add(old.replica)
@@ -155,6 +158,7 @@ def next_step(
         successor = _successor(status, old, avoided, unreachable)
         if status.leader == old.node and successor is not None:
             return Step(Action.TRANSFER, f"{old.node} must transfer leadership before it is removed", to=successor.node)
+
     if voters != set(status.voters):
         return _change("changing the voters", voters, learners)
     if old is not None and old.replica in learners:
@@ -173,6 +177,7 @@ def next_replacement(status: ConfigurationStatus, lost: ReplicaId, node: NodeId,
     unsettled = _wait_if_unsettled(status)
     if unsettled is not None:
         return unsettled
+
     voters = set(status.voters)
     learners = set(status.learners)
     if lost in voters:
@@ -181,6 +186,7 @@ def next_replacement(status: ConfigurationStatus, lost: ReplicaId, node: NodeId,
         return _change(f"replica {lost} lost its log and is demoted to a learner", voters - {lost}, learners | {lost})
     if lost in learners:
         return _change(f"replica {lost} lost its log and is removed", voters, learners - {lost})
+
     member = status.on(node)
     if member is None:
         if not wanted:
@@ -241,6 +247,7 @@ def check_move(status: ConfigurationStatus, leaving: NodeId, joining: NodeId) ->
     new = status.on(joining)
     if leaving == joining:
         raise InvalidMove(f"cannot move a replica from {leaving} to the same node")
+
     old_votes = _votes(status, old)
     new_votes = _votes(status, new)
     if new is None:
@@ -265,6 +272,7 @@ def stage_of(status: ConfigurationStatus, leaving: NodeId, joining: NodeId) -> S
     """Return the stage of a move that `check_move` accepts. In RECORDING, only the shard map update may be outstanding."""
     old = status.on(leaving)
     new = status.on(joining)
+
     if status.outgoing:
         return Stage.EXCHANGING
     if new is None:

@@ -90,6 +90,7 @@ def order_repair(draft: Draft, repair: Repair) -> None:
     if not repair.adds_voter:
         _order(draft, repair, None)
         return
+
     useless = next(iter(report.learners), None) if learner is None else None
     if useless is not None:  # it would occupy the slot that this shard is waiting for
         draft.move(repair.shard, useless, None, Cause.LEFT_OVER, "no move needs this learner")
@@ -97,6 +98,7 @@ def order_repair(draft: Draft, repair: Repair) -> None:
     if learner is None and draft.targets and not draft.room_anywhere():
         draft.queue(repair.shard, f"{repair.why}; all nodes are at their limit of incoming moves")
         return
+
     free = draft.candidates(report, repair.leaving)
     if learner is not None and not _still_best(draft, report, repair, free):
         draft.move(repair.shard, learner, None, Cause.LEFT_OVER, f"{learner} is no longer a suitable target")

@@ -79,6 +79,7 @@ def order_growth(draft: Draft) -> bool:
     view = draft.view
     if not draft.rules.shard_per_node or len(view.ranges) >= len(draft.targets) or view.splits or draft.splits:
         return False
+
     ranges = [each for each in view.ranges if each.shard not in view.settings.frozen_shards]
     widest = max((each.end - each.start for each in ranges), default=0)
     for each in ranges:

@@ -206,6 +206,7 @@ class Admission:
         self._scheduler = scheduler
         self._shard = shard
         self._queue: FairQueue[_Commands | _Jobs] = FairQueue(scheduler, Claimant(shard, reads=False))
+
         self.commands = self._payloads_bytes = 0
         self._waiting_flows = 0
         """The number of flows that hold a principal's commands for one document."""
@@ -213,11 +214,13 @@ class Admission:
         """The handlers for whose window a flow waits."""
         self._guesses: dict[str, float] = {}
         """The assumed cost of commands in spaces whose commands have been logged but have not run."""
+
         self._first_number = self._last_number = 0
         self._due: _Commands | None = None
         """The flow whose command was next but did not fit into the last entry."""
         self._overtook = False
         """Whether the last entry started with such a deferred command."""
+
         self._taken_ms = 0.0
         self._ahead: list[tuple[LogIndex, float]] = []
         """The proposed entries that are not yet applied, each with its estimated work."""
@@ -292,6 +295,7 @@ class Admission:
                 flow = self._commands_of(command.space, command.principal, command.key, now_ms)
                 self._prepend(flow, stream, [command])
             flows.append((flow, wait))
+
         for flow, (reason, until_ms, cost) in reversed(flows):
             flow.cost = cost or flow.cost
             if reason == SLOW_LANE and cost is not None:
@@ -411,6 +415,7 @@ class Admission:
         due, self._due = self._due, None
         self._overtook = due is not None
         self._taken_ms = 0.0
+
         while self._taken_ms < SLICE_MS:
             flow = due if due is not None and due.active else self._queue.first()
             due = None
@@ -419,6 +424,7 @@ class Admission:
             if isinstance(flow, _Jobs):
                 self._take_jobs(flow, rooms, taken.jobs, now_ms)
                 continue
+
             each_ms = flow.each_ms
             each_ms = max(each_ms if each_ms >= CHEAP_MS else CHEAP_SHARE * each_ms, flow.account.floor_ms)
             if self._taken_ms and self._taken_ms + each_ms > SLICE_MS:
@@ -450,12 +456,14 @@ class Admission:
         if len(operations) > count:
             flow.batches.appendleft((number, stream, operations[count:]))
             operations = operations[:count]
+
         dequeued, counted = operations, min(flow.counted, len(operations))
         flow.counted -= counted
         if self._waiting_flows and flow.key is None:
             operations = [each for each in operations if not self._joins_waiting(number, stream, each)]
         if operations:
             taken.append((stream, operations))
+
         self._taken_ms += each_ms * len(operations)
         if len(operations) > counted:
             self._queue.precharge(flow, now_ms, each_ms * (len(operations) - counted))
@@ -519,6 +527,7 @@ class Admission:
         if now_ms < self._look_ms and not self._overflows:
             return NO_ITEMS
         self._look_ms = now_ms + LOOK_MS
+
         pace, room_ms, spaces = self._pace, 0.0, []
         for index, flows in enumerate(self._queue.by_space() if self.commands else ()):
             clients = [flow for flow in flows if isinstance(flow, _Commands) and _is_external(flow.principal)]
@@ -527,12 +536,14 @@ class Admission:
             spaces.append((sum(length for (length, _), _, _ in waiting), index, waiting))
             room_ms += spaces[-1][0]
         room_ms += WAIT_MS_MAX / pace
+
         if room_ms >= 0:
             self._crowded_since_ms = None
         elif self._crowded_since_ms is None:
             self._crowded_since_ms, self._crowded_entries = now_ms, 0
         patient = self._crowded_since_ms is None or now_ms - self._crowded_since_ms < PATIENCE_MS
         patient = patient or self._crowded_entries < PATIENCE_ENTRIES
+
         heapq.heapify(spaces)
         cut: list[tuple[StreamKey, Operation, float]] = []
         while spaces and (self._overflows or (room_ms < 0 and not patient and self.commands > COMMANDS_KEPT)):
@@ -540,18 +551,19 @@ class Admission:
             if not waiting:
                 heapq.heappop(spaces)
                 continue
-            _, order, who = waiting[0]
-            _, stream, operations = who.batches[-1]
-            cut.append((stream, operations.pop(), who.each_ms))
+            _, order, longest = waiting[0]
+            _, stream, operations = longest.batches[-1]
+            cut.append((stream, operations.pop(), longest.each_ms))
             if not operations:
-                who.batches.pop()
-            self._count(who, [cut[-1][1]], -1)
-            room_ms += who.each_ms
-            heapq.heapreplace(spaces, (length + who.each_ms, index, waiting))
-            if who.commands:
-                heapq.heapreplace(waiting, (who.length, order, who))
+                longest.batches.pop()
+            self._count(longest, [cut[-1][1]], -1)
+            room_ms += longest.each_ms
+            heapq.heapreplace(spaces, (length + longest.each_ms, index, waiting))
+            if longest.commands:
+                heapq.heapreplace(waiting, (longest.length, order, longest))
             else:
                 heapq.heappop(waiting)
+
         ahead_ms, refused = WAIT_MS_MAX - room_ms * pace, []
         for stream, operation, each_ms in reversed(cut):  # stagger the retries
             ahead_ms += each_ms * pace

@@ -91,11 +91,13 @@ class AskLeases:
         known = self._documents.get(name)
         if known is None:
             return pending.next_ask(principal, 0)[1]
+
         if known.pending != pending.serial:
             known.pending, known.places = pending.serial, {}
         cursor = known.places.get(principal)
         if cursor is None:
             cursor = known.places[principal] = _ScanCursor()
+
         while cursor.free:
             ask, lease = pending.find_ask(cursor.free[0]), known.leases.get(cursor.free[0])
             if ask is not None and (lease is None or not lease.until_ms):
@@ -103,6 +105,7 @@ class AskLeases:
             closed = cursor.free.popleft()
             if ask is None and lease is not None:
                 self._drop(name, known, closed)
+
         while True:
             number, ask = pending.next_ask(principal, cursor.after)
             if ask is None or (lease := known.leases.get(ask.id)) is None or not lease.until_ms:
@@ -140,6 +143,7 @@ class AskLeases:
         lease = None if known is None else known.leases.get(ask)
         if known is None or lease is None or lease.stream != stream:
             return False
+
         if closed:
             self._drop(name, known, ask)
             return False
@@ -147,6 +151,7 @@ class AskLeases:
             lease.stream, lease.until_ms, lease.interrupted = None, until_ms, False
             self._ends_at(until_ms, name, ask)
             return False
+
         if lost:
             lease.lost += 1
             lease.interrupted = True

@@ -196,6 +196,7 @@ class Connections(LeaderTask):
         leaves = self._busy.get(key) == _DISCONNECT or (connected and key in self._gone)
         if connected and not leaves:
             return True
+
         if not leaves:
             self._gone.pop(key, None)
         known = self._coming.get(key)
@@ -205,6 +206,7 @@ class Connections(LeaderTask):
             known.operation = operation  # the gateway resent it, because a message may have been lost
             self._watches.add(stream, operation)
             return False
+
         if len(self._coming) >= CONNECTING_MAX:
             raise Overloaded(
                 "too many watches are waiting for their connect handlers", retry_after_ms=50, bound="connecting_max"
@@ -286,6 +288,7 @@ class Connections(LeaderTask):
         departed = self._fanout.departed
         if not departed:
             return
+
         self._fanout.departed = NO_ITEMS
         for name, connection, lost in departed:
             key = (*name, connection)
@@ -339,8 +342,10 @@ class Connections(LeaderTask):
             due_ms = now_ms + self._grace_ms if self.waits(cache) else _NEVER
             connected = partial(_connected_unsaved, cache)
             self._sweep = PendingWorkScanner(cache, cache.list_connected, connected, due_ms)
+
         if self.deadline_ms > now_ms:
             return []
+
         self._take_departures()
         if self._newly_lost:
             if not self._lost:
@@ -349,30 +354,34 @@ class Connections(LeaderTask):
                 self._lost.pop(key, None)  # keeps `_lost` ordered by time
                 self._lost[key] = now_ms + self._grace_ms
             self._newly_lost = NO_ENTRIES
+
         for live in self._sweep.take(now_ms, SWEEP_PAUSE_MS) if not self._gone else ():
             if live.instance is not None:
                 self._miss(live, live.instance)
-        made: list[Job] = []
+
+        jobs: list[Job] = []
         budget = self._cache.begin_slice()
-        while self._gone and len(made) < PREPARED_AT_ONCE and budget.take_row():
+        while self._gone and len(jobs) < PREPARED_AT_ONCE and budget.take_row():
             key = next(iter(self._gone))
             del self._gone[key]
-            made += self._disconnect(key, now_ms)
-        while self._lost and len(made) < PREPARED_AT_ONCE and budget.take_row():
+            jobs += self._disconnect(key, now_ms)
+
+        while self._lost and len(jobs) < PREPARED_AT_ONCE and budget.take_row():
             key, until_ms = next(iter(self._lost.items()))
             if until_ms > now_ms:
                 break
             del self._lost[key]
-            made += self._disconnect(key, now_ms)
-        while self._unsent and not self._gone and len(made) < PREPARED_AT_ONCE:
+            jobs += self._disconnect(key, now_ms)
+
+        while self._unsent and not self._gone and len(jobs) < PREPARED_AT_ONCE:
             key = next(iter(self._unsent))
             del self._unsent[key]
             coming = self._coming.get(key)
             if coming is None or coming.stage is not _Stage.UNSENT:
                 continue  # the watch was closed and reopened meanwhile, and an earlier connect sufficed
             coming.stage = _Stage.SENT
-            made.append(Job(self._command(_CONNECT, key, coming.who, coming.code_hash), coming.number))
-        return made
+            jobs.append(Job(self._command(_CONNECT, key, coming.who, coming.code_hash), coming.number))
+        return jobs
 
     def _command(self, kind: int, key: Key, who: Principal, code_hash: bytes) -> LogCommand:
         if not self._busy:
@@ -388,11 +397,13 @@ class Connections(LeaderTask):
             if not self._cache.unreadable:
                 self._look_later(key, now_ms)
             return []
+
         coming = self._coming.get(key)
         if coming is not None and coming.stage is _Stage.KNOWN:
             del self._coming[key]  # its watch was not opened in time
         if key in self._open or key in self._busy:
             return []
+
         if live.frozen:
             if not self._frozen:
                 self._frozen = {}
@@ -403,6 +414,7 @@ class Connections(LeaderTask):
                 coming.stage = _Stage.UNSENT  # nothing to disconnect; the connect will surface any other problem
                 self._unsent[key] = None
             return []
+
         self._cache.read(live)  # triggers a code upgrade if one is needed
         return [Job(self._command(_DISCONNECT, key, who, live.code_hash))]
 

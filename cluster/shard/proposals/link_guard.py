@@ -109,12 +109,14 @@ class LinkGuard(LeaderTask):
         if now_ms >= self._retry_ms:
             freshness.requested.update(self._unloaded)
             self._unloaded, self._retry_ms = {}, math.inf
+
         while self._may_load and budget.take_row():
             name, _ = freshness.requested.popitem(last=False)
             if self._is_needed(name):
                 self._follow(name, turn)
         if self._unloaded:
             self._retry_ms = min(self._retry_ms, now_ms + LATER_MS)
+
         freshness.tick(now_ms)
         changed = [freshness.changed.popitem(last=False)[0] for _ in range(min(len(freshness.changed), CHANGES_AT_ONCE))]
         for name in changed:
@@ -146,6 +148,7 @@ class LinkGuard(LeaderTask):
         if name[1].startswith(SHARED):
             self._leader_tasks.get(Links).share(name)
             return
+
         self._absent.add(name)
         try:
             if (live := self._cache.find_or_halt(*name)) is not None:

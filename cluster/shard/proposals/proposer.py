@@ -259,12 +259,15 @@ class Proposer:
             if few or self._replica.id == SYSTEM_SHARD:
                 return AdmittedBatch(jobs, arrived)
             admission = self._get_admission()
+
         if admission.lets_through(arrived, self._replica.applied):
             return AdmittedBatch(jobs, arrived)
+
         admission.add(arrived, now_ms, jobs)
         for stream, operation, retry_after_ms in admission.refuse(now_ms):
             error = Overloaded("too many commands are queued", retry_after_ms=retry_after_ms, bound="wait_ms_max")
             refuse(stream, operation, error, turn)
+
         if not admission.ready(self._replica.applied):
             return AdmittedBatch(NO_ITEMS, NO_ITEMS)
         jobs, arrived = admission.take(now_ms)

@@ -37,12 +37,14 @@ class CountedLinks:
         self.sources: dict[str, tuple[Freshness, bytes]] = {}
         self.followed: dict[str, Freshness] = {}
         self.confirmed_at = 0
+
         self._opening: set[str] = set()
         """The sources that were in the index at the start, and have neither responded nor timed out."""
         self._blocked: dict[str, dict[str, None]] = {}
         """The documents that wait for each unconfirmed source."""
         self._dropped: dict[str, None] = {}
         """The sources that may have lost their last document."""
+
         self._unscanned: OrderedDict[str, int] = OrderedDict()
         self._unchecked: OrderedDict[str, int] = OrderedDict()
         self._unconfirmed: OrderedDict[str, tuple[int, float]] = OrderedDict()

@@ -58,14 +58,17 @@ class Creations:
         """
         if self._count >= MISSING_MAX:
             raise Overloaded("too many reads are waiting for documents to be created", retry_after_ms=50, bound="missing_max")
+
         self._count += 1
         if operation.kind == Kind.WATCH:
             self._watches.add(stream, operation)
+
         name = (operation.space, operation.key, operation.principal)
         known = self._by_name.get(name)
         if known is not None:
             self._waiting[known].append((stream, operation))
             return None
+
         if not self._waiting:
             self._waiting = {}
             self._by_name = {}

@@ -78,11 +78,13 @@ class LiveQueryRegistry:
         question = self._by_stream.pop(stream, None)
         if question is None:
             return
+
         name, first = question.place
-        here = self._by_row[question.place]
-        del here[stream]
-        if here:
+        questions = self._by_row[question.place]
+        del questions[stream]
+        if questions:
             return
+
         del self._by_row[question.place]
         lengths = self._lengths[name]
         lengths[len(first)] -= 1

@@ -74,6 +74,7 @@ class PresenceValues:
         known = self._values.get(connection)
         if known is not None and known.value == value:
             return
+
         if known is None and len(self._values) >= PRESENT_MAX:
             raise Overloaded(
                 f"at most {PRESENT_MAX} connections to a document can have a presence value",
@@ -87,11 +88,13 @@ class PresenceValues:
                 retry_after_ms=1000,
                 bound="presence_total_bytes_max",
             )
+
         self._bytes = total
         self._begin_revision()
         self._gone.pop(connection, None)
         self._changed.pop(connection, None)
         self._changed[connection] = self.revision
+
         member = msgspec.json.encode(connection) + b":" + value
         addition = self._operation(b"add", connection) + b',"value":' + value + b"}"
         self._values[connection] = _Value(value, member, addition)

@@ -171,6 +171,7 @@ class Reader:
         """This turn's reads of watched documents whose round may be deferred. `ReadServer` consumes them."""
         self._running = False
         """Whether the scheduler has let the current read run author code."""
+
         self._voters = voters
         self._cache = cache
         self._fanout = fanout
@@ -282,9 +283,11 @@ class Reader:
     def _living(self, operation: Operation, now_ms: float, unanswered: DeferredReads) -> LiveDocument:
         if self._cache.held and (operation.space, operation.key) in self._cache.held:
             raise held_error()
+
         live = self._cache.find(operation.space, operation.key)
         if live is not None:
             self._cache.check_links(live, operation)
+
         missing = unanswered.confirmed and (live is None or live.instance is None)
         if operation.kind == Kind.READ and operation.consistency == Consistency.AT_LEAST and not missing:
             wanted = Position(operation.epoch, operation.index)
@@ -301,6 +304,7 @@ class Reader:
                 raise PositionRewound(
                     f"the document is at position {here}, in a later epoch than the requested position", current=here
                 )
+
         if live is None:
             raise UnknownDocument(f"{operation.space}/{operation.key} was never created")
         live.touched_ms = now_ms
@@ -308,6 +312,7 @@ class Reader:
             if live.epoch:
                 raise DocumentDeleted(f"{live.id} was deleted")
             raise UnknownDocument(f"{live.id} was never created")
+
         if operation.kind == Kind.WATCH or operation.channel == HTTP_CHANNEL:
             live.show_files()
         self._cache.read(live)
@@ -337,13 +342,16 @@ class Reader:
         awaited = operation.consistency == Consistency.LINEARIZABLE
         if awaited and self._awaits_upgrade(live, stream, operation, unanswered):
             return None
+
         who = Principal.parse(operation.principal)
         if not live.instance.admits(who):
             self._cache.observer.report_read_failures(live, who)
             raise PermissionDenied("the document's gate denied access")
+
         instance = live.instance
         if operation.channel != HTTP_CHANNEL:
             self._prepare(live, who)
+
         shown: Payload
         try:
             if operation.channel == HTTP_CHANNEL:
@@ -414,17 +422,20 @@ class Reader:
         self._cache.watch(live)
         if self._awaits_upgrade(live, stream, operation, unanswered):
             return None
+
         seen = (operation.epoch, operation.index) if operation.index >= 0 else None
         who = Principal.parse(operation.principal)
         assert live.instance is not None
         if live.instance.admits(who):
             self._check_room_to_pin(live)
             self._prepare(live, who)
+
         given = (operation.arguments, operation.version, operation.presence.encode())
         doorkeeper = None
         if live.instance.connections is not None:
             assert self.server is not None, "only a replica tracks connections"
             doorkeeper = self.server.get_connections()
+
         try:
             if doorkeeper is not None:
                 self._fanout.admit(live, who, seen, operation.arguments)
@@ -447,6 +458,7 @@ class Reader:
             if doorkeeper is not None:
                 doorkeeper.not_opened(live, stream, operation)
             raise
+
         if doorkeeper is not None:
             doorkeeper.on_watch_opened(live, stream, operation)
         return Reply(operation.id, live.epoch, live.index)
@@ -509,11 +521,13 @@ class Reader:
         limit = operation.page_size or 100
         if not 1 <= limit <= LIST_PAGE_MAX:
             raise InvalidRequest(f"the page size must be between 1 and {LIST_PAGE_MAX}, not {limit}")
+
         after = self._page_start(operation)
         documents: list[dict[str, str | int]] = []
         more = ""
         looked_at = size = 0
         whole = False
+
         while len(documents) < limit and not whole:
             if looked_at >= LIST_ROWS_MAX or size >= LIST_BYTES_MAX:
                 more = base64.urlsafe_b64encode(after.encode()).decode()
@@ -530,6 +544,7 @@ class Reader:
                     if len(documents) == limit:
                         more = base64.urlsafe_b64encode(key.encode()).decode()
                         break
+
         return Reply(operation.id, 0, 0, Stateless(msgspec.json.encode({"documents": documents, "next_page_token": more})))
 
     def _export(self, operation: Operation) -> Reply:

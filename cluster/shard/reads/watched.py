@@ -78,6 +78,7 @@ class WatchedDocument:
         self._numbers = numbers
         self._rights = self._served_rights
         """The instance's `rights_revision` when the viewers' classes were computed."""
+
         self.members: dict[tuple[StreamKey, int], Viewer] = {}
         self.watch_groups: dict[tuple[NodeId, ViewKey], WatchGroup] = {}
         self.instance = live.instance
@@ -89,6 +90,7 @@ class WatchedDocument:
         self.slow = False
         self.before: Instance | None = None
         self.incomplete_at = (0, -1)
+
         self.viewers: dict[tuple[StreamKey, int], Viewer] = {}
         self._resumable: dict[tuple[bytes, int], list[Viewer]] = NO_ENTRIES
         """The viewers that have a session, by session and watch ID, oldest first."""
@@ -123,6 +125,7 @@ class WatchedDocument:
         rights, rights_before = -1 if instance is None else instance.rights_revision, self._rights
         if instance is self.instance and rights == rights_before:
             return
+
         self._rights = rights
         self.disperse()
         if instance is self.instance:
@@ -130,11 +133,13 @@ class WatchedDocument:
                 for viewer in self.viewers.values():
                     viewer.sight = (viewer.who, viewer.sight[1])
             return
+
         before = self.before = self.instance
         self.instance = instance
         self._served_rights = -1
         self.projections.clear()
         self._carry_over(instance, continues=continues)
+
         if instance is not None:
             outdated = before is not None and before.classes_vary and before.rights_revision != rights_before
             for viewer in self.viewers.values():

@@ -68,6 +68,7 @@ def _warned_of_ancestors(sources: Sources, order: ShardRecovery) -> ShardRecover
     """
     if order.log_start == order.start or order.origin is Origin.NOTHING:
         return order
+
     at = order.start
     kept = recency_at(at, order.log_start, order.log_extent, order.all_splits)
     ends = [
@@ -76,6 +77,7 @@ def _warned_of_ancestors(sources: Sources, order: ShardRecovery) -> ShardRecover
         for each in histories
         if each.start < at and (at < each.end or any(split.at <= at for split in each.splits))
     ]
+
     newest, shard = max(ends, default=(kept, order.shard))
     if newest <= kept:
         return order

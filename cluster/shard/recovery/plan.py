@@ -305,6 +305,7 @@ class RecoveryPlan:
         if late := set(self.superseded).difference(agreed.superseded):
             node, shard = min(late)
             raise NothingSurvives(f"{node} responded late, and may have more of shard {shard} than was recovered", shards=shard)
+
         confirmed = PlannedRanges(agreed.shards)
         for each in self.shards:
             matching = confirmed.matching(each.shard, each.start, each.end)

@@ -117,6 +117,7 @@ class HandlerCost:
             self.known = self._samples = NO_ENTRIES
             self._unknown_ms = 0.0
             return
+
         unexpected = took_ms >= EXPENSIVE_MS > self.expected_ms(key, principal)
         if unexpected or (key, "") not in self.known:
             self._sample(key, took_ms)
@@ -124,6 +125,7 @@ class HandlerCost:
             self.window = self._limit = 1
         if unexpected and (key, "") in self.known:  # whatever has changed may have reached the other cheap documents too
             self.known = {who: ms for who, ms in self.known.items() if ms >= EXPENSIVE_MS}
+
         known = self.known = self.known or {}
         for who in {(key, ""): None, (key, principal): None}:
             known[who] = max(took_ms, known.pop(who, 0.0) / 2)

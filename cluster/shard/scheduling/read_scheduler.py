@@ -178,6 +178,7 @@ class ReadScheduler:
             queue.wake(now_ms)
             if not queue:
                 self._queue = None
+
         if caught_up:
             self._spent_ms = 0.0
 

@@ -113,12 +113,14 @@ class Scheduler:
             if spent_ms:
                 self.lane.note_cheap(next(iter(spent_ms)), now_ms)
             return
+
         scale = self._charged_ms(total_ms) / total_ms if total_ms else 1.0
         outcomes = {offset: outcome for _, ran in rows for offset, outcome in zip(ran.offsets, ran.outcomes, strict=True)}
         weights = [MESSAGE_STEPS + (outcomes[offset].steps if offset in outcomes else 0) for offset in range(len(commands))]
         steps: dict[Name, int] = {}
         for command, weight in zip(commands, weights, strict=True):
             steps[command.space, command.key] = steps.get((command.space, command.key), 0) + weight
+
         batches: dict[HandlerCost, list[float]] = {}
         for offset, command in enumerate(commands):
             name = (command.space, command.key)
@@ -137,6 +139,7 @@ class Scheduler:
                 self.backoffs.record_exhaustion(
                     name, command.principal, CommandKind(command.kind).name.lower(), now_ms, took_ms
                 )
+
         for cost, each_ms in batches.items():
             if sum(each_ms) > EXPENSIVE_MS:
                 cost.fit(len(each_ms), sum(each_ms))

@@ -136,6 +136,7 @@ class FileStore:
                 complete.add(receipt)
             start = keys.file_part(receipt, keys.PARTS_MAX)
             yield
+
         for hash in self.hashes():
             with suppress(StorageDamaged):
                 if file := self.find(hash):

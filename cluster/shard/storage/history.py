@@ -78,6 +78,7 @@ class HistoryStore:
         prefix = keys.history_document(self._shard, document)
         expected = max(from_index, 1)
         behind = expected + limit
+
         start = keys.history_entry(prefix, epoch, expected)
         covering = self._one(
             keys.history_entry(prefix, epoch, 0), keys.history_entry(prefix, epoch, expected + 1), reverse=True
@@ -85,17 +86,18 @@ class HistoryStore:
         if covering is not None and covering.last[1] >= expected:
             expected = covering.first_index
             start = keys.history_entry(prefix, epoch, expected)
+
         end = keys.history_entry(prefix, epoch, keys.INDEX_MAX)
         for key, value in self._engine.scan(_HISTORY, start, end, limit=limit):
-            found = stored_commands(key, keys.unseal(_HISTORY, key, value))
-            if found.first_index != expected:
+            row = stored_commands(key, keys.unseal(_HISTORY, key, value))
+            if row.first_index != expected:
                 raise HistoryTrimmed(
-                    f"this node has no history of {document} at {epoch}.{expected}; it resumes at {epoch}.{found.first_index}",
-                    earliest=found.first_index,
+                    f"this node has no history of {document} at {epoch}.{expected}; it resumes at {epoch}.{row.first_index}",
+                    earliest=row.first_index,
                     epoch=epoch,
                 )
-            yield found.first_index, found.count, found.body
-            expected += found.count
+            yield row.first_index, row.count, row.body
+            expected += row.count
             if expected >= behind:
                 return
 

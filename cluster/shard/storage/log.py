@@ -144,6 +144,7 @@ class ShardLog:
         """Implement `LogStorage.runs`. Raises KeyError outside the log, and StorageDamaged for a missing or corrupt entry."""
         if not self._snapshot.index < first <= last <= self._last_index:
             raise KeyError((first, last))
+
         runs: list[Run] = []
         payloads: list[bytes] = []
         run_first, run_term, size = first, Term(-1), 0
@@ -317,6 +318,7 @@ class ShardLog:
         """Yield the verified entries first..last. Raises StorageDamaged if one is missing, corrupt or of the wrong term."""
         (_, seed), unpack = _prefix_and_seed(self._shard), _HEADER.unpack_from
         expected, end = first, keys.log_entry(self._shard, last + 1)
+
         while expected <= last:
             chunk = self._engine.scan(_LOG, keys.log_entry(self._shard, expected), end, limit=SCAN_ENTRIES)
             chunk_first = expected

@@ -73,15 +73,18 @@ class ReserveLog:
         for log in older:
             with contextlib.suppress(FileNotFoundError):  # RocksDB has just flushed it to table files
                 apply_cuts([Truncation(log, log.stat().st_size)])
+
         data = newest.read_bytes()
         walk = walk_log(data)
         cut = Truncation(newest, len(data) if walk.broken is None else walk.end)
         apply_cuts([cut])
+
         try:
             path = reserve.rename(_name_ahead(newest))
         except OSError as error:  # the file was deleted, or the directory has no space for the new name
             raise StorageFull(f"cannot use the disk reserve {reserve}: {error}") from error
         sync_directory(path.parent)
+
         file = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
         last_sequence = last_sequence if walk.next_sequence is None else walk.next_sequence - 1
         return cls(path, file, os.fstat(file).st_size, last_sequence, numbers, cut)
@@ -96,6 +99,7 @@ class ReserveLog:
         numbers = self._numbers
         changes = [_RANGE_DELETION, numbers[Family.META], _prefix_length(mark), _prefix_length(mark)]
         count = 1
+
         for family, key, value, end in batch.operations:
             if value is not None:
                 changes += (_PUT, numbers[family], _prefix_length(key), _prefix_length(value))
@@ -106,11 +110,13 @@ class ReserveLog:
             else:
                 continue
             count += 1
+
         if count == 1:
             return  # skip an empty batch, as RocksEngine does
         records = encode_batch(self._end, self.last_sequence + 1, count, b"".join(changes))
         if len(records) > self.left_bytes:
             raise StorageFull(f"cannot write {len(records)} bytes: the disk reserve {self._path} has {self.left_bytes} left")
+
         try:
             written = 0
             while written < len(records):
@@ -119,6 +125,7 @@ class ReserveLog:
             os.ftruncate(self._file, self._end)
             self._size = self._end
             raise StorageFull(f"cannot write to {self._path}: {error}") from error
+
         self._end += len(records)
         self.last_sequence += count
 

@@ -42,6 +42,7 @@ def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Bat
                 yield _forget_transfer(target)
             elif family is not Family.LOG or not _ends_intact(engine, old):
                 damage = failure_of(error)
+
     if lacks_history:
         yield _mark_history_missing(target)
     if damage is not None:

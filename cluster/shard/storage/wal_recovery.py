@@ -150,6 +150,7 @@ def walk_log(data: bytes, synced: int | None = None) -> WalScan:
     """
     walk = WalScan()
     position, size, inside, head, checked = 0, len(data), False, b"", False
+
     while position < size:
         left = BLOCK_BYTES - position % BLOCK_BYTES
         if left < _HEADER.size:
@@ -158,6 +159,7 @@ def walk_log(data: bytes, synced: int | None = None) -> WalScan:
         if size - position < _HEADER.size:
             walk.broken = position
             break
+
         _, length, kind = _HEADER.unpack_from(data, position)
         payload = position + _HEADER.size
         end = payload + length
@@ -166,6 +168,7 @@ def walk_log(data: bytes, synced: int | None = None) -> WalScan:
         if not fits or not follows:
             walk.broken = position
             break
+
         if not inside:
             head = b""
         if len(head) < _BATCH.size:  # the batch header may span two blocks
@@ -174,6 +177,7 @@ def walk_log(data: bytes, synced: int | None = None) -> WalScan:
         if checked and not _sums_up(data, position, end):
             walk.broken = position
             break
+
         inside = kind in (_FIRST, _MIDDLE)
         position = end
         if not inside:
@@ -181,6 +185,7 @@ def walk_log(data: bytes, synced: int | None = None) -> WalScan:
             if len(head) == _BATCH.size:
                 sequence, count = _BATCH.unpack(head)
                 walk.next_sequence = sequence + count
+
     if inside and walk.broken is None:
         walk.broken = size
     return walk

@@ -236,6 +236,7 @@ def check(request: AccessRequest) -> None:
         who = Principal.parse(request.principal)
         if who.authority in RESERVED_AUTHORITIES:
             raise InvalidPayload(f"the authority {who.authority!r} is the cluster's own: it has all roles")
+
     if isinstance(request, GrantRole | RevokeRole):
         if (request.role is Role.OWNER) != bool(request.space):
             raise InvalidPayload("an owner owns a space; other roles have none")
@@ -247,6 +248,7 @@ def check(request: AccessRequest) -> None:
             check_space(request.space)
     elif isinstance(request, AddRequest | RemoveAuthority) and request.name in RESERVED_AUTHORITIES:
         raise InvalidPayload(f"the authority {request.name!r} is the cluster's own")
+
     if isinstance(request, RestrictCode):
         check_space(request.space)
     if isinstance(request, AddIssuer | AddAnonymous):
@@ -294,6 +296,7 @@ def join(request: Join, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
     access = now.access
     known = access.node(request.node) or NodeAccess(newcomer.node)
     key = bytes.fromhex(request.key)
+
     access.check_trusted(request.node)
     if not known.key and request.secrets < access.secrets.safe_from:
         raise InvalidRequest("a node with stolen secrets has let this one in; ask another one")
@@ -303,12 +306,14 @@ def join(request: Join, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
             f"under a new name",
             node=request.node,
         )
+
     if request.invitation:
         access = _use_up(access, bytes.fromhex(request.invitation), newcomer.directory, now_ms)
-    one = NodeAccess(newcomer.node, key, request.client_address)
-    if one != known:
-        others = [each for each in access.nodes if each.node != one.node]
-        access = replace(access, nodes=tuple(sorted([*others, one], key=lambda each: each.node)))
+    entry = NodeAccess(newcomer.node, key, request.client_address)
+    if entry != known:
+        others = [each for each in access.nodes if each.node != entry.node]
+        access = replace(access, nodes=tuple(sorted([*others, entry], key=lambda each: each.node)))
+
     if after is now.nodes and access is now.access:
         return now
     epoch = now.members_epoch + (after is not now.nodes)
@@ -354,6 +359,7 @@ def change(request: AccessRequest, now: ClusterMetadata, by: str, now_ms: int) -
         return _remove_authority(request, now, by, now_ms)
     if isinstance(request, RestrictCode):
         return _restrict_code(request, now, by, now_ms)
+
     if isinstance(request, AddRequest):
         _check_name(request, now.removed_authorities)
     access = decide(request, now.access, by, now_ms, RULES[now.semantics])
@@ -362,6 +368,7 @@ def change(request: AccessRequest, now: ClusterMetadata, by: str, now_ms: int) -
         after = _with_claims(request, _with_login(request, after, by, now_ms), by, now_ms)
     if after is now:
         return now
+
     delegates = isinstance(request, GrantRole) and request.role is Role.DELEGATE
     if delegates or (isinstance(request, Invite) and request.cluster_ms):
         after = replace(after, protocol=max(now.protocol, LIMITS_PROTOCOL_VERSION))
@@ -415,6 +422,7 @@ def _remove_authority(request: RemoveAuthority, now: ClusterMetadata, by: str, n
     known = access.authority(name)
     if known is None:
         raise InvalidRequest(f"this cluster has no authority {name!r}: moot access list")
+
     grants = tuple(
         each
         for each in access.grants
@@ -422,6 +430,7 @@ def _remove_authority(request: RemoveAuthority, now: ClusterMetadata, by: str, n
     )
     others = tuple(each for each in access.authorities if each is not known)
     noticed = AccessChange(now_ms, by, f"removed the authority {name}", request.reason)
+
     return replace(
         now,
         access=append_change(replace(access, authorities=others, grants=grants), noticed),

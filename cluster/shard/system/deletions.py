@@ -43,11 +43,13 @@ def decide(request: DeleteSpace, now: ClusterMetadata, by: str, now_ms: int) -> 
     name = request.space
     if name in now.deleted_spaces:
         return now
+
     check_supported(now)
     if all(each.name != name for each in now.spaces):
         raise UnknownSpace(f"no space {name!r} is deployed", space=name[:63])
     if len(now.deleted_spaces) >= DELETED_MAX:
         raise InvalidRequest(f"a cluster can delete at most {DELETED_MAX} spaces")
+
     grants = tuple(each for each in now.access.grants if (each.role, each.scope) != (Role.OWNER, name))
     access = replace(now.access, grants=grants)
     return replace(

@@ -48,6 +48,7 @@ def decide(request: AssignHosts, now: ClusterMetadata, by: str, now_ms: int) -> 
     names = sorted({*request.hosts, *(before if request.adds else ())})
     if names == before:
         return now
+
     if len(names) > SPACE_HOSTS_MAX:
         raise InvalidRequest(f"a space can have at most {SPACE_HOSTS_MAX} host names")
     others = {name: owner for name, owner in now.hosts if owner != space}
@@ -62,6 +63,7 @@ def decide(request: AssignHosts, now: ClusterMetadata, by: str, now_ms: int) -> 
                 f"the host name {name} belongs to space {others[name]}; to release the names of that space, run: "
                 f"moot space settings {others[name]} --reset hosts"
             )
+
     change = AccessChange(now_ms, by, f"host names of {space}: {', '.join(names) or 'none'}", request.reason)
     return replace(
         now,

@@ -165,18 +165,21 @@ async def _most_complete(routes: Mapping[str, NodeRoute], target: DocumentId, re
     holders = await _holders_among(routes, target)
     asked = await _first_running(routes, holders, target)
     ask = _caller(routes[asked])
+
     best, failure = None, None
     try:
         best = await read(ask)
         current = best.position
     except HistoryTrimmed as error:
         failure, current = error, _position((await _inspect(ask, target)).position)
+
     for node in holders[holders.index(asked) + 1 :]:
         if best is None or any(best.shortfall):
             with contextlib.suppress(ClusterError):
-                found = await read(_caller(routes[node]))
-                if found.position >= current and (best is None or found.shortfall < best.shortfall):
-                    best = found
+                candidate = await read(_caller(routes[node]))
+                if candidate.position >= current and (best is None or candidate.shortfall < best.shortfall):
+                    best = candidate
+
     if best is None:
         assert failure is not None, "the first replica has failed"
         raise failure
@@ -237,9 +240,11 @@ async def list_commands(
             commands, answer = await read_end(ask, target, epoch, last)
             is_short = len(commands) < last and (epoch or answer.epochs[-1]) == answer.position.epoch
             start, reaches_end = max(answer.position.index - last + 1, answer.earliest_index) if is_short else 0, True
+
         rows = [command_row(each) for each in commands]
         listed = epoch or max(answer.epochs, default=0)
         after = Position(listed, start - 1) if start else None
+
         following = next((each for each in answer.epochs if each > listed), 0)
         if reaches_end and following and rows:  # only the next epoch shows where this one ends
             next_commands, _ = await read_history(ask, target, following, 0, 1, archived=True)
@@ -266,6 +271,7 @@ async def list_across_restores(
         if not part.starts_at_restore or position_of(rows[0]).index <= first or (last is not None and len(rows) >= last):
             break
         epoch = position_of(rows[0]).epoch - 1
+
     shown = rows[: limit or None] if last is None else rows[-last:]
     if last is None and len(shown) < len(rows):
         gaps = [gap for gap in gaps if gap.first < position_of(shown[-1])]
@@ -346,20 +352,22 @@ async def exported_state(addresses: Sequence[NodeRoute], target: DocumentId, at:
 
     The current state needs no history. If the history cannot be replayed, the export starts from the current checkpoint.
     """
-    found = await best_export(await gateways(addresses), target, at if at[1] else None, at)
-    if at[0] not in (0, found.position.epoch) or at[1] not in (0, found.position.index):
-        return found.unwrap(warn)
-    if isinstance(found.content, HistoryGap):
-        warn(f"{found.content.message}; using its current state")
-    elif not can_start(found.content):
+    best = await best_export(await gateways(addresses), target, at if at[1] else None, at)
+    if at[0] not in (0, best.position.epoch) or at[1] not in (0, best.position.index):
+        return best.unwrap(warn)
+
+    if isinstance(best.content, HistoryGap):
+        warn(f"{best.content.message}; using its current state")
+    elif not can_start(best.content):
         warn(f"the start of the history of {target} is missing; using its current state")
-    elif failure := _replay_failure(found.content):
+    elif failure := _replay_failure(best.content):
         warn(f"{failure}; using its current state")
     else:
-        return found.unwrap(warn)
-    inspected = await _inspect(found.ask, target, with_record=True)
+        return best.unwrap(warn)
+
+    inspected = await _inspect(best.ask, target, with_record=True)
     record = decode_record(inspected.record)
-    bundles = await _bundles(found.ask, {record.code_hash} if record.alive else set())
+    bundles = await _bundles(best.ask, {record.code_hash} if record.alive else set())
     return export_of(target, [], bundles, inspected, whole=False, record=inspected.record)
 
 

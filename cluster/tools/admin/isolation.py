@@ -51,6 +51,7 @@ async def isolate(
         if (row.shard_id, row.node_id) == (shard, node) and row.HasField("document")
         if row.kind != "parked" or (row.raft_index, row.offset) == (index, offset)
     }
+
     silent = [node for node, answer in answers.items() if isinstance(answer, ClusterError)]
     halted = [node for node, row in rows.items() if (row.raft_index, row.offset) == (index, offset)]
     if not halted:
@@ -58,9 +59,11 @@ async def isolate(
             f"shard {shard} has not halted at command {offset} of entry {index} on any reachable node"
             + (f"; {', '.join(silent)} did not answer" if silent else "")
         )
+
     node = min(halted, key=lambda each: [rows[each].kind != kind for kind in _ASKED_FIRST])
     if not rows[node].kind:  # such a node would not check whether another replica has applied the command
         raise ReleaseMismatch(f"{node} runs a release before 0.4; upgrade all nodes first")
+
     fields = {"shard_id": shard, "raft_index": index, "offset": offset, "cause": reason, "unsafe": unsafe}
     for _ in range(POLLS_MAX):
         answer = await ask_one(routes[node], "PoisonCommand", timeout_s=CALL_TIMEOUT_S, **fields)

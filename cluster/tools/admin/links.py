@@ -108,10 +108,12 @@ async def _why(copies: _Copies, source: DocumentId, export: str, target: LiveDoc
         return f"cannot be read: {error.message}"
     if not isinstance(live.instance, DocumentInstance):
         return "was deleted" if live.epoch else "was never created"
+
     shown = live.instance.exported(export, Principal(f"document:{target.id}", "moot"))
     if shown is None:
         failures = live.instance.read_failures()
         return f"fails: {failures[0].error.splitlines()[-1]}" if failures else "does not export this to the document"
+
     if shown.decode() != held:
         later = "but the document is frozen" if target.frozen else "which arrives when the document is next used"
         if held is None and source.space != target.id.space:

@@ -120,6 +120,7 @@ class HistoryCache:
         """Return a document's metadata and its commands after step `after`. Raises ClusterError."""
         async with self.running:
             past, inspected = await self._newest(target)
+
         first = max(after + 1, past.first)
         position = Position(inspected.position.epoch, inspected.position.index)
         return {
@@ -168,10 +169,12 @@ class HistoryCache:
                     return past, inspected
             except ClusterError:
                 pass  # the document may have moved to another node
+
         routes = await gateways(self._routes())
         ask = await holder_among(routes, target)
         inspected = await ask("InspectDocument", document=_request_fields(target))
         past = await _open_history(target, routes, ask, inspected)
+
         self._known[target] = past
         while len(self._known) > DOCUMENTS_KEPT_MAX:
             del self._known[next(iter(self._known))]
@@ -214,15 +217,16 @@ async def _extend(past: CachedHistory, inspected: Any) -> bool:
     epoch, index = inspected.position.epoch, inspected.position.index
     if past.has_gap or epoch != last["epoch"] or index < last["index"] or (index > COMMANDS_MAX and not past.why_not):
         return False
+
     if index > last["index"]:
-        found, _ = await read_history(past.ask, past.target, epoch, last["index"] + 1, index - last["index"])
-        if len(found) < index - last["index"]:
+        commands, _ = await read_history(past.ask, past.target, epoch, last["index"] + 1, index - last["index"])
+        if len(commands) < index - last["index"]:
             return False
         if not past.why_not:
-            for name in {each.code_hash for each in found if each.kind in CODE_BRINGING}:
+            for name in {each.code_hash for each in commands if each.kind in CODE_BRINGING}:
                 brought = await past.ask("GetBundle", code_hash=name)
                 past.exported["bundles"][name.hex()] = base64.b64encode(brought.bundle).decode()
-        past.commands.extend(command_row(each) for each in found)
+        past.commands.extend(command_row(each) for each in commands)
         if past.why_not:
             del past.commands[:-COMMANDS_SHOWN_WITHOUT_PAST]
     return True

@@ -111,6 +111,7 @@ class MetricsPoller:
     async def _sample(self) -> None:
         routes = await self._find_routes()
         answers = await asyncio.gather(*(self._count(node, route) for node, route in routes.items()))
+
         rows: dict[str, Row] = {}
         calls: dict[int, int] = {}
         for node, now in zip(routes, answers, strict=True):
@@ -120,12 +121,14 @@ class MetricsPoller:
             self._counted[node] = now
             if before is None or before.generation != now.generation:
                 continue
+
             more = {below: count - before.calls.get(below, 0) for below, count in now.calls.items()}
             refused = now.metrics.get(REFUSED, 0.0) - before.metrics.get(REFUSED, 0.0)
             past_s = now.at_s - before.at_s
             rows[node] = {"calls": sum(more.values()) / past_s, "refused": refused / past_s, **_percentiles(more)}
             for below, count in more.items():
                 calls[below] = calls.get(below, 0) + count
+
         total = {name: sum(row[name] for row in rows.values()) if rows else None for name in ("calls", "refused")}
         silent = {node: why for node, (_, why) in self._mute.items() if node in routes}
         at_ms = time.time_ns() // 1_000_000

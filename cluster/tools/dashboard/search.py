@@ -34,6 +34,7 @@ async def search(routes: Mapping[str, NodeRoute], names: Sequence[DocumentId], t
     found: list[Row] = []
     programs: dict[bytes, Program] = {}
     read = read_bytes = 0
+
     while read < len(names) and read_bytes < BYTES_MAX:
         name = names[read]
         read += 1
@@ -41,11 +42,13 @@ async def search(routes: Mapping[str, NodeRoute], names: Sequence[DocumentId], t
         leader = routes.get((await ask_one(next(iter(routes.values())), "Where", document=named)).shard.leader)
         if leader is None:
             raise Unavailable(f"the shard of {name} has no reachable leader")
+
         inspected = await ask_one(leader, "InspectDocument", timeout_s=CALL_TIMEOUT_S, document=named, with_record=True)
         read_bytes += len(inspected.record)
         record = decode_record(inspected.record)
         if not record.alive:
             continue
+
         if record.code_hash not in programs:
             brought = await ask_one(leader, "GetBundle", timeout_s=CALL_TIMEOUT_S, code_hash=record.code_hash)
             async with running:

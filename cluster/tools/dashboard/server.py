@@ -104,6 +104,7 @@ class DashboardServer:
         self._streams = 0
         self._readings = MetricsPoller(node_routes, local, self._notify, lambda: self._streams > 0)
         self._pasts = HistoryCache(node_routes, self._readings.find_gateway)
+
         calls: dict[str, Call] = {
             "live": self._live,
             "shards": self._shards,
@@ -114,10 +115,12 @@ class DashboardServer:
             "past": self._past,
             "why": self._why,
         }
+
         routes = [Route(path, _file, methods=["GET"]) for path in FILES]
         routes += [Route(f"/api/{name}", self._guard(call), methods=["GET"]) for name, call in calls.items()]
         orders: dict[str, Call] = {"line": self._line, "do": self._do}
         routes += [Route(f"/api/{name}", self._guard(call), methods=["POST"]) for name, call in orders.items()]
+
         handlers: dict[Any, Any] = {
             ClusterError: _error_response,
             HTTPException: handle_http_error,
@@ -129,18 +132,22 @@ class DashboardServer:
         """Serve on the loopback socket `listening` until the process is signalled to stop."""
         host, port = listening.getsockname()[:2]
         assert host == HOST, "only this machine may connect"
+
         config = settings_of(Guard(self._app, Site(port), PAGE_RULES))
         config.timeout_graceful_shutdown = STOP_TIMEOUT_S
         server = self._server = PageServer(config)
+
         following = [asyncio.create_task(each) for each in (self._readings.follow_status(), self._readings.follow_counters())]
         for task in following:
             task.add_done_callback(lambda _: setattr(server, "should_exit", True))  # never serve stale state
+
         try:
             await server.serve(sockets=[listening])
         finally:
             ended = [task for task in following if task.done()]
             for task in following:
                 task.cancel()
+
         for task in ended:
             task.result()
 
@@ -207,9 +214,11 @@ class DashboardServer:
     async def _spaces(self, request: Request) -> Response:
         routes = await gateways(self._routes())
         listed = (await ask_one(next(iter(routes.values())), "ListSpaces")).spaces
+
         asked = listed[:SPACES_WITH_ERRORS_MAX] if _number(request, "errors") else []
         failed = await asyncio.gather(*(_errors(routes, space.name) for space in asked))
         errors = dict(zip([space.name for space in listed], failed, strict=False))
+
         rows = [
             {
                 "space": space.name,

@@ -103,12 +103,14 @@ class DevelopmentNode:
         self.path = path
         self._guarded = guarded
         self._on_print = on_print
+
         self.saves = 0
         self.findings = ""
         self.pin_advice = ""
         self.needs_fresh_start = False
         self._clock_ms = clock_ms
         self._random = random.Random(seed)
+
         self._files: Project | None = None
         self._spaces: list[str] = []
         """The spaces of the document classes, in source order."""
@@ -141,26 +143,29 @@ class DevelopmentNode:
         """Deploy one save. If the documents cannot be upgraded to it, they and the UI keep the previous code."""
         number = self.saves + 1
         self.needs_fresh_start = False
+
         try:
             choices = [each.choice for each in files.classes(lambda one: self._loader.load(as_save(one, number)))]
-            made = [(as_save(each.bundle, number), each.program) for each in choices]
-            spaces = spaces_of([program.declaration.cls for _, program in made], self._spaces)
+            builds = [(as_save(each.bundle, number), each.program) for each in choices]
+            spaces = spaces_of([program.declaration.cls for _, program in builds], self._spaces)
             self.needs_fresh_start = True
-            for space, (_, program) in zip(spaces, made, strict=True):
+            for space, (_, program) in zip(spaces, builds, strict=True):
                 check_successor([self._programs[space]] if space in self._programs else [], program)
             self.needs_fresh_start = False
-            for space, (bundle, program) in zip(spaces, made, strict=True):
+            for space, (bundle, program) in zip(spaces, builds, strict=True):
                 if space in self._programs:
                     self._tell_dropped(space, self._programs[space], program)
                 self._node.deploy(space, bundle)
                 self._node.configure(space, dict.fromkeys(SETTINGS) | files.settings.of(space_of(program.declaration.cls)))
         except ClusterError as error:
             return self.refuse(error.message, files)
+
         self.saves = number
         self._spaces = spaces
-        self._programs |= {space: program for space, (_, program) in zip(spaces, made, strict=True)}
+        self._programs |= {space: program for space, (_, program) in zip(spaces, builds, strict=True)}
         self.findings = ""
         self.pin_advice = next(filter(None, (each.pin_advice() for each in choices)), "")
+
         for warning in (*files.warnings, *dict.fromkeys(warning for each in choices for warning in each.warnings())):
             self._on_print(f"warning: {warning}\n")
         self.settle()
@@ -435,6 +440,7 @@ class DevelopmentNode:
             self._arguments_of(str(principal), document) if arguments is None else msgspec.json.encode(arguments.get(who, {}))
             for who, principal in zip(whos, principals, strict=True)
         ]
+
         for number, each in enumerate(steps(self._history(document)), 1):
             if number != step:
                 continue

@@ -19,10 +19,12 @@ def inherited_members(declaration: Declaration) -> dict[str, list[str]]:
         classes: list[type] = [base for handler, base in _BASE_BY_HANDLER.items() if handler in declaration.channels]
     else:
         classes = list(declaration.cls.__mro__)
+
     fields = {name for name, spec in declaration.fields.items() if spec.visibility != "private"}
     if declaration.presence is not None:
         fields.add(declaration.presence.name)
     functions = {*declaration.channels, *(view.name for view in declaration.views)}
+
     inherited: dict[str, list[str]] = {}
     for cls in classes:
         names = fields.intersection(inspect.get_annotations(cls)) | functions.intersection(vars(cls))

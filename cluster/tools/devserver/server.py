@@ -215,6 +215,7 @@ class DevelopmentServer:
         self._changed = asyncio.Event()
         self._code_revision = 1
         self._cluster_id = secrets.token_hex(16)
+
         routes = [Route(path, self._file, methods=["GET"]) for path in FILES]
         routes += [
             Route("/api/code", self._code, methods=["GET"]),
@@ -229,6 +230,7 @@ class DevelopmentServer:
             Route("/api/arguments", self._arguments, methods=["POST"]),
             Route("/api/restart", self._restart, methods=["POST"]),
         ]
+
         handlers: dict[Any, Any] = {
             ClusterError: self._error_response,
             HTTPException: handle_http_error,
@@ -440,6 +442,7 @@ class DevelopmentServer:
         viewers: dict[str, Viewer] = {}
         sent = dict.fromkeys(whos, 0)
         code_sent = 0
+
         try:
             while True:
                 if code_sent != self._code_revision:

@@ -80,17 +80,20 @@ class DevelopmentWorkers(NodeTaskBackend):
         seen = saved_files(self._root, ".py", below=self._below)
         if seen == self._seen:
             return
+
         self._seen = seen
         before, self._functions = self._functions, {}
+
         try:
-            found = worker_files(self._root, below=self._below)
-            if not found and not before:
+            paths = worker_files(self._root, below=self._below)
+            if not paths and not before:
                 return
             forget(self._root)
-            project = load(self._root, found)
+            project = load(self._root, paths)
         except Exception as error:
             self.report(f"cannot load the worker functions: {traceback_of(error)}")
             return
+
         for function in project.functions:
             self._functions.setdefault(function.principal, []).append(function)
             self.report(f"{function.name} answers {function.takes.name} for {function.principal}")

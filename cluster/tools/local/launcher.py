@@ -71,6 +71,7 @@ class Launcher:
                         return _ForkedChild(self, self._socket, pid)
             except OSError:
                 pass  # fall back to Popen, which either works or reports the error
+
         return subprocess.Popen(
             [sys.executable, "-m", PACKAGE, *arguments],
             cwd=folder,
@@ -159,11 +160,13 @@ def serve(requests: socket.socket) -> None:
             break
         for file in files:
             os.close(file)
+
     try:
         os.chdir(request["folder"])
     except OSError:
         requests.send(b"0")
         os._exit(1)
+
     os.setsid()
     os.environ.clear()
     os.environ.update(request["environment"])
@@ -172,5 +175,6 @@ def serve(requests: socket.socket) -> None:
     for number, file in enumerate(files):
         os.dup2(file, number)
         os.close(file)
+
     requests.send(json.dumps(os.getpid()).encode())
     requests.close()

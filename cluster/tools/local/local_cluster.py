@@ -189,23 +189,25 @@ class LocalCluster:
             raise InvalidRequest(f"the number of nodes in a local cluster must be 1 to {nodes_max}, not {nodes}")
         if (folder / "cluster.json").exists():
             raise ClusterExists(f"{folder} already holds a cluster")
+
         ports = choose_ports(nodes, PORTS_PER_NODE + http, near)
         registry = _Registry(REGISTRY_FORMAT, shards, dict(settings or {}))
         for number, (client, peer, gossip, *more) in enumerate(ports, 1):
             node = LocalNode(number, f"n{number}", client, peer, gossip, http_port=more[0] if http else 0)
             node.joined = number > BOOTSTRAP_NODES_MAX
             registry.nodes.append(node)
-        made = cls(folder, registry, tied=tied)
-        made.keep_private()
-        with made._alone():
+
+        created = cls(folder, registry, tied=tied)
+        created.keep_private()
+        with created._alone():
             if (folder / "cluster.json").exists():
                 raise ClusterExists(f"{folder} already holds a cluster")
             if secure:
-                made._make_secrets()
+                created._make_secrets()
             for node in registry.nodes:
-                made.configure(node)
-            made._save()
-        return made
+                created.configure(node)
+            created._save()
+        return created
 
     @classmethod
     def open(cls, folder: Path) -> LocalCluster:
@@ -222,6 +224,7 @@ class LocalCluster:
             raise NoCluster(f"there is no local cluster in {folder}") from None
         except (ValueError, KeyError, TypeError) as error:
             raise NoCluster(f"{folder / 'cluster.json'} cannot be read: {error}") from None
+
         if registry.format != REGISTRY_FORMAT:
             raise NoCluster(f"{folder / 'cluster.json'} has format {registry.format}, this release reads {REGISTRY_FORMAT}")
         return cls(folder, registry)
@@ -324,6 +327,7 @@ class LocalCluster:
             values["join"] = tuple(f"{HOST}:{each.peer_port}" for each in self.nodes if each is not node)
         else:
             values.setdefault("initial_nodes", tuple(each.initial() for each in first))
+
         config = NodeConfig(
             node_id=node.node_id,
             data_dir=DATA,
@@ -334,6 +338,7 @@ class LocalCluster:
             origins={"shard_count": "argument"},  # written even if it equals the default, which would grow with the nodes
             **values,  # type: ignore[arg-type]
         )
+
         self.directory(node).mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_file(self._config_path(node), config.to_toml().encode())
 
@@ -495,6 +500,7 @@ class LocalCluster:
     def _check_port(self, node: LocalNode, port: int, kind: socket.SocketKind) -> None:
         if is_free(port, kind):
             return
+
         who, next_step = "a program of another user", "stop it"
         with contextlib.suppress(psutil.Error, OSError):
             if (process := holder_of(port, kind)) is not None:
@@ -505,6 +511,7 @@ class LocalCluster:
                 if (directory.parent / "cluster.json").exists():
                     who = f"a node of another cluster, {directory.parent} (process {process.pid})"
                     next_step = f"stop that cluster: moot down --data {directory.parent}"
+
         raise AddressTaken(
             f"port {port} belongs to {node.node_id} of {self.folder}, but is in use by {who}",
             next_step=f"{next_step}; or start a new cluster, on other ports: moot up --data DIR",

@@ -40,11 +40,13 @@ class NodeSecrets:
             raise WrongUsage(
                 f"cannot read {error.filename}: {error.strerror}", next_step="run this as the user that the node runs as"
             ) from None
+
         if identity is None or cluster is None:
             raise WrongUsage(
                 f"{data_dir} is not the data directory of a node that has joined a cluster",
                 next_step="pass the node's data_dir",
             )
+
         self.node_id = identity.node_id
         self.secrets = secrets
         self._cluster = cluster

@@ -38,6 +38,7 @@ def choose_ports(owners: int, each: int, near: int = 0, *, kept: Iterable[int] =
         wanted = [tuple(range(near + PORT_STEP * owner, near + PORT_STEP * owner + each)) for owner in range(owners)]
         if all(port not in kept and _is_free_for_all(port) for ports in wanted for port in ports):
             return wanted
+
     source = random.Random()
     chosen: list[int] = []
     kept = frozenset((*kept, *_found_lately))

@@ -53,6 +53,7 @@ def build_command(source: Path, module: Path) -> list[str]:
         compiler = _from_npm("asc", source.parent, "AssemblyScript", "npm install assemblyscript")
         options = ["-O", "--runtime", "stub", "--use", "abort=", "--initialMemory", str(MEMORY_BYTES >> 16)]
         return [compiler, *options, str(source), "-o", str(module)]
+
     if source.suffix == ".js":
         compiler = _from_npm("componentize-qjs", source.parent, "JavaScript", INSTALL_JAVASCRIPT)
         options = ["--stub-wasi", "--sync", "--opt-size", "--wit", str(_WIT), "--module-root", str(source.parent)]
@@ -61,13 +62,16 @@ def build_command(source: Path, module: Path) -> list[str]:
         if merge is None or optimise is None:
             return compile  # produces a component, which works but makes each call slower
         return [sys.executable, "-P", "-m", f"{PACKAGE}.tools.projects.javascript_module", merge, optimise, *compile]
+
     if source.suffix == ".py":
         options = ["--wit-path", str(_WIT), "--world", "document", "componentize", "--stub-wasi"]
         return [_componentize_py(), *options, "--python-path", str(source.parent), source.stem, "--output", str(module)]
+
     if source.suffix == ".rs":
         room = [f"-Clink-arg=-zstack-size={STACK_BYTES}", f"-Clink-arg=--initial-memory={MEMORY_BYTES}"]
         options = ["-Copt-level=s", "-Clto", "-Cpanic=abort", "-Cstrip=symbols", *room]
         return [*_rust(), *options, str(source), "-o", str(module)]
+
     room = [f"-Wl,-z,stack-size={STACK_BYTES}", f"-Wl,--initial-memory={MEMORY_BYTES}"]
     return [*_c_compiler(), "-O2", "-s", "-nostdlib", "-Wl,--no-entry", *room, str(source), "-o", str(module)]
 

@@ -59,6 +59,7 @@ def package_files() -> dict[str, bytes]:
     files |= {f"yjs/{file.name}": file.read_bytes() for file in (resources.files("cluster.yjs") / "js").iterdir()}
     files |= {f"ai/{file.name}": file.read_bytes() for file in (resources.files("cluster.ai") / "js").iterdir()}
     files |= {f"worker/{file.name}": file.read_bytes() for file in (resources.files("cluster.workers") / "js").iterdir()}
+
     entry = {"types": f"./{DOCUMENT}/client.d.ts", "node": "./node.js", "default": "./moot.js"}
     described = {
         "name": NAME,
@@ -90,6 +91,7 @@ def package_files() -> dict[str, bytes]:
             name: {"optional": True} for name in ("@ai-sdk/react", "ai", "react", "ws", "y-protocols", "yjs")
         },
     }
+
     return {**files, "package.json": json.dumps(described, indent=2).encode() + b"\n", "README.md": README.encode()}
 
 

@@ -104,12 +104,14 @@ def project_files(name: str, template: Template) -> dict[str, bytes]:
         return _page_files(name, template, ("index.html", "main.ts")) | {
             "tests/page.test.js": _render_template(name, "web/page.test.js")
         }
+
     if template is Template.NOTES:
         components = ("main.tsx", "Library.tsx", "Note.tsx", "Editor.tsx", "Assistant.tsx")
         return _page_files(name, template, ("index.html", *components, "client.ts", "storage.ts", "style.css")) | {
             f"{name}/workers.py": _render_template(name, "notes/workers.txt"),
             "workers.ts": _render_template(name, "notes/workers.ts"),
         }
+
     return {
         f"{name}.py": _render_template(name, template.document),
         f"tests/test_{name}.py": _render_template(name, f"{template}_test.txt"),

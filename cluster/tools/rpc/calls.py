@@ -74,12 +74,14 @@ class ClusterAccess:
         metadata = await credentials.metadata()
         if route.node:
             metadata = (*metadata, (NODE_METADATA, route.node))
+
         kept = self.channels
         channel = kept.get(route.address) if kept is not None else None
         if channel is None:
             channel = open_channel(route.address, credentials)
             if kept is not None:
                 kept[route.address] = channel
+
         path = f"/{method.containing_service.full_name}/{method.name}"
         decode = GetMessageClass(method.output_type).FromString
         try:

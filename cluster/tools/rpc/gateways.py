@@ -27,6 +27,7 @@ async def gateways(addresses: Sequence[NodeRoute]) -> dict[str, NodeRoute]:
     statuses = await first_answers(addresses)
     tried = [f"{address}: {error.message}" for address, error in statuses.items() if isinstance(error, ClusterError)]
     reached = {status.node_id: address for address, status in statuses.items() if not isinstance(status, ClusterError)}
+
     for address in reached.values():
         try:
             listed = await ask_one(address, "ListNodes")
@@ -37,6 +38,7 @@ async def gateways(addresses: Sequence[NodeRoute]) -> dict[str, NodeRoute]:
         cluster = statuses[address].cluster_id
         routes = await asyncio.gather(*(_choose_route(node.node_id, node.gateway_address, address, cluster) for node in others))
         return {**reached, **dict(zip([node.node_id for node in others], routes, strict=True))}
+
     for refusal in statuses.values():
         if isinstance(refusal, REFUSALS):
             raise refusal

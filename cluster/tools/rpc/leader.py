@@ -89,6 +89,7 @@ class ShardLeader:
         self._routes = routes
         self._deadline = deadline
         self._address = next(iter(routes.values()))
+
         self._hinted = ""
         """The node that was named in the last leader hint, until it responds."""
         self._unreached: dict[str, str] = {}
@@ -112,6 +113,7 @@ class ShardLeader:
         if not self._leads:
             await self._check_leader()
         self._leads = False
+
         left_s = self._deadline - time.monotonic()
         try:
             answer = await ask_one(
@@ -141,6 +143,7 @@ class ShardLeader:
             if self._in_doubt:  # a refusal describes only the last attempt
                 error.applied = Applied.UNKNOWN
             raise
+
         self._in_doubt = False
         self.trouble = self._hinted = ""
         self._leads = bool(answer.leader)

@@ -15,6 +15,7 @@ def archive_findings(archive: dict[str, Any] | None) -> Iterator[Finding]:
     """Yield the findings for the `archive` key of `moot status --json`."""
     if archive is None:
         return
+
     for row in archive["nodes"]:
         if row["ended"]:
             text = f"{row['node_id']} has stopped archiving: {row['ended']}"
@@ -25,6 +26,7 @@ def archive_findings(archive: dict[str, Any] | None) -> Iterator[Finding]:
         yield finding(
             "warning", "archive", text, "check that it is reachable and accepts the node's credentials; commands are unaffected"
         )
+
     yield from _incomplete_archive(archive["nodes"])
     if any(row["replaces"] for row in archive["nodes"]):
         text = "the archive's store overwrites objects, so a copied data directory can destroy the archive"
@@ -32,6 +34,7 @@ def archive_findings(archive: dict[str, Any] | None) -> Iterator[Finding]:
     if any(row["keeps_versions"] for row in archive["nodes"]):
         text = "the archive's bucket keeps deleted objects as old versions, including those of erased documents"
         yield finding("note", "archive", text, "add a lifecycle rule that deletes noncurrent versions after a few days")
+
     if any(row["lacks_files"] for row in archive["nodes"]):
         yield finding("note", "archive", "files of more than 256 KiB are still being uploaded to the archive")
     if awaited := max([row["files_to_fetch"] for row in archive["nodes"]], default=0):
@@ -52,6 +55,7 @@ def _incomplete_archive(rows: list[dict[str, Any]]) -> Iterator[Finding]:
     cut, without_base, without_packs = (
         {shard for row in rows for shard in row[key]} for key in ("shards_cut", "shards_without_base", "shards_without_packs")
     )
+
     if len({row["archive_id"] for row in rows if row["archive_id"]}) > 1:
         text = "the nodes write to different archives, so none of them is complete"
         yield finding("warning", "archive", text, "configure the same archive on all nodes, and restart them")
@@ -62,6 +66,7 @@ def _incomplete_archive(rows: list[dict[str, Any]]) -> Iterator[Finding]:
             "then copy the cluster's cold/ directory from the previous archive without overwriting objects"
         )
         yield finding("warning", "archive", text, remedy)
+
     if cut:
         text = f"{numbers(sorted(cut))}: the log was truncated and the archive may have a gap, which cannot be restored"
         remedy = "make the archive writable again; a new base follows automatically. Then repeat recent erasures"

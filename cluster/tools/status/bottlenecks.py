@@ -45,11 +45,13 @@ def lost_packets(rows: Rows) -> Bottlenecks:
         for each in row["packets"]
         if each["peer"] in telling and each["resent"] >= max(RESENT_MIN, RESENT_SHARE_MAX * each["sent"])
     ]
+
     if not lossy:
         return
     links = {link for link, _ in lossy}
     share = sum(each["resent"] for _, each in lossy) / sum(each["sent"] for _, each in lossy)
     resent = f"{round(100 * share)} % are retransmitted"
+
     if len(common := frozenset.intersection(*links)) == 1:
         (name,) = common
         others = ", ".join(sorted(frozenset.union(*links) - common))

@@ -72,6 +72,7 @@ def findings(model: ClusterModel, now_ms: int) -> list[Finding]:
         *_releases(data),
         *_placement(model),
     ]
+
     order = ("error", "warning", "note")
     return sorted(found, key=lambda each: order.index(each["severity"]))
 
@@ -153,6 +154,7 @@ def _secrets(data: dict[str, Any]) -> Iterator[Finding]:
     secrets = data["secrets"]
     if secrets is None:
         return
+
     old = "the stolen ones are still valid" if secrets["stolen_in_use"] else "the old ones are still valid"
     severity, maker = "error" if secrets["stolen_in_use"] else "warning", secrets["made_by"]
     if secrets["missing"]:
@@ -161,6 +163,7 @@ def _secrets(data: dict[str, Any]) -> Iterator[Finding]:
     elif secrets["nodes_lacking"]:
         text = f"{', '.join(secrets['nodes_lacking'])}: the new secrets have not arrived yet, and {old}"
         yield finding("note", "secrets", text, "nodes normally receive them within seconds; otherwise, check their logs")
+
     away = [row["node_id"] for row in data["nodes"] if row["state"] != "alive"]
     if away and secrets["theft"]:
         text = f"{', '.join(away)}: if secrets were stolen while it was down, it still trusts the stolen ones"
@@ -279,8 +282,10 @@ def _placement(model: ClusterModel) -> Iterator[Finding]:
             text = "replica placement is unknown: no leader of shard 0 responds"
             yield finding("warning", "placement", text, "wait a few seconds, then check which nodes of shard 0 are down")
         return
+
     if placement["standstill"] and placement["automatic"] and not model.without_quorum:
         yield finding("warning", "placement", f"automatic placement is paused: {placement['standstill']}")
+
     explained = model.unavailable | model.shards_on(model.full)
     shards = [each for each in placement["shards"] if each["state"] == "moving" or each["shard"] not in explained]
     of = {name: [each for each in shards if each["state"] == name] for name in ("blocked", "moving")}
@@ -289,6 +294,7 @@ def _placement(model: ClusterModel) -> Iterator[Finding]:
         yield finding("warning", "placement", text, "start a node, undo a drain or decommission, or add one: moot node invite")
     for each in of["moving"][:MOVES_SHOWN_MAX]:
         yield finding("note", "move", _move(each))
+
     rest = [each for each in shards if each["state"] not in of] + [
         each for listed in of.values() for each in listed[MOVES_SHOWN_MAX:]
     ]

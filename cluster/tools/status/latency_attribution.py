@@ -47,10 +47,12 @@ def slow_answers(rows: Sequence[dict[str, Any]]) -> tuple[str, str] | None:
     busy = [row for row in rows if row["busy_ms"] >= BUSY * row["window_ms"] > 0]
     if not slow or not busy:
         return None
+
     text = f"latency is high: p99 {duration(max(row['p99_ms'] for row in slow))} on {_nodes(slow)}"
     busy = [row for row in slow if row in busy] or busy
     whose = "their time" if busy == slow else f"the time of {_nodes(busy)}"
     total_ms = sum(row["busy_ms"] for row in busy)
+
     if not any(row["documents"] for row in busy):
         return text, "an operator can see the source of the load in moot status"
     for kind, describe in (("documents", _document), ("principals", _principal), ("spaces", _space)):

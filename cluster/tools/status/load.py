@@ -29,20 +29,22 @@ async def busy_data(addresses: Sequence[NodeRoute]) -> dict[str, Any]:
 def added_up(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """Merge the `slowness_row` of each node. Load is expressed as a fraction of one core."""
     window_ms = max([row["window_ms"] for row in rows], default=0)
-    found: dict[str, Any] = {
+    totals: dict[str, Any] = {
         "window_ms": window_ms,
         "named": any(row["streams_max"] for row in rows),  # nodes report the limit only along with the names
         "nodes": sorted(map(_node_row, rows), key=lambda row: -row["busy"]),
     }
+
     for kind in KINDS:
         spent: dict[str, list[Mapping[str, Any]]] = {}
         for row in rows:
             for each in row[kind]:
                 spent.setdefault(each["name"], []).append(each)
         named = [_named_row(name, parts, window_ms) for name, parts in spent.items()]
-        found[kind] = sorted(named, key=lambda row: (-row["busy"], row["name"]))[:SHOWN_MAX]
+        totals[kind] = sorted(named, key=lambda row: (-row["busy"], row["name"]))[:SHOWN_MAX]
+
     more = {"handlers": _handlers(rows, window_ms), "workers": workers_added_up(rows), "clients": _clients(rows)}
-    return found | {kind: listed[:SHOWN_MAX] for kind, listed in more.items()}
+    return totals | {kind: listed[:SHOWN_MAX] for kind, listed in more.items()}
 
 
 def _handlers(rows: Sequence[Mapping[str, Any]], window_ms: float) -> list[dict[str, Any]]:

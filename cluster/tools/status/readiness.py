@@ -25,6 +25,7 @@ async def is_healthy(addresses: Sequence[NodeRoute]) -> str:
             status = await ask_one(address, "GetStatus")
         except ClusterError as error:
             return f"{address} does not answer: {error.message}"
+
         own = address.access.cluster_id
         if own and status.cluster_id != own:
             return f"{address} belongs to another cluster, {status.cluster_id}"

@@ -19,6 +19,7 @@ def diagnose(data: Row, now_ms: int, *, whole: bool) -> Row:
     """
     model = ClusterModel(data)
     found = findings(model, now_ms)
+
     placement = data["placement"]
     known = placement is not None and (
         not placement["automatic"]
@@ -27,6 +28,7 @@ def diagnose(data: Row, now_ms: int, *, whole: bool) -> Row:
     wrong = {each["about"] for each in found if each["severity"] == "error"}
     state = "degraded" if not whole or wrong else "healthy" if known else "unknown"
     is_complete = not (model.lacks_copies or data.get("index_builds"))
+
     return {
         "state": state,
         "healthy": state == "healthy",
@@ -88,6 +90,7 @@ def _domain_row(model: ClusterModel, reported: Row) -> Row:
     if model.voters:
         loss = model.tolerance.loss(reported["name"], nodes)
         stops, why, tolerated = list(loss.stops), loss.why or None, loss.failures_tolerated
+
     last_copies = sorted(model.last_copies_on(set(nodes)))
     impacts = [f"{numbers(sorted(model.unavailable))} would remain unavailable"] if model.unavailable else []
     if further := [shard for shard in stops if shard not in model.unavailable]:
@@ -97,6 +100,7 @@ def _domain_row(model: ClusterModel, reported: Row) -> Row:
         impacts.append(f"no complete copy of {numbers(last_copies)} would be left")
     elif further and tolerated and not model.unavailable:
         impacts.append(f"{tolerated} of its nodes may fail")
+
     return reported | {
         "nodes": nodes,
         "shards_stopped": sorted(model.unavailable.union(stops)),

@@ -92,6 +92,7 @@ class _Writer:
         self.function, self.wait = ("def", "") if blocking else ("async def", "await ")
         self.schema = schema
         self.space = space
+
         self.imported = giving_way(IMPORTED, schema, _members_of(schema))
         self.names = Names({*BUILT_IN, *self.imported.values()})
         self.handle = self.names.take(schema["document"])
@@ -102,6 +103,7 @@ class _Writer:
         self.event = self.names.take(f"{schema['document']}Event") if self.events else ""
         self.arguments = self.names.take(f"{schema['document']}Arguments") if arguments_of(schema) else ""
         self.enums = Enums(self.names)
+
         self.windows: list[str] = []
         self.uses: set[str] = set()
         self.sending = False
@@ -115,9 +117,11 @@ class _Writer:
         view = self._typed_dict(self.view, self._view_members(), f"One viewer's view of {self.handle}.")
         arguments = self._arguments()
         handle = self._handle()
+
         names = list(self.refusals.values())
         listed = f"({', '.join(names)}{',' if len(names) == 1 else ''})"
         events = self._events()
+
         every = [*self._enums(), *records, *self.windows, *view, *arguments, *refusals, *events]
         every += [
             "",
@@ -162,6 +166,7 @@ class _Writer:
             return self.enums.name_of(schema, member)
         if is_integer(schema):
             return "int"
+
         kind = schema.get("type")
         if "prefixItems" in schema:
             return f"tuple[{', '.join(self._type(each, member) for each in schema['prefixItems'])}]"
@@ -266,6 +271,7 @@ class _Writer:
         """Generate a type for each event, and their union."""
         if not self.events:
             return []
+
         lines = []
         for name, schema in self.schema["events"].items():
             lines += [
@@ -289,17 +295,20 @@ class _Writer:
             f"class {self.refusals[name]}({self._use_import('TypedRefusal')}):",
             _docstring(refusal["description"] or name),
         ]
+
         given = refusal["arguments"].get("prefixItems")
         if not given:
             return lines
+
         required = refusal["arguments"].get("minItems", 0)
         names = Names(("self", "argument_types", *USED))
-        members = [(names.take(one["title"]), self._type(one, one["title"])) for one in given]
+        members = [(names.take(argument["title"]), self._type(argument, argument["title"])) for argument in given]
         parameters = [
             f"{each}: {kind}" if index < required else f"{each}: {kind} | None = None"
             for index, (each, kind) in enumerate(members)
         ]
         kinds = ", ".join(kind for _, kind in members)
+
         lines += ["", f"    argument_types = ({kinds},)"]
         lines += ["", *_signature("__init__", ["self", *parameters], "None", "    ", "def")]
         lines.append(f"        super().__init__({', '.join(each for each, _ in members)})")
@@ -310,6 +319,7 @@ class _Writer:
         base = self._use_import("HandleWithArguments" if self.arguments else "Handle")
         shown = f"{self.view}, {self.arguments}" if self.arguments else self.view
         lines = ["", f"class {self.handle}({base}[{shown}]):", _docstring(text), ""]
+
         channels = {"": self.schema["construct"], **self.schema["channels"]}
         results = {name: self._type(each["result"], name or "created") for name, each in channels.items()}
         answers = {name: self._type(each["result"], name) for name, each in self.schema["answers"].items()}
@@ -317,6 +327,7 @@ class _Writer:
         lines += [f"    view_type = {self.view}", *([f"    result_types = {{{pairs}}}"] if pairs else [])]
         pairs = ", ".join(f"{_literal(name)}: {kind}" for name, kind in answers.items() if kind != "None")
         lines += [f"    answer_types = {{{pairs}}}"] if pairs else []
+
         if self.events:
             kinds = {name: self._type(schema, name) for name, schema in self.schema["events"].items()}
             known = ", ".join(f"{_literal(name)}: ({self.events[name]}, {kind})" for name, kind in kinds.items())
@@ -332,6 +343,7 @@ class _Writer:
                 _docstring("Return the events of the watch's last consumed change.", 8),
                 "        return self._events(watch)",
             ]
+
         lines += self._method("create", "", self.schema["construct"], "_create")
         methods = Names((*METHODS, *USED, *self.records.names(), *(name for name, _ in self.enums.values())))
         for channel, description in self.schema["channels"].items():
@@ -347,6 +359,7 @@ class _Writer:
         ((given, schema),) = description["parameters"]["properties"].items()
         given = Names(("self", "ask", "answer")).take(given)
         result = self._type(description["result"], handler)
+
         lines = [
             "",
             *_signature(
@@ -355,6 +368,7 @@ class _Writer:
         ]
         text = description.get("description") or f"Answer the ask with the ID `ask`, which `{handler}` handles."
         lines += [_docstring(text, 8)]
+
         call = f"{self.wait}self._answer(ask, {_literal(handler)}, {given})"
         if result == "None":
             return [*lines, f"        {call}"]
@@ -363,17 +377,20 @@ class _Writer:
     def _method(self, name: str, channel: str, description: Schema, how: str) -> list[str]:
         parameters, required = description["parameters"]["properties"], set(description["parameters"]["required"])
         result = self._type(description["result"], channel or "created")
+
         ordered = sorted(parameters, key=lambda each: each not in required)
         free = Names(ordered)
         called = {each: free.take(f"{each}_") if keyword.iskeyword(each) else each for each in ordered}
         given = [self._parameter(called[each], parameters[each], each in required) for each in ordered]
         lines = ["", *_signature(name, ["self", *(["*"] if given else []), *given], result, "    ", self.function)]
         lines += [_docstring(description["description"], 8)] if description.get("description") else []
+
         pairs = ", ".join(f"{_literal(each)}: {called[each]}" for each in ordered)
         arguments = [_literal(channel)] if channel else []
         omitted = ", ".join(_literal(each) for each in ordered if each not in required and _left_out(parameters[each]))
         arguments += [f"{{{pairs}}}"] if pairs else ["{}"]
         arguments += [f"omitted=({omitted},)"] if omitted else []
+
         if result == "None":
             return [*lines, f"        {self.wait}self.{how}({', '.join(arguments)})"]
         answer = Names(ordered).take("answer")

@@ -88,6 +88,7 @@ class _Writer:
     def __init__(self, schema: Schema, space: str) -> None:
         self.schema = schema
         self.space = space
+
         self.own = giving_way(OWN, schema)
         names = Names({*USED, *self.own.values()})
         document = schema["document"]
@@ -102,6 +103,7 @@ class _Writer:
         self.arguments = names.take(f"{document}Arguments") if arguments_of(schema) else ""
         self.names = names
         self.enums = Enums(names)
+
         self.sending = False
         """Whether an input type is being generated, in which blobs carry bytes rather than a hash and fields may be optional.
         """
@@ -121,6 +123,7 @@ class _Writer:
             *self._binding(),
             *self._creation(),
         ]
+
         version = self.schema["version"]
         head = [
             f"// Typed client for the space {self.space}, generated from its schema, version {version}.",
@@ -131,6 +134,7 @@ class _Writer:
         ]
         for name, values in self.enums.values():
             head += ["", f"export type {name} = {' | '.join(json.dumps(value) for value in values)};"]
+
         transport = TRANSPORT.replace(READ, READ_WITH_ARGUMENTS) if self.arguments else TRANSPORT
         common = "\n".join([*([BLOBS, ""] if self.has_blobs else []), transport])
         for name, known_as in self.own.items():
@@ -150,6 +154,7 @@ class _Writer:
         if is_blob(schema):
             self.has_blobs = True
             return f"{self.own['NewBlob']} | {self.own['UploadedBlob']}" if self.sending else self.own["BlobReference"]
+
         kind = schema.get("type")
         if "prefixItems" in schema:
             return f"[{', '.join(self._type(each, member) for each in schema['prefixItems'])}]"
@@ -264,12 +269,14 @@ class _Writer:
         lines.append("  const sent = async <T>(channel: string, parameters: object): Promise<T> =>")
         lines.append('    JSON.parse((await transport.send(channel, encode(parameters))) || "null") as T;')
         lines.append("  return {")
+
         given = "parameters" if self.schema["construct"]["parameters"]["properties"] else ""
         body = "parameters ?? {}" if given else "{}"
         lines.append(f"    create: async ({given}) => void (await transport.create(encode({body}))),")
         given, passed = ("args", "args && encode(args)") if self.arguments else ("", "")
         lines.append(f"    read: async ({given}) => JSON.parse(await transport.read({passed})) as {self.view},")
         lines.append("    delete: () => transport.delete(),")
+
         for channel, description in self.schema["channels"].items():
             given = "parameters" if description["parameters"]["properties"] else ""
             body = "parameters ?? {}" if given else "{}"

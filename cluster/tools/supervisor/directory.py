@@ -58,9 +58,11 @@ class MachineDirectory:
                 f"everything in the directory into {path / PROCESS_PREFIX}1",
                 field="processes",
             )
+
         path.mkdir(parents=True, exist_ok=True)
         self.path = path
         self.used = _read_used(path / PROCESSES_FILE)
+
         self.lock = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
         try:
             fcntl.flock(self.lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

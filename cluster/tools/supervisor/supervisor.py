@@ -122,12 +122,15 @@ class Supervisor:
         running = {child.config.node_id: child.process for child in self._children.values() if child.process is not None}
         for process in running.values():
             process.terminate()
+
         deadline_s = time.monotonic() + delay_s
         while not hurried() and time.monotonic() < deadline_s and any(each.poll() is None for each in running.values()):
             time.sleep(POLL_S)
+
         for process in running.values():
             assert process.stdin is not None
             process.stdin.close()
+
         deadline_s = time.monotonic() + STOP_S
         for node, process in running.items():
             try:
@@ -135,6 +138,7 @@ class Supervisor:
             except subprocess.TimeoutExpired:
                 _log.error("node %(child)s did not stop in time; killing it", log_event("process_killed", child=node))
                 process.kill()
+
         codes = set(map(_release, running.values()))
         self._find_members()
         return codes <= {Exit.DONE, Exit.INTERRUPTED, -signal.SIGTERM}  # the last two come from nodes that were still loading
@@ -157,6 +161,7 @@ class Supervisor:
     def _start(self, number: int, now_s: float) -> None:
         child = self._children[number]
         child.start_s, node = now_s, child.config.node_id
+
         try:
             child.process = subprocess.Popen(
                 [*NODE_COMMAND, "--node-id", node],  # other users can read arguments, so the rest goes in the environment
@@ -176,6 +181,7 @@ class Supervisor:
     def _on_exit(self, number: int, code: int, now_s: float) -> None:
         child = self._children[number]
         delay_s = restart_delay_s(code, now_s - child.start_s, child.delay_s)
+
         if delay_s is None:
             _log.error(
                 "node %(child)s exited with code %(code)d and needs an operator; it will not be restarted",

@@ -41,6 +41,7 @@ def csv_header(text: TextIO, key: str, declared: Collection[str]) -> CsvHeader:
     """
     lines = list(islice(lines_of(text), 2 * TITLE_LINES_MAX))
     candidates = []
+
     for skipped, line in enumerate(lines[:TITLE_LINES_MAX]):
         for delimiter in sorted(DELIMITERS, key=line.count, reverse=True):
             with suppress(csv.Error):
@@ -54,6 +55,7 @@ def csv_header(text: TextIO, key: str, declared: Collection[str]) -> CsvHeader:
                     if any(declared_name(name, declared) for name in columns if fold_name(name) != fold_name(key)):
                         return header
                     candidates.append(header)
+
     if not candidates:
         first = next(filter(None, map(str.strip, lines)), "")
         raise bad_input(

@@ -147,9 +147,11 @@ def verify(text: TextIO) -> Summary:
         raise _damage_error(line, "the header is missing")
     if header.version != FORMAT:
         raise bad_input(f"the export has version {header.version}, and this release reads version {FORMAT}", "upgrade `moot`")
+
     space, used, codes = None, set[str](), set[str]()
     documents = omitted = chunks = offset = 0
     digest = hashlib.sha256()
+
     for line, record in records:
         if offset != (record.offset if isinstance(record, Chunk) else 0):
             raise _damage_error(line, "a chunk of a file is missing")

@@ -84,6 +84,7 @@ class _DocumentWriter:
             else:
                 self._write_state(document)
                 return
+
         self._out.write(line_of(Omitted(key, problem)))
         self._report.refuse(0, key, problem)
 

@@ -113,6 +113,7 @@ class _Source:
         self._note = note
         self.header: CsvHeader | None = None
         self.rows: Callable[[], Iterator[Row]]
+
         declared = {name for each in classes for name in each.targets}
         ignored, mapped = options.ignored, options.mapped
         present: Collection[str]
@@ -130,6 +131,7 @@ class _Source:
             if "" not in (options.key, *ignored, *mapped) and has_row_numbers(text, header):
                 note("the first column has no name and holds row numbers, so it is skipped")
                 ignored += ("",)
+
         _check_mapped(options, present, declared)
         self._columns = {each: Columns(each.required, options.key, ignored, mapped, present) for each in classes}
         if self.header is not None:
@@ -137,6 +139,7 @@ class _Source:
         elif layout is json_lines and KEY not in mapped:
             for each in classes:
                 self._settle_key_field(each)
+
         self._conventions = Conventions(
             decimal=Convention("decimal separator", "--decimal", options.decimal),
             date_order=Convention("date order", "--date-order", options.date_order),

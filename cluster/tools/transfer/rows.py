@@ -76,6 +76,7 @@ class Columns:
         matched: dict[str, Any] = {}
         envelope = {}
         key = self.key_of(values)
+
         for index, (column, value) in enumerate(flattened):
             name = self.target(column)
             if flattened is not values and column == KEY and index < len(values) - 1:
@@ -86,9 +87,11 @@ class Columns:
                 matched[name] = value
             elif not ((self._is_key(column) and value == key) or self._is_ignored(column)):
                 raise KeyError(column)
+
         for name, value in envelope.items():
             if name is not None and (self._declared[name] or self.key_fills_field or KEY in self._mapped):
                 matched.setdefault(name, value)
+
         if missing := [name for name, is_required in self._declared.items() if is_required and name not in matched]:
             raise InvalidPayload(f"a value is required for {', '.join(missing)}")
         return matched

@@ -56,12 +56,14 @@ def as_text(file: BinaryIO, encoding: str, note: Callable[[str], None]) -> TextI
     head = file.read(4)
     if head.startswith(_BINARY):
         raise bad_input("the file is compressed or a spreadsheet workbook", "decompress it, or save it as CSV")
+
     encoding = next((name for mark, name in _MARKS.items() if head.startswith(mark)), encoding)
     if not encoding and b"\0" in head[:2]:
         encoding = "utf-16-le" if head[0] else "utf-16-be"
     if not encoding and not _is_utf8(file):
         encoding = "cp1252"
         note("the file is not UTF-8, so it is read as Windows-1252; use --encoding if that is wrong")
+
     try:
         text = io.TextIOWrapper(file, encoding or "utf-8", "surrogateescape", newline="")
     except LookupError:

@@ -73,11 +73,13 @@ def _as_written(value: RawTime, conventions: Conventions, sample: str) -> dateti
         return value
     if not isinstance(value, str):
         return _unix(value, conventions.unix_time)
+
     text, order = value.strip().upper(), conventions.date_order
     if re.fullmatch(r"(19|20)\d{6}", text) and not conventions.unix_time:
         return _parse_date(text)
     if PLAIN_NUMBER.fullmatch(text):
         return _unix(Decimal(text), conventions.unix_time)
+
     if match := _NUMERIC.fullmatch(text):
         first, separator, second, last, clock = match.groups("")
         if len(first) == 4:

@@ -80,11 +80,13 @@ class ValueConverter:
         kind, text, nulls = target.type.without_none, cell.text.strip(), self._conventions.nulls
         is_optional, is_text = kind is not target.type, isinstance(kind, _TEXTS)
         could_be_text = is_text or (text in NULL_MARKERS and accepts(kind, text))
+
         typed = TypedCell(
             cell.text if is_text else text, cell.is_quoted, is_optional, isinstance(kind, EnumType), could_be_text
         )
         nulls.observe(typed, self._sample(typed.text))
         is_null = nulls.is_marker(typed)
+
         if is_null and is_optional:
             return None
         if is_text and not (is_null and text):
@@ -92,6 +94,7 @@ class ValueConverter:
                 return cell.text
         elif text and not is_null:
             return self._number(target.name, kind, text) if isinstance(kind, _NUMBERS) else self._text(kind, text)
+
         if not target.required:
             return Omitted.DEFAULT
         if not is_optional:
@@ -123,6 +126,7 @@ class ValueConverter:
             return self._json(kind, structure(text) if text == "null" or text.startswith('"') else text)
         if text.startswith("{") and item_type(kind, 0) is not None:
             return self._json(kind, postgresql_array(text))
+
         try:
             read(kind, value := self._json(kind, text))
         except INVALID as error:
@@ -140,6 +144,7 @@ class ValueConverter:
             return self._text(kind, str(value)) if kind is not None else str(value)
         if isinstance(value, dict) and not isinstance(kind, MembersType | DictType | BlobType | None):
             value = unwrap_scalar(value)
+
         match kind, value:
             case _, bool() | None:
                 return value

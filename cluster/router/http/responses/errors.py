@@ -163,6 +163,7 @@ def error_answer(failure: Failure, accept: str = "") -> HttpResponse:
         "applied": failure.applied,
         "details": failure.details,
     }
+
     if MEDIA_TYPE in accept:
         body, headers = (
             error_page(status, error),
@@ -171,6 +172,7 @@ def error_answer(failure: Failure, accept: str = "") -> HttpResponse:
     else:
         body = json.dumps({"error": {name: value for name, value in error.items() if value != ""}}).encode()
         headers = [(b"content-type", b"application/json")]
+
     headers += [(b"content-length", b"%d" % len(body)), (b"cache-control", b"no-store")]
     if failure.retryable or failure.retry_after_ms:
         headers.append((b"retry-after", b"%d" % max(1, math.ceil(failure.retry_after_ms / 1000))))

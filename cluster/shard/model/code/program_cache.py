@@ -45,9 +45,11 @@ class ProgramCache:
         self._bundles = bundles
         self._loader = loader
         self._builtin = builtin
+
         self._programs: SizedCache[bytes, Program] = SizedCache(BUNDLES_BYTES_MAX, PROGRAMS_MAX)
         self._listings: SizedCache[bytes, frozenset[str]] = SizedCache(LISTINGS_BYTES_MAX, LISTINGS_MAX)
         self._fingerprints: SizedCache[bytes, Fingerprints] = SizedCache(FINGERPRINTS_MAX, FINGERPRINTS_MAX)
+
         self.compilations = Compilations()
         """Which nodes have compiled which code."""
         self.missing: set[bytes] = set()

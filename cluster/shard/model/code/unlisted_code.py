@@ -45,6 +45,7 @@ class UnlistedCode:
                 self._versions[code_hash] = int(programs.get(code_hash).schema().get("version", 0))
             except (CodeMissing, ApplyHalted):
                 return None  # the document cannot be loaded either
+
         candidates = space.entry_points(key, self._versions[code_hash], self.recovered_ms)
         for target in candidates[-1:] if directly else candidates:
             if (code_hash, target) not in self._lossless:
