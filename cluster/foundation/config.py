@@ -805,6 +805,7 @@ class NodeConfig:
             _refuse("metrics_port", self.metrics_port, "a port that no other setting uses, or 0")
         if self.shared_client_port and self.shared_client_port in (*taken, self.http_port, self.metrics_port):
             _refuse("shared_client_port", self.shared_client_port, "a port that no other setting uses, or 0")
+
         floor_ms = ELECTION_HEARTBEATS_MIN * self.heartbeat_interval_ms
         if self.election_timeout_ms < floor_ms:
             _refuse(
@@ -819,6 +820,7 @@ class NodeConfig:
                 self.lease_drift_ms,
                 f"at least {LEASE_HEARTBEATS_MIN} heartbeat intervals less than election_timeout_ms",
             )
+
         for address in self.join:
             split_address(address)
         if self.advertise and is_wildcard(self.advertise):
@@ -829,11 +831,13 @@ class NodeConfig:
         for origin in self.http_origins:
             if not is_origin(origin):
                 _refuse("http_origins", origin, _SHAPES["http_origins"], self.origins.get("http_origins", ""))
+
         if self.cold_after_days and not self.archive:
             where = self.origins.get("cold_after_days", "")
             _refuse("cold_after_days", self.cold_after_days, "0, unless `archive` is set to store cold documents", where)
         if bool(self.client_certificate) != bool(self.client_key):
             _refuse("client_key", self.client_key, "both client_certificate and client_key, or neither")
+
         names = [node.node_id for node in self.initial_nodes]
         if len(set(names)) < len(names):
             _refuse("initial_nodes", ",".join(names), "a list without duplicate node IDs")
@@ -973,19 +977,23 @@ def load(
     origins: dict[str, str] = {}
     known = {setting.name for setting in settings()}
     environment = environment or {}
+
     if (url := collector(environment)) and selects_otlp_http(environment) and _is_http_url(url.value):
         values["traces"], origins["traces"] = url.value, f"environment {url.name}"
     if rate := sampled_permille(environment):
         values["traces_permille"], origins["traces_permille"] = rate.value, f"environment {rate.name}"
+
     if path is not None:
         for name, value in _read(path).items():
             if name not in known:
                 _refuse_unknown(name, value, known, f"file {path}")
             values[name], origins[name] = _resolve_path(name, value, path), f"file {path}"
+
     for name in known:
         variable = ENVIRONMENT_PREFIX + name.upper()
         if variable in environment and not is_service_link(variable, environment[variable]):
             values[name], origins[name] = environment[variable], f"environment {variable}"
+
     for name, value in (flags or {}).items():
         if name not in known:
             _refuse_unknown(name, value, known, "flag")
@@ -993,6 +1001,7 @@ def load(
             values[name], origins[name] = value, f"flag --{name.replace('_', '-')}"
     if switch := tracing_disabled_by(environment):
         values["traces"], origins["traces"] = "", f"environment {switch}"
+
     converted = {name: _convert(name, value, origins[name]) for name, value in values.items()}
     if converted.get("role") == "gateway" and "data_dir" not in values:
         converted["data_dir"], origins["data_dir"] = "", "default"

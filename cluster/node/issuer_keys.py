@@ -61,10 +61,10 @@ async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
         async with asyncio.timeout(TIMEOUT_S):
             trust = await asyncio.to_thread(ssl.create_default_context, cadata=plain_pem(ca) or None)
             base = issuer.rstrip("/")
-            found = await _get(base + DISCOVERY, trust)
-            if found.status not in (OK, NOT_FOUND):
-                raise _fetch_error(issuer, f"{base + DISCOVERY} returned status {found.status}")
-            keys_url = _parse_keys_url(found.body, issuer) if found.status == OK else base + KEY_SET
+            discovery = await _get(base + DISCOVERY, trust)
+            if discovery.status not in (OK, NOT_FOUND):
+                raise _fetch_error(issuer, f"{base + DISCOVERY} returned status {discovery.status}")
+            keys_url = _parse_keys_url(discovery.body, issuer) if discovery.status == OK else base + KEY_SET
             answer = await _get(keys_url, trust)
     except TimeoutError:
         raise _fetch_error(issuer, f"no complete response within {TIMEOUT_S:.0f} s") from None
@@ -75,6 +75,7 @@ async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
         raise _fetch_error(issuer, str(error) or type(error).__name__) from None
     except h11.ProtocolError:
         raise _fetch_error(issuer, "the response is not valid HTTP") from None
+
     if answer.status != OK:
         raise _fetch_error(issuer, f"{keys_url} returned status {answer.status}")
     return read_key_set(answer.body)
@@ -111,6 +112,7 @@ async def _get(url: str, trust: ssl.SSLContext) -> _HttpResponse:
             f"the URLs of an issuer and its keys must begin with https://, not {url!r}; for a local issuer, create a "
             "certificate and pass it with --ca FILE"
         )
+
     reader, writer = await asyncio.open_connection(parts.hostname, parts.port or 443, ssl=trust)
     try:
         http = h11.Connection(h11.CLIENT)
@@ -118,6 +120,7 @@ async def _get(url: str, trust: ssl.SSLContext) -> _HttpResponse:
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         writer.write(http.send(h11.Request(method="GET", target=target, headers=headers)) or b"")
         http.send(h11.EndOfMessage())
+
         status, body = 0, b""
         while not isinstance(event := http.next_event(), h11.EndOfMessage):
             if event is h11.NEED_DATA:
@@ -195,6 +198,7 @@ class IssuerKeys(KeyRefresher):
     async def _renew(self, authority: Authority) -> bool:
         issuer = authority.issuer
         assert issuer is not None
+
         try:
             known = issuer.keys
             for _ in range(2):  # fetch again after a change, which may have overwritten newer keys from another node

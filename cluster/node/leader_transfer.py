@@ -82,6 +82,7 @@ def start_transfers(
         if status.transferring_to is not None:
             in_progress += 1
             continue
+
         to = best_successor(core, status, avoided | last_resort, now_ms) or best_successor(core, status, avoided, now_ms)
         if to is not None:
             with contextlib.suppress(

@@ -103,11 +103,13 @@ async def _compile_once(module: bytes, format: int) -> bytes:
         )
     except OSError as error:
         raise _NoRoom(error.strerror) from None
+
     try:
         native, stderr = await child.communicate(module)
     finally:
         if child.returncode is None:
             child.kill()
+
     if child.returncode == -signal.SIGKILL:
         raise _NoRoom("the compiler process was killed, probably because the machine is out of memory")
     if child.returncode == UNFIT:

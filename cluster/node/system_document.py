@@ -157,6 +157,7 @@ async def send_until_answered(
     operation.session = entropy(IDENTITY_BYTES) if keyed else b""
     began_s = asyncio.get_running_loop().time()
     in_doubt = False
+
     for attempt in count(1):
         try:
             reply = await ask(operation, COMMAND_TIMEOUT_MS)
@@ -175,6 +176,7 @@ async def send_until_answered(
         if attempt >= COMMAND_ATTEMPTS_MAX and (not in_doubt or past_s >= IN_DOUBT_S):
             break
         await asyncio.sleep(max(failure.retry_after_ms, PAUSE_MS_MIN) / 1000)
+
     if in_doubt:  # otherwise the caller would retry under a new key, and the command could run twice
         raise Unavailable(last.message, applied=Applied.UNKNOWN, retry_after_ms=last.retry_after_ms) from last
     if isinstance(last, NotLeader | StaleRoute | Transferring):  # callers do no routing, and retry only Unavailable

@@ -152,6 +152,7 @@ class Endpoint(ABC, Generic[HeadT]):
     def __init__(self, limits: Http2Limits, headers: HeaderDecoder[HeadT], settings: dict[int, int], now_ms: float) -> None:
         self._limits = limits
         self._headers = headers
+
         shared = {
             frames.INITIAL_WINDOW_SIZE: limits.stream_window_bytes,
             frames.MAX_FRAME_SIZE: limits.frame_bytes_max,
@@ -161,12 +162,14 @@ class Endpoint(ABC, Generic[HeadT]):
             frames.settings(settings | shared),
             frames.window_update(0, CONNECTION_WINDOW_BYTES - frames.WINDOW_DEFAULT),
         ]
+
         self.streams: dict[int, Stream[HeadT]] = {}
         self.unsent_bytes = 0
         self.over = False
         self.reason = ""
         self.abandoned = False
         """Whether the connection ended because the peer stopped responding or reading. A graceful close would hang."""
+
         self._events: list[Event] = []
         self._held: list[bytes] = []
         """The fragments of an incomplete frame. It has `_held_bytes` so far, and can be parsed at `_needed_bytes`."""
@@ -179,6 +182,7 @@ class Endpoint(ABC, Generic[HeadT]):
         """The highest stream ID opened so far."""
         self._ending = False
         """Whether the connection closes after its last stream."""
+
         self._window_in = CONNECTION_WINDOW_BYTES
         self._window_out = frames.WINDOW_DEFAULT
         self._stream_window_out = frames.WINDOW_DEFAULT
@@ -189,6 +193,7 @@ class Endpoint(ABC, Generic[HeadT]):
         """Streams blocked on the connection window. A plain dict would scan all deleted entries to find its first one."""
         self.unread_bytes = 0
         """Received bytes that the application has not consumed, across all streams."""
+
         self._block: list[bytes] | None = None
         """The fragments of a header block that awaits CONTINUATION frames."""
         self._block_bytes = 0
@@ -197,6 +202,7 @@ class Endpoint(ABC, Generic[HeadT]):
         self._cut: OrderedDict[int, None] = OrderedDict()
         """Streams that this end closed first. Late frames for them, or for IDs up to `_cut_before`, are not errors."""
         self._cut_before = 0
+
         self._began_ms = now_ms
         self.heard_ms = now_ms
         """When the peer last sent data."""
@@ -305,12 +311,14 @@ class Endpoint(ABC, Generic[HeadT]):
                 if stream.window_out > 0:
                     self._blocked[stream.id] = stream
                 return False
+
             if size == len(data):
                 unsent.popleft()
             else:
                 view = memoryview(data)  # avoids copying the remainder for each frame
                 unsent[0] = view[size:]
                 data = view[:size]
+
             stream.window_out -= size
             self._window_out -= size
             stream.unsent_bytes -= size
@@ -397,11 +405,13 @@ class Endpoint(ABC, Generic[HeadT]):
         """Process received bytes and return the resulting events. An incomplete frame is buffered."""
         if self.over:
             return []
+
         self.heard_ms = now_ms
         self._pinged_ms = None
         if now_ms - self._interval_began_ms >= self._limits.interval_ms:
             self._interval_began_ms = now_ms
             self._resets = self._idle_frames = 0
+
         if self._held:
             self._held.append(data)
             self._held_bytes += len(data)
@@ -410,6 +420,7 @@ class Endpoint(ABC, Generic[HeadT]):
                     self._held = [b"".join(self._held)]
                 return []  # the fragments are joined once the frame is complete
             data = b"".join(self._held)
+
         try:
             rest = self._handle(data, now_ms)
             self._held = [rest] if rest else []
@@ -436,6 +447,7 @@ class Endpoint(ABC, Generic[HeadT]):
             if at < 0:
                 return data
             self._greeted = True
+
         unpack = _HEAD.unpack_from
         streams = self.streams
         self._needed_bytes = frames.HEAD_BYTES
@@ -451,10 +463,12 @@ class Endpoint(ABC, Generic[HeadT]):
             payload = data[at + frames.HEAD_BYTES : end]
             at = end
             number &= frames.STREAM_ID_MAX
+
             if not self._settled and kind != frames.SETTINGS:
                 raise Failed(ErrorCode.PROTOCOL_ERROR, "the first frame must be SETTINGS")
             if self._block is not None and (kind != frames.CONTINUATION or number != self._block_stream):
                 raise Failed(ErrorCode.PROTOCOL_ERROR, "another frame interrupted a header block")
+
             if kind == frames.DATA:
                 stream = streams.get(number)
                 self._window_in -= length
@@ -484,11 +498,13 @@ class Endpoint(ABC, Generic[HeadT]):
         if stream.window_in < 0:
             self._reset_by_rule(stream, ErrorCode.FLOW_CONTROL_ERROR)
             return
+
         stream.received += size
         expected = stream.head.content_length
         if expected is not None and (stream.received > expected or (ended and stream.received != expected)):
             self._reset_by_rule(stream, ErrorCode.PROTOCOL_ERROR)
             return
+
         if ended:
             stream.ended = True
         elif not size:
@@ -503,12 +519,14 @@ class Endpoint(ABC, Generic[HeadT]):
     def _on_headers(self, number: int, payload: bytes, flags: int) -> None:
         if not number & 1:
             raise Failed(ErrorCode.PROTOCOL_ERROR, f"{number} is not a valid client stream ID")
+
         if flags & frames.PADDED:
             payload = _strip_padding(payload)
         if flags & frames.WITH_PRIORITY:
             if len(payload) < 5:
                 raise Failed(ErrorCode.FRAME_SIZE_ERROR, "the HEADERS frame is too short for its priority fields")
             payload = payload[5:]
+
         ends = bool(flags & frames.END_STREAM)
         if flags & frames.END_HEADERS:
             self._on_block(number, payload, ends)
@@ -551,12 +569,14 @@ class Endpoint(ABC, Generic[HeadT]):
         more = int.from_bytes(payload, "big") & frames.WINDOW_MAX
         if more < SMALL_UPDATE_BYTES and self.unsent_bytes:
             self._count_idle_frame()  # tiny increments would force one DATA frame for every few bytes
+
         if number == 0:
             self._window_out += more
             if not more or self._window_out > frames.WINDOW_MAX:
                 raise Failed(ErrorCode.FLOW_CONTROL_ERROR if more else ErrorCode.PROTOCOL_ERROR, "invalid window increment")
             self._unblock()
             return
+
         stream = self.streams.get(number)
         if stream is None:
             if number > self._last_id:

@@ -216,7 +216,8 @@ class MessageReader:
             if self.size < self._needed:
                 return []
             data = bytes(self._held)
-        found: list[bytes] = []
+
+        messages: list[bytes] = []
         at, size = 0, len(data)
         self._needed = PREFIX_BYTES
         while size - at >= PREFIX_BYTES:
@@ -230,11 +231,12 @@ class MessageReader:
             if data[at] and (data[at] != 1 or not self._window_bits):
                 raise CallFailed(StatusCode.INTERNAL, "a message is compressed, but no compression was negotiated")
             message = data[at + PREFIX_BYTES : end]
-            found.append(CompressedMessage(message) if data[at] else message)
+            messages.append(CompressedMessage(message) if data[at] else message)
             at = end
+
         self._held = bytearray(data[at:])
         self.size = size - at
-        return found
+        return messages
 
     def plain(self, message: CompressedMessage) -> bytes:
         """Decompress a message. Raises CallFailed."""

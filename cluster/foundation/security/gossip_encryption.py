@@ -118,11 +118,13 @@ class GossipCipher:
     def _open(self, sealed: bytes, question: bytes) -> bytes | DropReason:
         if len(sealed) < self.overhead or not sealed.startswith(self._prefix):
             return DropReason.FORMER_KEY if sealed[: _PREFIX.size] in self._former else DropReason.OTHER_KEY
+
         nonce = sealed[_NONCE]
         try:
             data = self._cipher.decrypt(nonce, sealed[_NONCE.stop :], self._context + question)
         except InvalidTag:
             return DropReason.FORGED
+
         process, time_us = nonce[:_PROCESS_BYTES], int.from_bytes(nonce[_PROCESS_BYTES:], "big")
         heard = self._heard.get(process)
         if heard is None:

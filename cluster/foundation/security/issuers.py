@@ -123,6 +123,7 @@ class IssuerTokenVerifier:
                 "issuer",
                 f"issuer {url!r} is not trusted; add it with: moot authority add NAME --issuer URL --audience AUDIENCE",
             )
+
         if str(header.get("typ") or "").lower().removeprefix("application/") not in KINDS:
             refuse("malformed", "this token's type (typ) is not valid for authentication")
         try:
@@ -131,6 +132,7 @@ class IssuerTokenVerifier:
             refuse("malformed", "this token must have valid sub, exp and iat claims")
         authority, issuer = _for_audience(candidates, claims)
         from_s, expires_s = max(claims.iat, claims.nbf), min(claims.exp, claims.iat + VALID_S_MAX)
+
         if str(header.get("alg")).startswith("HS"):
             refuse("shared_secret", SHARED_SECRET)
         name = header.get("kid")
@@ -140,9 +142,11 @@ class IssuerTokenVerifier:
             if name and self._keys.refresh(authority, ASKED_AGAIN_S):
                 raise Unavailable(f"the latest signing keys of {authority.name} are being fetched", retry_after_ms=RETRY_MS)
             refuse("key", f"this token is signed with a key that its issuer does not publish: {url}")
+
         signatures.check(token, _load_public_key(key.key), key.algorithm, address, now_s)
         check_times(from_s, expires_s, now_s)
         self._keys.refresh(authority, CONFIRMED_S)
+
         valid = Token(principal_of(claims.sub, authority.name), int(expires_s), int(claims.iat), key=key.id)
         if len(self._known) >= REMEMBERED_MAX:
             del self._known[next(iter(self._known))]

@@ -146,6 +146,7 @@ class TokenSigner:
         if delegate is not None:
             claims["aud"] += _DELEGATED
             claims["act"] = {"sub": str(delegate.principal), "iat": delegate.issued_s}
+
         token = jwt.encode(claims, self._key, ALGORITHM, {"kid": self._key_id})
         if len(token) > SIGNED_BYTES_MAX:
             raise TooLarge(f"a token for {len(spaces)} spaces would be too long", limit="token_bytes_max")
@@ -232,6 +233,7 @@ class TokenVerifier:
             refuse("malformed", f"a token must be at most {TOKEN_BYTES_MAX} characters long")
         if self._issued and (known := self._issued.find_cached(token, now_s)) is not None:
             return known
+
         header, payload = self._read(token)
         if self._issued and not (url := _issuer_of(payload)).startswith(_SCHEME):
             return self._issued.verify(token, url, header, payload, self._signatures, address, now_s)
@@ -240,11 +242,13 @@ class TokenVerifier:
         except UNDECODABLE:
             _refuse_strange()
         self._check_claims(claims, now_s)
+
         key_id = str(header.get("kid"))
         key, until_s = self._keys.get(key_id, (None, 0.0))
         if header.get("alg") != ALGORITHM or until_s <= now_s:
             refuse("signature", f"this token is not signed with the cluster's current key; {_RENEW}")
         self._signatures.check(token, key, ALGORITHM, address, now_s)
+
         expires_s = int(min(claims.exp, until_s))
         delegate = (
             None if claims.act is None else Token(Principal.parse(claims.act.sub), expires_s, claims.act.iat, claims.spaces)

@@ -99,6 +99,7 @@ class ClientSession:
         self._limits = StreamLimits()
         self._outgoing = OutgoingFrames(self._limits, self.session)
         self._last_wire_id = 0
+
         self._documents: dict[tuple[str, str], DocumentWrites] = {}
         self._forget_at = self._settings.documents_max
         self._busy: dict[DocumentWrites, None] = {}
@@ -107,10 +108,12 @@ class ClientSession:
         self._in_flight: dict[int, PendingOperation] = {}
         self._deadlines: deque[PendingOperation] = deque()
         self._queued = 0
+
         self._watches: dict[int, WatchState] = {}
         self._subscriptions: dict[int, WatchState] = {}
         self._to_watch: dict[WatchState, None] = {}
         self._asked: dict[int, tuple[WatchState, int, ArgumentsChanged | PresenceChanged]] = {}
+
         self._pauses: RetryQueue[DocumentWrites | PendingOperation | WatchState] = RetryQueue(
             self._settings.backoff_min_ms, self._settings.backoff_max_ms, jitter
         )
@@ -245,6 +248,7 @@ class ClientSession:
         watch = self._watches.get(event.watch)
         if watch is None:
             return  # the watch has ended
+
         version, payload = (event.version, event.arguments) if isinstance(event, ArgumentsChanged) else (0, event.value)
         error = excess(payload, self._limits.payload_bytes_max)
         if error is not None:
@@ -252,6 +256,7 @@ class ClientSession:
             if isinstance(event, ArgumentsChanged):
                 return
             event = PresenceChanged(event.watch, b"")  # clear the presence, so that other viewers do not see a stale one
+
         self._last_wire_id += 1
         operation = watch.ask(event, self._last_wire_id)
         if operation is not None and self._connected:
@@ -380,6 +385,7 @@ class ClientSession:
         if pending.settled:
             self._queued -= 1
             return
+
         failure = reply.failure
         if pending.intent.index < 0 and (current := rewound_to(failure)) is not None:
             pending.document.saw(*current)  # the session added the stale position, so the application cannot omit it
@@ -433,6 +439,7 @@ class ClientSession:
         if delta.failure is not None:
             self._subscription_ended(watch, delta.failure)
             return
+
         match watch.fit(delta):
             case DeltaFit.SHOW:
                 watch.document.saw(delta.epoch, delta.index)
@@ -454,6 +461,7 @@ class ClientSession:
             failure = failure_of(
                 InvalidRequest("the node runs an older release that does not support live queries: upgrade it")
             )
+
         after = watch.after(failure)
         if failure.reason == InvalidArguments.reason and watch.opened_version != watch.version:
             pass  # the error may refer to earlier arguments; the next subscription will show
@@ -468,6 +476,7 @@ class ClientSession:
             watch.document.watches -= 1
             self._effects.happened.append(WatchEnded(watch.watch, failure))
             return
+
         if after is WatchEndAction.START_OVER:
             watch.start_over()
         self._subscribe_later(watch, failure)
@@ -492,14 +501,15 @@ class ClientSession:
 
     def _on_time(self) -> None:
         now_ms = self._now_ms
-        for what in self._pauses.pop_expired(now_ms):
-            if isinstance(what, DocumentWrites):
-                what.pausing = False
-                self._ready[what] = None
-            elif isinstance(what, PendingOperation):
-                self._reads.append(what)
-            elif self._watches.get(what.watch) is what and not what.wire_id:
-                self._to_watch[what] = None
+        for resumed in self._pauses.pop_expired(now_ms):
+            if isinstance(resumed, DocumentWrites):
+                resumed.pausing = False
+                self._ready[resumed] = None
+            elif isinstance(resumed, PendingOperation):
+                self._reads.append(resumed)
+            elif self._watches.get(resumed.watch) is resumed and not resumed.wire_id:
+                self._to_watch[resumed] = None
+
         deadlines = self._deadlines
         while deadlines and (deadlines[0].settled or deadlines[0].deadline_ms <= now_ms):
             pending = deadlines.popleft()
@@ -507,6 +517,7 @@ class ClientSession:
                 self._give_up(pending)
         while self._reads and self._reads[0].settled:  # they would accumulate while disconnected
             self._reads.popleft()
+
         if self._in_flight and self._connected:
             self._look_at_gateway()
 
@@ -556,11 +567,13 @@ class ClientSession:
                 self._outgoing.add(watch.open(watch.lost_id or self._last_wire_id), b"")
                 self._subscriptions[watch.wire_id] = watch
             self._to_watch.clear()
+
         room = self._limits.open_operations_max - UNWATCH_RESERVE
         while self._reads and len(self._in_flight) < room:
             pending = self._reads.popleft()
             if not pending.settled:
                 self._send(pending, read_operation(pending), b"")
+
         if self._ready:
             ready, self._ready = self._ready, {}
             for document in ready:
@@ -583,6 +596,7 @@ class ClientSession:
             self._resend(document)
             if document.blocked:
                 return
+
         sent, waiting = document.sent, document.waiting
         end = (sent[0].sequence if sent else document.next_sequence) + self._settings.window
         while waiting and document.next_sequence < end:
@@ -594,6 +608,7 @@ class ClientSession:
             document.next_sequence += 1
             sent.append(pending)
             self._send_write(pending, sent[0].sequence - 1)
+
         if not sent and not waiting:
             document.overloaded = None
             self._busy.pop(document, None)
@@ -672,6 +687,7 @@ class OutgoingFrames:
             ):
                 self._size += size
                 return last
+
         frame = Frame(name, [], [])
         self._frames.append(frame)
         self._size = size

@@ -78,6 +78,7 @@ class Liveness:
         if now_ms >= self._reply_lost_ms(oldest):
             self.is_doubted = True
             return LivenessAction.LEAVE
+
         late_ms = now_ms - self._next_ms(oldest)
         if late_ms < 0:
             return LivenessAction.WAIT
@@ -87,6 +88,7 @@ class Liveness:
         if late_ms >= HELD_UP_MS and not self._again_ms:
             self._again_ms = now_ms + HELD_UP_MS
             return LivenessAction.WAIT
+
         self._again_ms = 0.0
         if self.is_doubted:
             return LivenessAction.LEAVE

@@ -137,11 +137,13 @@ class DocumentWrites:
         self.space = space
         self.key = key
         self.session = session
+
         self.next_sequence = 1
         self.consumed_through = 0
         self.sent: deque[PendingOperation] = deque()
         self.waiting: deque[PendingOperation] = deque()
         self.in_flight = 0
+
         self.blocked = False
         self.failed = False
         self.resend_at_ms = 0.0
@@ -154,6 +156,7 @@ class DocumentWrites:
         self.refusal: Failure | None = None
         self.overloaded: Failure | None = None
         self.pausing = False
+
         self.position: tuple[int, int] | None = None
         self.watches = 0
 
@@ -231,6 +234,7 @@ class DocumentWrites:
         assert self.in_flight == 0
         if self.expected is not None:  # another write may have consumed this number since the server reported it
             self.expected = max(self.expected, self.consumed_through + 1)
+
         given_up: list[PendingOperation] = []
         moves = self.expected is not None and bool(self.sent) and (self.reused or self.expected < self.sent[0].sequence)
         leaves = self.forgotten or (moves and (self.tainted or any(pending.ambiguous for pending in self.sent)))
@@ -247,6 +251,7 @@ class DocumentWrites:
         elif moves:
             assert self.expected is not None
             self._number_from(self.expected)
+
         self.forgotten = False
         self.reused = False
         self.expected = None

@@ -129,6 +129,7 @@ class Steering:
         """Choose the pages to send to their leaders. `rooms` has each room's leader, and `free` is from `_vacancies`."""
         before, self._targets = self._targets, {}
         steered: dict[ClientT, str] = {}
+
         for client, page in pages.items():
             yield None
             leaders = {rooms[each] for each in page.watched if each in rooms}

@@ -200,6 +200,7 @@ class SessionTable:
         self.now_ms = 0
         self.answers = 0
         self.answers_bytes = 0
+
         self._keys: dict[bytes, None] = {}
         """The sessions that are idempotency keys, oldest first. Each is used only once."""
         self._rested: dict[bytes, bytes] = {}
@@ -210,6 +211,7 @@ class SessionTable:
         """The session that wrote most recently, which is the last one in `_sessions`."""
         self._leaving: list[bytes] = NO_ITEMS
         """Eviction candidates: the oldest sessions of `_rested`, in reverse order. Some may have written since."""
+
         if stored:
             for entry in stored.sessions:
                 self._rested[entry.session] = _encode(entry)
@@ -275,14 +277,17 @@ class SessionTable:
         """
         if not session:
             return
+
         state = self._newest
         if state is None or state.id != session:
             state = self._use(session, sessions_max)
         assert answer.sequence == state.last + 1 or not answer.sequence, "only the next sequence runs"
+
         answers = state.answers
         while answers and (answers[0].sequence <= acked_through or len(answers) >= window):
             self.answers -= 1
             self.answers_bytes -= len(answers.pop(0).body)
+
         state.last = answer.sequence
         answers.append(answer)
         self.answers += 1

@@ -24,14 +24,17 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
     metadata.space(space)
     if space == ACCOUNTS:
         raise InvalidRequest("the built-in space for accounts cannot have a balance")
+
     if metadata.find_space(ACCOUNTS) is None:
         code: Row = {"bundle": b"", "files": [{"path": ACCOUNT.name, "content": ACCOUNT.read_bytes()}], "plan": None}
         await deployments.deploy_space(
             context, {"space": ACCOUNTS, "settings": {}, "force": False, "check_only": False, **code}
         )
+
     wanted = {name: request[name] for name in ("space", "steps", "daily", "reason")}
     answer = await context.system_document.decide("fund", {**wanted, "limited": not request["unlimited"]})
     await deployments.wait_until_known(context, answer["version"])
+
     try:
         return {"balance": await _balance(context, space)}
     except ClusterError as error:  # the original error implies that nothing changed, so the caller would pay again

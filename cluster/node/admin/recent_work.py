@@ -32,13 +32,13 @@ HANGS_AFTER_MS: Final = SILENCE_MS_MAX + 2_000
 
 def recent_work(context: AdminContext, caller: str) -> Row:
     """Return the `recent_work` field of GetStatus."""
-    found = context.core.context.work.summary()
+    summary = context.core.context.work.summary()
     now_ms, wall_ms = context.monotonic_ms(), context.wall_ms()
     calls, p99_ms = context.times.percentile(SLOWEST, now_ms)
     syncs, sync_ms = context.loop.sync_times.percentile(MEDIAN, now_ms)
     report: Row = {
-        "window_ms": round(found.window_s * 1000),
-        "busy_ms": round(found.busy_s * 1000),
+        "window_ms": round(summary.window_s * 1000),
+        "busy_ms": round(summary.busy_s * 1000),
         "calls": calls,
         "p99_ms": p99_ms,
         "syncs": syncs,
@@ -46,6 +46,7 @@ def recent_work(context: AdminContext, caller: str) -> Row:
         "packets": [{"peer": peer, **each._asdict()} for peer, each in context.packets.recent(now_ms / 1000).items()],
         "peers_hanging": _hanging(context, now_ms),
     }
+
     access = context.core.metadata.current.access
     sees_names = not access.secure or access.allows(Principal.parse(caller), Role.OPERATOR)
     report["failures"] = list(_failures(context, wall_ms, sees_names=sees_names))
@@ -53,15 +54,16 @@ def recent_work(context: AdminContext, caller: str) -> Row:
     report["looping"] = _some_per_space(looping, sees_names=sees_names)
     report["backing_off"] = _some_per_space(_backing_off(context.core, sees_names=sees_names), sees_names=sees_names)
     report["stalled_asks"] = _some_per_space(_stalled_asks(context.core, wall_ms, sees_names=sees_names), sees_names=sees_names)
-    if found.longest is not None:
-        took_s, part = found.longest
+
+    if summary.longest is not None:
+        took_s, part = summary.longest
         report["longest"] = _document_row(part, took_s) if sees_names else {"ms": took_s * 1000}
     if sees_names:
-        report["documents"] = [_whose(found, name, took_s) for name, took_s in found.most(lambda part: part[0], SHOWN_MAX)]
-        report["spaces"] = [_row(name, took_s) for name, took_s in found.most(lambda part: part[0][0], SHOWN_MAX)]
-        report["shards"] = [_row(name, took_s) for name, took_s in found.most(partial(_shard, context), SHOWN_MAX)]
-        report["principals"] = [_row(name, took_s) for name, took_s in found.most(lambda part: part[1], SHOWN_MAX)]
-        report["handlers"] = _handlers(found)
+        report["documents"] = [_whose(summary, name, took_s) for name, took_s in summary.most(lambda part: part[0], SHOWN_MAX)]
+        report["spaces"] = [_row(name, took_s) for name, took_s in summary.most(lambda part: part[0][0], SHOWN_MAX)]
+        report["shards"] = [_row(name, took_s) for name, took_s in summary.most(partial(_shard, context), SHOWN_MAX)]
+        report["principals"] = [_row(name, took_s) for name, took_s in summary.most(lambda part: part[1], SHOWN_MAX)]
+        report["handlers"] = _handlers(summary)
         report["workers"] = _workers(context.core, wall_ms)
         report |= {"clients": _clients(context), "streams_max": context.streams_max, "watches_max": WATCHES_PER_STREAM_MAX}
     return report

@@ -51,6 +51,7 @@ async def distrust_node(context: AdminContext, request: Row) -> Row:
     name = context.system_document.registered_node(request["node_id"]).node
     if name == context.core.node:
         raise InvalidRequest(f"{name} cannot distrust itself; send the request to another node with --address")
+
     changed, now_s = name not in known_access(context).distrusted, int(time.time())
     if changed:
         _check_majorities(context, name)
@@ -58,6 +59,7 @@ async def distrust_node(context: AdminContext, request: Row) -> Row:
     changed |= own.number < known_access(context).secrets.safe_from  # an earlier rotation was lost with the node that made it
     if changed:
         await _replace(context, now_s, {"stolen": True, "distrusted": name, "reason": request["reason"]})
+
     return {
         "changed": changed,
         "nodes_lacking": await _nodes_lacking(context, known_access(context).secrets.number),

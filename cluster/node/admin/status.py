@@ -136,6 +136,7 @@ async def list_nodes(context: AdminContext, request: Row) -> Row:
     led = Counter([core.clients.routes.leader(shard.shard) async for shard in in_pieces(shards)])
     held = Counter([placement.node for shard in shards for placement in shard.replicas])
     clocks = _clocks_ahead_ms(core)
+
     rows = [
         {
             "node_id": node.node,
@@ -154,6 +155,7 @@ async def list_nodes(context: AdminContext, request: Row) -> Row:
         }
         for node in context.nodes()
     ]
+
     routers = [
         {"name": name_of(router), "peer_id": router, "gateway_address": known.client_address, "version": known.release}
         for router, known in sorted(core.network.routers.attached.items())
@@ -338,6 +340,7 @@ def _failure_domains(nodes: list[NodeStatus], tolerance: Tolerance, misplaced: M
         "zone": {node.node: node.tags.zone for node in nodes},
         "host": {node.node: node.tags.host if 1 < hosts[node.tags.host] < len(nodes) else "" for node in nodes},
     }
+
     return [
         {
             "label": label,

@@ -39,6 +39,7 @@ class BaseVerifier:
         """
         archive, codes = self._archive, self._codes
         stubs = []
+
         for name, records in archive.records(Base(base, end)):
             if isinstance(records, ArchiveDamaged):
                 yield name, records
@@ -50,6 +51,7 @@ class BaseVerifier:
                 if head.format == STUB_FORMAT and needs_comparison((stub := decode_record(body)).pack):
                     stubs.append(Stub(base.shard, document_of(stored), stub.chain, stub.pack))
             yield name, None
+
         for name, damage in check_packs(archive, [name for name in end.packs if name not in self._packs], stubs):
             if damage is None and not needs_comparison(name):
                 self._packs.add(name)

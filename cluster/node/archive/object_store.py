@@ -99,9 +99,11 @@ class ObjectStore:
             raise ConfigurationInvalid(
                 f"{url!r} is not a valid archive location; expected {ARCHIVE}", field="archive", value=url, legal=ARCHIVE
             )
+
         self._url = url
         self._cluster = cluster
         self._keys = keys
+
         self._root = _folder(url)
         self._mount = None if self._root is None else ArchiveMount(self._root, data_dir and data_dir / MOUNT_FILE)
         self._library: Any = None if self._root is not None else _library()
@@ -179,6 +181,7 @@ class ObjectStore:
         client = self._client()
         if self._root is not None:
             return False
+
         path = self._path(f"{PROBES}{secrets.token_hex(8)}")
         try:
             version = self._put_remote(path, b"")["version"]

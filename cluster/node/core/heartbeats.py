@@ -103,12 +103,14 @@ class Heartbeats:
             self.lacking_code.add(node)
         else:
             self.lacking_code.discard(node)
+
         wall_ms, cluster_ms = self._clocks.wall_ms(now_ms), self._cluster_time.news(now_ms)
         paused = self._liveness.pauses(node, now_ms)  # no heartbeat would carry a delayed reply
         reply, restarted = self._liveness.on_heartbeat(node, beat, now_ms, wall_ms, cluster_ms)
         if reply is not None:
             at_once = paused or beat.urgent or beat.led is not None or reply.list_needed or self._config.hasty
             self._outbox.acknowledge(node, reply, at_once=at_once)
+
         if not (beat.urgent and self._pacer.enabled):  # reads must not speed up the rounds of a whole large cluster
             self.due_ms = self._config.beat_due_ms(self.due_ms, now_ms)
         if restarted:

@@ -63,6 +63,7 @@ class Housekeeping:
         self._purger = purger
         self._placement = placement
         self._evictor = evictor
+
         self._now_ms = now_ms
         self.due_ms = now_ms + EVERY_MS
 
@@ -81,10 +82,12 @@ class Housekeeping:
         """Advance transfers and divergence checks, and start or continue a round."""
         self._now_ms = now_ms
         context = self._context
+
         moved = self._transfers.tick(now_ms, context.turn, context.work_for)
         for replica in moved + self._divergences.tick(now_ms, context.turn, context.work_for):
             context.replica_changed(replica, now_ms)
         self._retired_history.tick(now_ms)
+
         is_round = now_ms >= self.due_ms
         if is_round:
             self.due_ms = now_ms + EVERY_MS
@@ -96,6 +99,7 @@ class Housekeeping:
             self._lagging.look(now_ms)
             self._log_retention.look(now_ms)
             context.schedule.begin_housekeeping()
+
         if context.schedule.untidy:
             self._tidy_up(now_ms)
         self._evictor.tick(now_ms, is_round=is_round)  # last: an evicted document cannot be loaded until this turn's write
@@ -110,6 +114,7 @@ class Housekeeping:
             with context.work_for(replica):
                 if not replica.health.failed and not self._look_after(replica, now_ms, expired):
                     return
+
             del untidy[shard]
             if not untidy:
                 untidy.clear()  # frees the hash table, which deletions never shrink

@@ -268,6 +268,7 @@ class Inbox:
                 schedule.parts_called = True
             if identified and node not in self._identified and not routed:
                 continue
+
             at_risk = PEER
             try:
                 if check is not None:
@@ -296,6 +297,7 @@ class Inbox:
         if replica is None or replica.replica != item.receiver:
             self._lifecycle.on_stray(node, item)
             return
+
         if not replica.members.names(item.sender, node):
             if self._recovery.is_loaded(replica) or self._recovery.withholds_vote(replica, item.message):
                 return
@@ -307,6 +309,7 @@ class Inbox:
                 if item.sender not in replica.raft.configuration.learners:
                     return
                 replica.members.disown(item.sender)  # not known to be committed, or `removal_of` would have matched
+
         message = item.message
         if (
             replica.health.no_room
@@ -315,6 +318,7 @@ class Inbox:
             and not self._has_room(replica, message)
         ):
             return  # treated as lost: the leader retransmits, and can usually commit without this replica
+
         if self._traces.logged and isinstance(message, AppendEntriesReply) and not message.rejected:
             self._traces.record_stored(item.shard, message.term, message.index, node)
         replica.receive(item.sender, node, message)
@@ -353,6 +357,7 @@ class Inbox:
         replica = self._context.replicas.get(item.shard)
         if replica is None or item.receiver != replica.replica or not replica.members.names(item.sender, node):
             return
+
         if isinstance(item, AppliedItem):
             self._divergences.on_applied(replica, item, now_ms, self._context.turn)
             if self._divergences.compares:
@@ -360,6 +365,7 @@ class Inbox:
             if replica.health.stalled and replica.give_way(item.sender, item.index, now_ms, self._context.turn):
                 self._context.replica_changed(replica, now_ms)
             return
+
         check_comparison(item, self._context.routing)
         if isinstance(item, HealedItem):
             self._divergences.on_healed(replica, item, self._context.turn)
@@ -382,6 +388,7 @@ class Inbox:
         self._context.pacer.wanted.add(node)  # it may fail with open watches before its next heartbeat ends the pause
         routed = is_router(node)
         connected = node in (self._routers if routed else self._context.connected)
+
         sound = []
         for operation in item.operations:
             try:
@@ -395,6 +402,7 @@ class Inbox:
             else:
                 if not operation.stays or connected:
                     sound.append(operation)  # the gateway reopens dropped watches after it reconnects
+
         if sound and (routed or sound[0].kind == Kind.CONTROL):
             sound = self._control.take_requests(stream, sound)
         if item.traces:
@@ -536,6 +544,7 @@ def check_forwarded(operation: Operation, shard: int, routing: RoutingTable) -> 
     check_space(operation.space)
     if max(operation.sequence, operation.acked_through, operation.epoch, operation.index) > NUMBER_MAX:
         raise InvalidRequest(f"numeric fields of an operation must be at most {NUMBER_MAX}")
+
     if operation.kind in (Kind.LIST, Kind.QUERY, Kind.CONTROL, Kind.WORK) or (
         operation.kind == Kind.EXPORT and not operation.key
     ):
@@ -572,6 +581,7 @@ def check_comparison(item: DivergenceItem | HealedItem, routing: RoutingTable) -
             raise InvalidRequest("a divergence report must belong to the shard of its message")
     elif isinstance(item, HealedItem):
         documents = [(item.space, item.key, 0)]
+
     for space, key, epoch in documents:
         check_space(space)
         check_key(key)

@@ -135,17 +135,20 @@ class NodeCore:
         if context.clocks.note(now_ms, wall_ms):
             context.cluster_time.restore()
             self._schedule.wall_clock_set(self.replicas)
+
         beats = now_ms >= self.network.heartbeats.due_ms
         if beats or self._schedule.parts_called or now_ms >= self.tasks.poll() or now_ms >= self.tasks.housekeeping.due_ms:
             self._schedule.parts_called = True
             for task in self.tasks.before:
                 task.tick(now_ms)
+
         self._schedule.ring(self.replicas, now_ms, wall_ms)
         if self._schedule.ready:
             self._step_ready(now_ms, wall_ms)
         if self._schedule.parts_called:
             for task in self.tasks.after:
                 task.tick(now_ms)
+
         if self.network.heartbeats.greeting_due and now_ms < self.network.heartbeats.due_ms:
             self.rounds.greet(now_ms)
         if self._turn.round_needed and context.pacer.enabled:
@@ -212,6 +215,7 @@ class NodeCore:
         waiting = list(self._schedule.take_to_apply())
         if self.disk.no_room and not self.network.inbox.entries_bytes:
             waiting = [shard for shard in waiting if self.replicas[shard].is_used]
+
         at_ms = context.clock() if waiting else now_ms
         ends_ms = at_ms + context.apply_slice_ms
         for done, shard in enumerate(waiting, 1):
@@ -223,11 +227,13 @@ class NodeCore:
                 replica.apply(now_ms, self._turn, lambda: context.clock() >= ends_ms, context.clock)
             except Exception as error:
                 self.failures.contain(replica, error)
+
             if context.traces.shown and not replica.fanout.unfinished:
                 context.traces.sent_to_viewers(shard, replica.fanout.documents)
             context.cluster_time.raise_to(replica.time_ms, now_ms)
             if replica.sessions_refused_ms:
                 context.cluster_time.sessions_refused(replica.sessions_refused_ms, now_ms)
+
             began_ms = at_ms
             at_ms = context.clock()
             self.replica_set.placement.ran(shard, at_ms - began_ms)
@@ -241,10 +247,12 @@ class NodeCore:
         context = self.context
         if context.containment.node_wide.error is not None:
             raise context.containment.node_wide.error
+
         if self.failures.failed:
             self.failures.drop_writes()
         if self.replica_set.lost_logs.found:
             self.replica_set.lost_logs.take_down()
+
         if context.scheduler.notified:
             self._schedule.ready.update({shard: None for shard in context.scheduler.notified if shard in self.replicas})
             context.scheduler.notified.clear()
@@ -255,6 +263,7 @@ class NodeCore:
             self._schedule.parts_called = True
         if self._turn.round_needed:
             self.network.heartbeats.due_ms = now_ms
+
         self.files.store.clear_pending()
         return self._outbox.emit(now_ms)
 
@@ -282,6 +291,7 @@ class NodeCore:
                 with context.containment.node_wide:
                     self.archiver.look_at(replica, now_ms)
             return
+
         self._schedule.parts_called = True
         replica.resting = at_rest
         self.failures.look_at(replica)
@@ -292,6 +302,7 @@ class NodeCore:
         if replica.health.log_lost:
             replica_set.lost_logs.found[replica.id] = replica.health.log_lost
             return
+
         if replica.cache.parked or replica_set.aborts.inquiries:
             replica_set.aborts.look_at(replica, now_ms)
         if replica.leads and not replica.health.may_lead:
@@ -300,12 +311,14 @@ class NodeCore:
                 replica.hand_over(now_ms, self._turn, context.clocks.worse(replica))
             if replica.health.damaged:
                 replica_set.lost_logs.give_up_if_blocking(replica, now_ms)
+
         self.clients.document_streams.look_at(replica, now_ms)
         if replica.needs_step:
             self._schedule.ready[replica.id] = None
         self._schedule.look_at(replica)
         if replica.health.damaged != replica.stored.damaged:
             replica.stored.note_damage(replica.health.damaged, self._turn.batch)
+
         self.liveness.note_term(replica.id, replica.raft.term)
         if replica.leads and not self.disk.hangs and replica.may_campaign:
             self.liveness.lead(replica.id, replica.raft.term)
@@ -316,6 +329,7 @@ class NodeCore:
             replica.announced_leader = leader
             with context.containment.node_wide:
                 self._leader_changed(replica, leader, now_ms)
+
         if replica.id in replica_set.lifecycle.absent:
             replica_set.lifecycle.invite(replica)
         if self.archiver is not None:

@@ -70,6 +70,7 @@ class Readiness:
         """Take an observation into account, and return the new status."""
         if self.status is Status.STOPPING:
             return self.status
+
         if seen.in_contact != self._in_contact:
             self._in_contact, self._since_ms = seen.in_contact, now_ms
         is_recent = now_ms - self._since_ms < PATIENCE * self._timeout_ms
@@ -77,6 +78,7 @@ class Readiness:
             self._waited_ms = now_ms
         elif not seen.probed or now_ms - max(self._waited_ms, self._since_ms) >= self._timeout_ms:
             self.has_caught_up = True
+
         if not seen.in_contact and not (self.has_caught_up and is_recent):
             self.status = Status.NO_LEADER
         elif not self.has_caught_up:

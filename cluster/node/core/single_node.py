@@ -39,6 +39,7 @@ def run_alone(
         lambda now_ms: core.on_persisted(core.written, now_ms),
         core.apply,
     )
+
     for _ in range(ROUNDS_MAX):
         for step in steps:
             output = compute(step)

@@ -133,26 +133,27 @@ def first_credentials(config: NodeConfig, path: Path) -> Credentials:
     The file takes precedence over secrets stored by an earlier start, which the cluster may have rejected. Raises
     ConfigurationInvalid.
     """
-    found = load_credentials(path)
+    stored = load_credentials(path)
     if config.secrets_file:
         try:
             secrets = _read_secrets(config.secrets_file)
         except ConfigurationInvalid as error:
-            if found is None:
+            if stored is None:
                 raise
             _log.warning(
                 "cannot use secrets_file; continuing with the stored secrets: %(why)s",
                 log_event("secrets_kept", why=error.message),
             )
-            return found
-    elif found is None:
+            return stored
+    elif stored is None:
         secrets = Secrets.create()
         _log.info(
             "created a secure cluster; to add nodes, run: moot --node-data %(path)s node invite",
             log_event("secure_cluster_begun", path=path),
         )
     else:
-        return found
+        return stored
+
     SecretsDirectory(path).store(secrets)
     return Credentials(secrets, SecretsDirectory(path).node_key())
 

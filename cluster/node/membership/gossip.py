@@ -113,6 +113,7 @@ class NodeGossip:
         self._map_version = map_version
         self._heard_ago_ms = heard_ago_ms
         self._probe = probe
+
         self._load_sent = Load(self.node, 0, 0)
         self._load_sent_ms = 0
         self._cpu = (time.monotonic(), time.process_time())
@@ -120,6 +121,7 @@ class NodeGossip:
         """For each peer, the boot generation of its latest connection, and whether that is still open."""
         self._heard: set[NodeId] = set()
         """The peers last reported to the gossip core as reachable on the data path."""
+
         self.core = Gossip(
             cluster_id=cluster_id,
             node=self.node,
@@ -133,6 +135,7 @@ class NodeGossip:
             source=random.Random(),
             now_ms=clock_ms(),
         )
+
         self.liveness = GossipLiveness(self.core)
         self.transport = GossipTransport(
             self.core,
@@ -217,6 +220,7 @@ class NodeGossip:
         large = len(self._data_paths) + 1 >= SMALL_MEMBERS_LEAVE  # every move would cause one broadcast per node
         if not due and (large or self._map_version() == self._load_sent.map_version):
             return
+
         load = self._load()
         cpu_permille = self._load_sent.cpu_permille
         if due:
@@ -224,6 +228,7 @@ class NodeGossip:
             (wall, busy), self._cpu = self._cpu, (time.monotonic(), time.process_time())
             measured = 1000 * (self._cpu[1] - busy) / max(1e-3, self._cpu[0] - wall)
             cpu_permille = min(1000, round(measured / CPU_STEP_PERMILLE) * CPU_STEP_PERMILLE)
+
         epoch = self.core.members_epoch
         load = replace(load, members_epoch=epoch, cpu_permille=cpu_permille)
         if load != self._load_sent:
@@ -275,6 +280,7 @@ class NodeGossip:
             "episodes": [],
             "accusers": [],
         }
+
         if node == self.node:
             state = f"NODE_STATE_{State.ALIVE.name}"
             return {
@@ -286,6 +292,7 @@ class NodeGossip:
                 "in_state_ms": 0,
                 "rtt_us": None,
             }
+
         view, why = core.member(node), core.why(node)
         if view is None or why is None:
             raise UnknownNode(f"gossip on {self.node} has never seen {node}")

@@ -93,6 +93,7 @@ class _StartCheck:
         """Return the permissions that arrive in time. One suffices in a plain cluster, and a majority in a secure one."""
         requests = [asyncio.ensure_future(self._ask(*address)) for address in self._addresses]
         answers: list[JoinResponse] = []
+
         try:
             async with asyncio.timeout(CHECK_S):
                 for each in asyncio.as_completed(requests):

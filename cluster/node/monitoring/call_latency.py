@@ -105,5 +105,6 @@ class InFlightCalls:
                     self._times.note(now_ms - together, count, now_ms)
                 together, count = since_ms, 0
             count += 1
+
         if count:
             self._times.note(now_ms - together, count, now_ms)

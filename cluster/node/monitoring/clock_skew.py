@@ -35,6 +35,7 @@ class ClockSkewMonitor:
         ahead_ms = self._clocks.own_ahead_ms(nodes)
         if ahead_ms is None:
             return
+
         if not self._wrong and abs(ahead_ms) > RESIGN_OFF_MS:
             self._wrong = True
             _log.warning(

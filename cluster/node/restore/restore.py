@@ -560,6 +560,7 @@ class Restore:
         records = CheckpointStore(self._engine, shard.shard)
         if source.base is None:
             return
+
         for name, (pieces, rows) in sound(self._archive.with_rows(source.base)):
             batch = Batch()
             self._write_rows(shard, rows, batch)
@@ -592,11 +593,13 @@ class Restore:
         stub = decode_record(body)
         if stub.pack in self._plan.unreadable:
             return body, None  # `verify_plan` has found an UNSHELVE that carries the full checkpoint
+
         if stub.pack not in self._packs:
             while len(self._packs) >= PACKS_KEPT:
                 del self._packs[next(iter(self._packs))]
             for name, pack in sound(self._archive.packs([stub.pack])):
                 self._packs[name] = dict(pack.records), {row[0]: row for row in pack.rows}
+
         bodies, rows = self._packs[stub.pack]
         try:
             return whole_record(stub, bodies.get(stored, b"")), rows.get(stored)

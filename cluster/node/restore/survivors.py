@@ -95,16 +95,18 @@ class ArchiveSource:
     def _find_histories(self) -> None:
         archive, catalog, ranges = self.archive, self._catalog, self._ranges
         newest, _ = catalog.sources()
+
         self.histories: list[ArchivedHistory] = []
         for (shard, number), timeline in catalog.timelines.items():
-            there = timeline.chain(None)
-            if shard in ranges.newest and there and not timeline.ends_before_fork:
-                term, time_ms = _last_term(archive, timeline.bases, there[-1]), max(each.time_ms for each in there)
-                owned, first, last = ranges.newest[shard], there[0].first, there[-1].last
+            segments = timeline.chain(None)
+            if shard in ranges.newest and segments and not timeline.ends_before_fork:
+                term, time_ms = _last_term(archive, timeline.bases, segments[-1]), max(each.time_ms for each in segments)
+                owned, first, last = ranges.newest[shard], segments[0].first, segments[-1].last
                 history = ArchivedHistory(shard, *owned, number, first, term, last, time_ms, complete=False)
-                history = replace(history, splits=tuple(ranges.splits_in(there)), heals=ranges.heals_in(there))
+                history = replace(history, splits=tuple(ranges.splits_in(segments)), heals=ranges.heals_in(segments))
                 terms = tuple([(each, *span) for each, span in sorted(timeline.terms.items())])
                 self.histories.append(replace(history, isolations=ranges.isolations_of(shard, number), terms=terms))
+
         sources = {
             replace(history, last_term=_term_of(archive, source)): source
             for shard in ranges.newest
@@ -116,6 +118,7 @@ class ArchiveSource:
             stale.narrow(overlaps.without_stale_range(archive, history, source), source, self._starts): source
             for history, source in sources.items()
         }
+
         self._successors = successors_of(archive, self._sources, self._surviving)
         self.histories += [each for each in self._sources if not self._is_replaced(each)]
 
@@ -133,6 +136,7 @@ class ArchiveSource:
         """Yield, for each shard of a plan, an unreadable object that may prevent it from keeping later entries."""
         known = self._known.union(each.shard for each in self.histories)
         ends = {each.shard: (each.timeline, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
+
         for order in plan.shards if self.problems else ():
             source = self._sources[order.archived] if order.origin is Origin.ARCHIVE and order.archived else None
             hiding = [*hiding_objects(self._catalog, order.shard, order.kept, known, source), *self._bases_of_ancestors(order)]
@@ -143,6 +147,7 @@ class ArchiveSource:
                 later = f"may have later entries of shard {order.shard}"
             else:
                 continue
+
             name = min(hiding or self.problems)
             last = order.extent.index if order.halted_at else order.kept[1]
             yield UnreadableObject(name, f"the archive {later}, and only those up to {last} can be used: {self.problems[name]}")
@@ -203,6 +208,7 @@ class ArchiveSource:
         by_age = sorted(self._surviving, key=lambda each: (each.timeline, -each.end))
         keepers = {each.shard: each for each in by_age if each.last_index and each.shard not in planned}
         unknown = [each for each in self.histories if each.shard not in self._known and each.shard not in planned]
+
         for heir in {each.shard: each for each in sorted(unknown, key=lambda each: each.recency)}.values():
             parent = next((each.shard for each in ranged if each.start <= heir.start), None)
             for keeper in keepers.values():

@@ -38,16 +38,19 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     catalog = read_catalog(archive, whole=True)
     bases = [base for timeline in catalog.timelines.values() for base in timeline.bases]
     catalog = exclude_damaged(archive, catalog, bases)
+
     packs = archive.names(PACKS)
     catalog = catalog.with_errors(errors_in(archive.packs(packs)))
     lost = {pack for base in bases for pack in base.end.packs}.difference(packs)
     catalog = catalog.with_problems(
         {name: f"{name} is missing, and it held the only copy of its cold documents" for name in lost}
     )
+
     errors = errors_in(archive.bundles(archive.names(CODE)))
     old = [name for name in archive.names(HISTORY) if parse_history_name(name) is not None]
     errors |= errors_in(archive.each(old, lambda name, body: decode_history(name, body, archive.cluster)))
     errors |= errors_in(archive.each(archive.names(ERASED), lambda name, body: decode_erased(name, body, archive.cluster)))
+
     catalog, files = _verify_files(archive, catalog.with_errors(errors))
     catalog, plan = _try_plan(archive, catalog.with_unexpired(archive), files)
     catalog = catalog.with_problems(describe_misnamed(name for name in archive.names("") if not _is_known(name)))
@@ -78,6 +81,7 @@ def _verify_files(archive: Archive, catalog: Catalog) -> tuple[Catalog, set[str]
     """
     errors: dict[str, ArchiveDamaged] = {}
     sizes = complete_files(archive, archive.names(FILES), errors.__setitem__)
+
     newest = {
         base.name.shard: base for _, timeline in sorted(catalog.timelines.items()) for base in sorted(timeline.usable_bases)
     }
@@ -87,6 +91,7 @@ def _verify_files(archive: Archive, catalog: Catalog) -> tuple[Catalog, set[str]
             named |= archive.named_files(base)
         except ArchiveDamaged as error:  # retention may have deleted the base since it was listed
             errors[base.name.end] = error
+
     missing: dict[str, str] = {}
     note_missing_files(list(named - sizes.keys()), missing)
     catalog = catalog.excluding(base for base in newest.values() if base.name.end in errors)

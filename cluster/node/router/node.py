@@ -91,12 +91,14 @@ class RouterNode:
         keys = self._load_keys()
         introductions = Introductions(self.config, self.node, None if keys is None else keys.peers.dialling)
         found = await self._find(introductions)
+
         engine, loader = MemoryEngine(), AnalysedLoader(BundleLoader())
         failures = FailureRelay()
         self.core = build_core(self.config, self.node, found, engine, loader, failures.note)
         self.rotation = Rotation(self.core, self.config.election_timeout_ms, lambda: self._attachments.isolated)
         if keys is not None:
             self._security = introductions.security = self._build_security(keys, found)
+
         transport = await self._start_network(engine, introductions)
         self._shutdown.callback(CodeAnalysis(self.loop, loader, NativeCode(None)).stop)
         self.gateways = self._build_gateways(transport.counters)
@@ -105,6 +107,7 @@ class RouterNode:
             if server is not None:
                 self._shutdown.push_async_callback(server.stop)
                 await server.start()
+
         self._spawn(self._find_while_isolated(introductions))
         self._spawn(failures.run(partial(run_operation, self.loop)))
         self.loop.collector.start(memory_bytes_max(self.config.cache_bytes_max))
@@ -167,6 +170,7 @@ class RouterNode:
             proof=None if self._security is None else self._security.proof,
             inbound_max=open_files().peers,
         )
+
         self._attachments = Attachments(
             core,
             transport,
@@ -174,6 +178,7 @@ class RouterNode:
             lambda node: self.loop.on_disconnected(node, True),
             self._fail,
         )
+
         self.loop = NodeLoop(
             core,
             engine,
@@ -186,6 +191,7 @@ class RouterNode:
             on_metadata=self._on_metadata,
             on_heartbeats=self._on_heartbeats,
         )
+
         self._shutdown.push_async_callback(transport.stop)
         self._shutdown.callback(self._attachments.stop)
         self._shutdown.callback(self.loop.stop)
@@ -200,6 +206,7 @@ class RouterNode:
         if export := build_span_export(config):
             tracing = build_tracing(config, self.loop, export)
             self._shutdown.push_async_callback(tracing.stop)
+
         sources = MetricSources(
             loop=self.loop,
             gossip=None,
@@ -215,6 +222,7 @@ class RouterNode:
             traffic=counters,
             streams_used=lambda: max(self.gateways.streams.values(), default=0) / config.principal_streams_max,
         )
+
         backend = NodeBackend(self.loop, AdminReferral(self.core), times, self.rotation.check, tracing)
         return build_servers(config, self.core, backend, self._security, NodeMetrics(sources), times, open_files(), nodes=list)
 

@@ -134,6 +134,7 @@ class LabelledMetrics:
             self._sent.total_is(peer, packets.sent)
             self._resent.begin(peer)
             self._resent.total_is(peer, packets.resent)
+
         backing_off = core.context.scheduler.backoffs.current(core.context.scheduler.clock())
         self.latest = {
             "moot_space_steps_total": self._steps.values,

@@ -173,6 +173,7 @@ class NodeMetrics:
             documents += len(replica.cache)
             parked += len(replica.cache.parked)
             cached += replica.cache.size_bytes
+
         self.labelled.read(lags)
         return {
             "moot_shards_held": len(self._sources.loop.core.replicas),

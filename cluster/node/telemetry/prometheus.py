@@ -44,6 +44,7 @@ class NodeCollector(Collector):
                 yield GaugeMetricFamily(name, GAUGES[name], value=value)
             else:
                 yield CounterMetricFamily(name, COUNTERS[name], value=value)
+
         for name, by_label in self._node_metrics.labelled.latest.items():
             label, text = LABELLED[name]
             kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
@@ -51,6 +52,7 @@ class NodeCollector(Collector):
             for labelled, figure in by_label.items():
                 family.add_metric([labelled], figure)
             yield family
+
         for name, text in HISTOGRAMS.items():
             buckets = [
                 ("+Inf" if math.isinf(seconds) else str(seconds), count) for seconds, count in self._times.cumulative_buckets()

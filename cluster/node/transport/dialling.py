@@ -24,6 +24,7 @@ async def dial(host: str, port: int, timeout_ms: float, connect: Callable[[str, 
     until_s = loop.time() + timeout_ms / 1000
     addresses = await addresses_of(host, port)
     failure = OSError(f"{host} resolves to no address")
+
     try:
         for left, address in zip(range(len(addresses), 0, -1), addresses, strict=True):
             try:

@@ -118,10 +118,12 @@ class GossipTransport:
         self._on_cut = on_cut
         self._data_path = data_path
         self._seal = seal
+
         self._stream_bytes_max = STREAM_BYTES_MAX
         if seal is not None:
             core.reserve(seal.overhead)
             self._stream_bytes_max += seal.overhead
+
         self._drops_logged: set[str] = set()
         self._foreign: set[ForeignVersion] = set()
         self._udp: asyncio.DatagramTransport | None = None
@@ -157,10 +159,12 @@ class GossipTransport:
             self._udp = None
         if server is not None:
             await stop_listening(server)
+
         tasks = [*self._tasks, *self._resolver.tasks]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
         for writer, _ in self._streams.values():
             writer.transport.abort()
         self._streams.clear()
@@ -203,6 +207,7 @@ class GossipTransport:
         """Step the state machine with an event and carry out its effects. Does nothing after `stop`."""
         if self._server is None:
             return
+
         effects = self.core.step(event, clock_ms())
         for target, data in effects.datagrams:
             self._send(target, data)
@@ -216,6 +221,7 @@ class GossipTransport:
                 data = self._encrypt(reply.data, question) if reply.data else b""
                 writer.write(_LENGTH.pack(len(data)) + data)
         self._arm()
+
         if effects.changes:
             self._on_changes(effects.changes)
         if effects.cut is not None:
@@ -231,6 +237,7 @@ class GossipTransport:
                 "a peer uses gossip versions %(low)d to %(high)d, but this release supports %(own_low)d to %(own_high)d",
                 log_event("gossip_version_unknown", low=low, high=high, own_low=OWN_VERSIONS[0], own_high=OWN_VERSIONS[1]),
             )
+
         for node in effects.data_paths:
             known = self._data_path(node)
             if known is not None:
@@ -307,6 +314,7 @@ class GossipTransport:
                 "gossip stream to %(target)s failed: %(why)r",
                 log_event("gossip_stream_failed", target=request.target, why=error),
             )
+
         if data and self._seal is not None:
             data = self._decrypt(data, request.target, self._seal.nonce_of(question))
         if data:
@@ -322,12 +330,14 @@ class GossipTransport:
             self.counters.streams_refused += 1
             writer.transport.abort()
             return
+
         self._last_stream += 1
         stream = self._last_stream
         self._streams[stream] = (writer, b"")
         source = None
         with contextlib.suppress(AttributeError):  # uvloop raises it once the connection is lost
             source = unmap_address(writer.get_extra_info("peername"))
+
         try:
             async with asyncio.timeout(STREAM_TIMEOUT_MS / 1000):
                 question = await _read_frame(reader, self._stream_bytes_max)
@@ -380,6 +390,7 @@ class _Resolver:
         known = self._known.get(host)
         if known is not None and known[1] > clock_ms():
             return known[0]
+
         if len(self._known) >= RESOLVED_MAX:
             self._known.clear()
         literal = _family_of(host)
@@ -387,6 +398,7 @@ class _Resolver:
             address = self._destination(literal, host)
             self._known[host] = (address, FOREVER_MS)
             return address
+
         former = known[0] if known is not None else None
         self._known[host] = (former, clock_ms() + RESOLVED_MS)
         task = asyncio.create_task(self._resolve(host, former))

@@ -165,6 +165,7 @@ async def _ask(
         raise Unavailable(f"{where}: {reason_of(error)}") from error
     except (OSError, ValueError) as error:
         raise Unavailable(f"{where}: {error}") from None
+
     if frame is None or not frame.startswith(MAGIC):
         raise Unavailable(f"{where} closed the connection; check that this is the node's peer_port (7401 by default)")
     return frame

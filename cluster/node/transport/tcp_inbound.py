@@ -137,6 +137,7 @@ class InboundConnections:
         refusal = refusal or check_hello(hello, cluster_id=local.cluster_id, own_node=local.node, version_min=local.version_min)
         if refusal is not None:
             return refusal
+
         node, lane = NodeId(hello.node), Lane(hello.lane)
         if node in local.barred:
             return Refusal.REMOVED
@@ -148,6 +149,7 @@ class InboundConnections:
             return Refusal.COPY
         if not local.has_room_for(node):
             return Refusal.TOO_MANY_CONNECTIONS
+
         newer = local.learn(node, hello.boot_generation, hello.process)
         if newer:
             self.close_peer(node)
@@ -156,6 +158,7 @@ class InboundConnections:
             if (hello.boot_generation, hello.dial) <= older.age:
                 return Refusal.SUPERSEDED
             older.abort()
+
         self._current[(node, lane)] = inbound
         inbound.peer_version = hello.version_max
         self._on_admitted(node, lane, newer)
@@ -192,6 +195,7 @@ class Inbound(asyncio.Protocol):
         self._local = owner.local
         self._decoder = FrameDecoder(HELLO_BYTES_MAX)
         self._deliver: Callable[[NodeId, Lane, bytes], None] = owner.local.events.on_frame
+
         self._node: NodeId | None = None
         self._host = ""
         self._lane = Lane.LIVENESS
@@ -200,6 +204,7 @@ class Inbound(asyncio.Protocol):
         self._timer: asyncio.TimerHandle | None = None
         self._closed = False
         self._introducing = False
+
         self.age = (-1, -1)
         """The peer's (boot generation, dial). A higher value means a newer connection."""
         self.peer_version = 0
@@ -233,6 +238,7 @@ class Inbound(asyncio.Protocol):
             data = self._decrypt(self._tls, data)
             if not data:
                 return
+
         frames = self._decoder.feed(data)
         node = self._node
         if node is not None:
@@ -243,6 +249,7 @@ class Inbound(asyncio.Protocol):
                     return
         elif frames:
             self._on_opening(frames)
+
         if self._decoder.failure is not None:
             if node is None and is_tls(data):
                 self._refuse(Refusal.UNPROVEN, why="the peer uses TLS, but this node has no cluster secrets")
@@ -333,12 +340,14 @@ class Inbound(asyncio.Protocol):
     def _fail(self, refusal: Refusal, who: str = "", why: str = "") -> None:
         if self._closed:
             return
+
         self._local.counters.refuse(refusal)
         address = unmap_address(self._transport.get_extra_info("peername")) if self._transport is not None else None
         who = repr(who[:NAME_LOGGED_MAX])[1:-1] or self._node or "unknown peer"  # escape untrusted input
         reason = f"{refusal.value}: {why}" if why else refusal.value
         if refusal in (Refusal.UNPROVEN, Refusal.WRONG_CLUSTER):
             self._local.rejected_hosts.record(self._host, asyncio.get_running_loop().time())
+
         is_news = refusal is not Refusal.NOT_ATTACHED and self._local.is_news("accepted", who, self._host, reason)
         level = logging.WARNING if is_news else logging.DEBUG
         if level == logging.WARNING and self._local.proof is not None and refusal in (Refusal.UNPROVEN, Refusal.WRONG_KEY):
@@ -348,6 +357,7 @@ class Inbound(asyncio.Protocol):
             "closed the connection from %(peer)s at %(address)s: %(reason)s",
             log_event("peer_refused", peer=who, address=address, reason=reason),
         )
+
         self._end()
         if self._transport is not None:
             self._transport.close()  # not abort, so that the peer can still read the reason

@@ -131,6 +131,7 @@ class DiskSpace:
             elif self._short_ms is None:
                 self._short_ms = now_ms
             self.may_tidy = self._short_ms is not None and now_ms - self._short_ms >= TIDY_AFTER_MS
+
         if self.may_tidy:
             self._reclaim(now_ms)
         elif not self.refusal:

@@ -57,18 +57,21 @@ class PageMarker:
         self._hook = poison_hook.encode()
         self._halt_hook = halt_hook.encode()
         self._counts = self._load_counts()
+
         descriptor = os.open(page_path, os.O_RDWR | os.O_CREAT, 0o600)
         try:
             os.ftruncate(descriptor, mmap.PAGESIZE)
             self._page = mmap.mmap(descriptor, mmap.PAGESIZE)
         finally:
             os.close(descriptor)
+
         self.stack_file = os.open(directory / STACK_FILE, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
         """The file descriptor that receives the stacks of all threads when a stuck process is killed."""
         self.was_stuck = os.fstat(self.stack_file).st_size > 0
         """Whether the previous process was killed because it was stuck."""
         self.stuck_at: dict[tuple[int, int, int], str] = {}
         """The line of document code at which the previous process was stuck, keyed by (shard, index, offset)."""
+
         self._count_last_ending()
 
     def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
@@ -118,12 +121,14 @@ class PageMarker:
                 "the previous process was killed because it was stuck:\n%(stack)s", log_event("process_was_stuck", stack=stack)
             )
         os.ftruncate(self.stack_file, 0)
+
         if active != _ACTIVE:
             return
         location = (shard, index, offset)
         if where := authors_line(stack):
             self.stuck_at[location] = where
         self._counts[location] = self._counts.get(location, 0) + (ENDINGS_TO_SUSPECT if stack else 1)
+
         rows = [[*at, count] for at, count in sorted(self._counts.items())]
         replace_file(self._counts_path, json.dumps(rows).encode())
         self.clear()

@@ -186,6 +186,7 @@ class StreamCall(Call):
         stream = self._stream or await self._ensure_stream()
         if self.outcome is not None:
             raise self._error()
+
         self.write_nowait(message)
         while stream.unsent_bytes:
             if self._room is None:

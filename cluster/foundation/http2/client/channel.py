@@ -83,6 +83,7 @@ class Http2Channel:
         if timeout_s is not None:
             head += timeout_header(max(1, math.ceil(timeout_s * 1000)))
             deadline_s = asyncio.get_running_loop().time() + timeout_s
+
         again = False
         while True:
             link = self._link
@@ -150,6 +151,7 @@ class Http2Channel:
         loop = asyncio.get_running_loop()
         link = ClientLink(self._address, self._limits, self._message_bytes_max, loop, self._forget)
         self._was_established = False
+
         try:
             async with asyncio.timeout(CONNECT_S):
                 await self._dial(lambda: link)
@@ -160,6 +162,7 @@ class Http2Channel:
             return OSError("the connection attempt was cancelled")
         finally:
             self._opening = None
+
         if link.connection.takes_requests:
             self._link = link
             self._links.add(link)

@@ -88,6 +88,7 @@ class ClientConnection(Endpoint[ResponseHead]):
                 self._reset_ping_strikes()
                 return stream
             self._begin(stream, block)
+
         if data is not None:
             self.send_data(stream, data)
             self.finish(stream)
@@ -203,16 +204,19 @@ class ClientConnection(Endpoint[ResponseHead]):
         """Handle a complete header block: the headers or trailers of a response."""
         if len(block) > self._limits.header_block_bytes_max:
             raise Failed(ErrorCode.ENHANCE_YOUR_CALM, "the header block is too large")
+
         stream = self.streams.get(number)
         if stream is None:
             self._headers.decode(block)  # keeps the HPACK table in sync
             self._on_late_frame(number, None, "HEADERS")
             return
+
         try:
             head = self._headers.head(block)
         except Malformed:
             self._reset_by_rule(stream, ErrorCode.PROTOCOL_ERROR)
             return
+
         is_first = stream.head is _AWAITED
         is_interim = head.status // 100 == 1  # the final response follows (section 8.1)
         if bool(head.status) is not is_first or not (is_first or ends) or (is_interim and ends):

@@ -108,6 +108,7 @@ async def _first_connected(host: str, port: int) -> socket.socket:
     addresses = await _resolve(host, port)
     if len(addresses) == 1:
         return await _connect_socket(*addresses[0])
+
     under_way: set[asyncio.Task[socket.socket]] = set()
     failures: list[BaseException] = []
     try:
@@ -174,16 +175,18 @@ async def _open_tunnel(target: str, proxy: Proxy) -> socket.socket:
 
 async def _ask_for_tunnel(opened: socket.socket, target: str, user: str) -> None:
     loop = asyncio.get_running_loop()
-    asked = f"CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n"
+    request = f"CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n"
     if user:
-        asked += f"Proxy-Authorization: Basic {base64.b64encode(user.encode()).decode()}\r\n"
-    await loop.sock_sendall(opened, f"{asked}\r\n".encode())
+        request += f"Proxy-Authorization: Basic {base64.b64encode(user.encode()).decode()}\r\n"
+    await loop.sock_sendall(opened, f"{request}\r\n".encode())
+
     answer = b""
     while not answer.endswith(b"\r\n\r\n") and len(answer) < PROXY_ANSWER_BYTES_MAX:
         byte = await loop.sock_recv(opened, 1)  # byte by byte, because the data after the headers belongs to the tunnel
         if not byte:
             break
         answer += byte
+
     if not answer.startswith(b"HTTP/") or not answer.endswith(b"\r\n\r\n"):
         raise OSError("its response is not valid HTTP")
     status, _, text = answer.splitlines()[0].decode("latin-1").partition(" ")[2].partition(" ")

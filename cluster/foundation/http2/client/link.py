@@ -58,6 +58,7 @@ class ClientLink(Link):
         """When a part of a large message last arrived. The messages of other streams may be queued behind it."""
         self._grpc_head: ResponseHead | None = None
         """The last response headers that were found to be gRPC. Most responses share one object."""
+
         self._address = address
         self._left = left
         self._timed: set[Call] = set()
@@ -133,6 +134,7 @@ class ClientLink(Link):
                 call.on_drained()
             elif type(event) is StreamReset:
                 end_call(stream, self._reset_outcome(event.code))
+
         if self.connection.over:
             self._end(self.connection.reason)
             return

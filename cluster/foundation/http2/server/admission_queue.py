@@ -112,6 +112,7 @@ class AdmissionQueue:
             self._served.add(request)
             backlog.expect(request, request.answer_bytes)
             request.begin()
+
         while self._waiting_bytes > WAITING_BYTES_MAX:
             newest = next(reversed(self._waiting))
             self.leave(newest)

@@ -84,16 +84,19 @@ class Request:
         self._protocol = protocol
         self._line = line
         self._stream = stream
+
         self._parts: deque[tuple[bytes, bool]] = deque()
         if ended:
             self._parts.append((b"", True))
         self._awaits_consent = (b"expect", b"100-continue") in stream.head.headers
         """Whether the client waits for `100 Continue` before it sends the body."""
+
         self._arrived: asyncio.Event | None = None
         self._room: asyncio.Event | None = None
         self._task: asyncio.Task[None] | None = None
         self._kept_bytes = 0
         """The bytes of the response that the application still holds."""
+
         if line is None:
             protocol.loop.call_soon(self.begin)  # deferred, because the body may be in the same read
         else:
@@ -206,11 +209,13 @@ class Request:
             self._protocol.connection.send_headers(self._stream, CONTINUE)
             self._protocol.wants_to_write()
         self._awaits_consent = False
+
         while not self._parts:
             self._arrived = self._arrived or asyncio.Event()
             self._arrived.clear()
             self._step_aside()
             await self._arrived.wait()
+
         data, ended = self._parts.popleft()
         self._protocol.connection.note_consumed(self._stream, len(data))
         self._protocol.wants_to_write()
@@ -235,6 +240,7 @@ class Request:
             else:
                 connection.finish(stream, None)
             self._release_reservation()
+
         if stream.unsent_bytes and stream.last is None:  # no `StreamDrained` event follows the last chunk
             self._room = self._room or asyncio.Event()
             self._room.clear()

@@ -227,6 +227,7 @@ class Call:
             if 0 <= size <= self._protocol.server.message_bytes_max and PREFIX.unpack_from(data) == (0, size):
                 self._take_only(data[PREFIX_BYTES:])
                 return
+
         try:
             if self._reader is None:
                 self._reader = MessageReader(self._message_bytes_max(), self._route.window_bits)
@@ -237,11 +238,13 @@ class Call:
         except CallFailed as failed:
             self._fail(failed)
             return
+
         if self._messages is None:
             self._messages = deque()
         self._messages += messages
         if not self._messages:
             self._protocol.let_come(self._stream, self._reader)
+
         if self._task is None:
             if ended and len(self._messages) == 1:
                 if (only := self._next()) is not None:

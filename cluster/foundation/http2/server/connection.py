@@ -43,6 +43,7 @@ class Connection(Endpoint[RequestHead]):
             self.send_data(stream, data)
             self.finish(stream, trailers)
             return
+
         self._sent_bytes += size
         self._window_out -= size
         number = stream.id
@@ -55,6 +56,7 @@ class Connection(Endpoint[RequestHead]):
             pack(len(trailers) >> 8, len(trailers) & 255, frames.HEADERS, frames.END_HEADERS | frames.END_STREAM, number),
             trailers,
         )
+
         self._reset_ping_strikes()
         stream.owner = None
         self._forget(stream)
@@ -112,6 +114,7 @@ class Connection(Endpoint[RequestHead]):
             self._headers.decode(block)  # keeps the HPACK table in sync
             self._on_trailers(number, ends)
             return
+
         self._last_id = number
         try:
             head = self._headers.head(block)
@@ -126,12 +129,14 @@ class Connection(Endpoint[RequestHead]):
         except Malformed:
             self._refuse(number, ErrorCode.PROTOCOL_ERROR)
             return
+
         if number > self._last_served or len(self.streams) >= self._limits.streams_max:
             self._refuse(number, ErrorCode.REFUSED_STREAM)
             return
         if ends and head.content_length:
             self._refuse(number, ErrorCode.PROTOCOL_ERROR)
             return
+
         stream = Stream(number, head, self._limits.stream_window_bytes, self._stream_window_out)
         stream.ended = ends
         self.streams[number] = stream

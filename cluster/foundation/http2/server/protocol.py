@@ -180,6 +180,7 @@ class Http2Protocol(Link):
         """Whether a message on this connection has authenticated its caller."""
         self.incomplete: dict[Call, float] = {}
         """The calls that await the rest of a message, and when each began to wait."""
+
         self._requests = 0
         """The number of open streams that are not gRPC calls."""
         self._backlog: Backlog | None = None
@@ -295,6 +296,7 @@ class Http2Protocol(Link):
             is_doubted = route is asgi.PLAIN_OF_STRANGER or (isinstance(route, Route) and route.is_lined)
             if not (is_doubted and any(name == b"authorization" for name, _ in head.headers)):
                 head.context = route  # a rejected token is not cached: it may pass once its provider's keys are fetched
+
         if route is asgi.PLAIN:
             self._requests += 1
             stream.at_end = self._request_ended
@@ -354,6 +356,7 @@ class Http2Protocol(Link):
         if not _IS_GRPC.match(named.get(b"content-type", b"")):
             shown = tuple([(name.decode("latin-1"), value.decode("latin-1")) for name, value in head.headers])
             return asgi.PLAIN if self.server.doubt(self.peer, shown) is None else asgi.PLAIN_OF_STRANGER
+
         try:
             metadata = metadata_of(head.headers)
             method = self.server.method(head.path.decode("latin-1"))
@@ -362,6 +365,7 @@ class Http2Protocol(Link):
             encoding = named.get(b"grpc-encoding", b"identity")
             if encoding not in ENCODINGS:
                 raise CallFailed(StatusCode.UNIMPLEMENTED, f"the message encoding {encoding!r} is not supported")
+
             given = named.get(b"grpc-timeout")
             has_account = self.server.doubt(self.peer, metadata) is None
             limit_s = None if given is None else timeout_s(given)

@@ -57,10 +57,10 @@ class TlsListener:
 
         shared: see `Http2Server.listen_too`.
         """
-        found = await self._server.loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        addresses = await self._server.loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         first = len(self._sockets)
         try:
-            for family, address in dict.fromkeys((each[0], each[4]) for each in found):
+            for family, address in dict.fromkeys((each[0], each[4]) for each in addresses):
                 self._sockets.append(
                     socket.create_server(
                         address,
@@ -73,6 +73,7 @@ class TlsListener:
         except OSError:
             self.close()
             raise
+
         for listening in self._sockets[first:]:
             listening.setblocking(False)
             self._start(self._accept(listening))

@@ -38,6 +38,7 @@ async def get_shard_configuration(context: AdminContext, request: Row) -> Row:
     status = core.replica_set.changes.status(shard)
     if status is None:
         raise no_replica(core, shard)
+
     replica = core.replicas[shard]
     known = core.routing.map.get(shard)
     states = {node.node: node.state for node in context.nodes()}
@@ -102,6 +103,7 @@ def _replica_rows(core: NodeCore, shard: Shard, leader: str) -> list[Row]:
             }
             for placement in shard.replicas
         ]
+
     return [
         {
             "replica_id": member.replica,

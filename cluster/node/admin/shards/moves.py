@@ -73,6 +73,7 @@ def _progress(
     state = _state_of(context, joining)
     if waiting_for and state is not State.ALIVE:
         waiting_for += f"; the state of {joining} is {state.name.lower() if state is not None else 'unknown'}"
+
     return MoveReplicaResponse(
         stage=f"MOVE_STAGE_{stage.name}",
         done=stage is Stage.DONE,
@@ -128,12 +129,14 @@ async def transfer_leader_as_leader(context: AdminContext, request: TransferLead
     core = context.core
     shard = find_shard(core.routing.map, request.shard_id).shard
     status = _status_as_leader(context, shard)
+
     successor = NodeId(request.to_node) or _best_successor(context, status)
     _check_known(context, status, successor)
     member = status.on(successor)
     if member is None or member.replica not in status.voters:
         what = "is only a learner in" if member is not None else "has no replica of"
         raise InvalidMove(f"cannot transfer leadership: {successor} {what} shard {shard}")
+
     if successor != core.node:
         _check_alive(context, successor)
         core.replica_set.changes.transfer(shard, successor, context.monotonic_ms())

@@ -41,6 +41,7 @@ async def explain_placement_as_leader(context: AdminContext, request: ExplainPla
     controller = core.replica_set.placement.controller
     settings = core.metadata.current.placement
     plan = controller.plan
+
     no_plan = NO_PLAN_YET if core.replica_set.placement.automatic else PLACEMENT_OFF
     response = ExplainPlacementResponse(
         node_id=core.node,
@@ -64,6 +65,7 @@ def _with_plan(
         for shard, each in sorted(plan.shards.items())
         if only is None or shard == only
     ]
+
     return msgspec.structs.replace(
         response,
         shards=tuple(shards),

@@ -36,6 +36,7 @@ async def split_shard(context: AdminContext, request: Row) -> Row:
     shard = find_shard(core.routing.map, request["shard_id"]).shard
     at = request["at"]
     content: Row | None = None
+
     if at is None and shard != SYSTEM_SHARD:
         existing = core.routing.map.planned_split(shard)
         if existing is not None:
@@ -43,6 +44,7 @@ async def split_shard(context: AdminContext, request: Row) -> Row:
         middle = await context.leaders.call(FIND_MIDDLE, shard, FindMiddleRequest(shard))
         at = middle.at
         content = to_row(middle.content) if middle.content is not None else None
+
     if request["dry_run"] or at is None:
         plan_split(core.routing.map.state, shard, at or 0)
         return {**_split_row(core, Split(shard, at, ShardId(0)), changed=False), "content": content}
@@ -56,6 +58,7 @@ async def _plan_split(context: AdminContext, shard: ShardId, at: int) -> tuple[S
     known = _known_split(core, shard, at)
     if known is not None:
         return known, False
+
     plan_split(core.routing.map.state, shard, at)  # validates the split before it is proposed
     try:
         answer = await context.system_document.send(SPLIT_CHANNEL, {"shard": shard, "at": at})
@@ -66,6 +69,7 @@ async def _plan_split(context: AdminContext, shard: ShardId, at: int) -> tuple[S
             if known is not None:
                 return known, False
         raise InvalidSplit(error.message) from None
+
     await context.system_document.wait_for_version(answer["version"])
     return Split(shard, at, ShardId(answer["child"])), answer["changed"]
 

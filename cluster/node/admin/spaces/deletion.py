@@ -21,6 +21,7 @@ async def delete_space(context: AdminContext, request: Row) -> Row:
     check_space(name)
     if name in (SYSTEM_SPACE, ACCOUNTS):
         raise InvalidRequest(f"the built-in space {name} cannot be deleted")
+
     if name not in metadata.deleted:
         await context.system_document.catch_up()
     if name not in metadata.deleted:
@@ -31,6 +32,7 @@ async def delete_space(context: AdminContext, request: Row) -> Row:
         answer = await context.system_document.decide(DELETE_SPACE_CHANNEL, {"space": name})
         await wait_until_known(context, answer["version"])
         changed = answer["changed"]
+
     days = context.archive_days
     return {
         "changed": changed,

@@ -80,12 +80,14 @@ async def read_history(context: AdminContext, request: Row) -> Row:
     document = named_document(request)
     if request["epoch"] > EPOCH_MAX or request["from_index"] > INTEGER_MAX:
         raise InvalidRequest(f"the epoch must be at most {EPOCH_MAX}, and the index at most {INTEGER_MAX}")
+
     replica = _replica_of(context, document)
     live = await context.code.run_long(lambda: replica.cache.get(document.space, document.key))
     store = HistoryStore(context.engine, replica.id)
     packed = _needs_pack(store, live, request)
     if packed:
         store = await _packed_history(context, live)
+
     bounds, limit = store.bounds(document), list_limit(request)
     begins = None if bounds is None else bounds[0]
     if bounds is None or packed or replica.incomplete:  # the bounds do not determine the epochs, so skip the cache
@@ -94,6 +96,7 @@ async def read_history(context: AdminContext, request: Row) -> Row:
         epochs = context.histories.read(store, document, replica.id, begins, bounds[1][0])
     epoch = request["epoch"] or (epochs or [live.epoch])[-1]
     earliest, start = store.earliest_index(document, epoch), request["from_index"]
+
     older, trouble = NOTHING_OLDER, ""
     if request["archived"] and begins is not None and (not start or (epoch, start) < begins):
         own = store.first(document)
@@ -101,6 +104,7 @@ async def read_history(context: AdminContext, request: Row) -> Row:
         if is_cut(own.body):
             older, trouble = await _read_older(context, document, own, epoch, start, limit)
         epochs, earliest = sorted({*older.epochs, *epochs}), older.earliest or earliest
+
     if trouble and (earliest is None or 0 < start < earliest):
         raise Unavailable(f"older commands of {document} are in the archive, which cannot be read now: {trouble}")
     if earliest is None:
@@ -110,6 +114,7 @@ async def read_history(context: AdminContext, request: Row) -> Row:
     start = start or earliest
     if start < earliest:
         raise HistoryTrimmed(f"the earliest retained index of {document} is {earliest}", earliest=earliest)
+
     rows: Iterable[tuple[int, int, bytes]] = older.rows
     end = start + limit
     following = older.rows[-1][0] + older.rows[-1][1] if older.rows else start
@@ -118,6 +123,7 @@ async def read_history(context: AdminContext, request: Row) -> Row:
     commands = _page(
         command for first, _, body in rows for command in _history_rows(epoch, first, decode_row(body), start, end)
     )
+
     record = older.record
     if request["with_record"] and epoch == epochs[0] and not older.rows:
         if not packed and replica.cache.is_cold(document.space, document.key):
@@ -215,6 +221,7 @@ async def inspect_document(context: AdminContext, request: Row) -> Row:
     replica = _replica_of(context, document)
     if request["with_record"] and replica.cache.is_cold(document.space, document.key):
         await _bring_back(context, replica, document)
+
     live, record = await context.code.run_long(lambda: _with_record(replica, document))
     return {
         "record": record if request["with_record"] else b"",
@@ -291,6 +298,7 @@ async def restore_document(context: AdminContext, request: Row, principal: str) 
         raise InvalidRequest(f"the idempotency key must be {IDENTITY_BYTES} bytes long")
     if dry_run or not request["create"]:
         await _check_restores(context)
+
     operation = Operation(1, Kind.FORK, *document, principal)
     operation.dry_run = int(dry_run)
     if request["create"]:
@@ -301,6 +309,7 @@ async def restore_document(context: AdminContext, request: Row, principal: str) 
         operation.payload = msgspec.json.encode(
             RepairOrder([], request["reason"], _expected_position(request), request["thaw"], state)
         )
+
     reply = await send_until_answered(context.ask, operation, keyed=not dry_run, entropy=lambda size: key)
     return {} if dry_run else {"position": {"epoch": reply.epoch, "index": reply.index}}
 

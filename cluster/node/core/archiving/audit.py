@@ -260,6 +260,7 @@ class Auditor:
             self.trouble = ""
         if replica is None or shard not in self._shards:
             return
+
         if replica is not audit.replica or not audit.stands:
             self._plan(replica)
         elif audit.lost or (audit.archived.logs_dropped and not audit.failed):

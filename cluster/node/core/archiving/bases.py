@@ -165,11 +165,13 @@ class BaseWriter:
         self._written = written
         self._lost = lost
         self._hurry_log = hurry_log
+
         self._every_ms = config.base_every_ms
         self._object_bytes = config.object_bytes
         self._read_bytes = min(READ_BYTES, config.object_bytes)
         self._bucket = TokenBucket(config.base_bytes_per_second, self._read_bytes, 0.0)
         self._queue = BaseQueue(context.clocks, config.base_commands, config.base_every_ms)
+
         self._code = code
         code.arrived = self._code_arrived
         self._base: Base | None = None
@@ -227,6 +229,7 @@ class BaseWriter:
         if base is not None and not base.stands:
             self._give_up(base)
             self.look_at(base.replica, now_ms)
+
         if self._base is None:
             self._begin_next(now_ms, expired)
         elif self._base.is_ahead:
@@ -332,6 +335,7 @@ class BaseWriter:
         except StorageDamaged as error:
             self._found_damaged(base, error, now_ms)
             return False
+
         size = sum([len(name) + len(body) for name, body in records]) + sum([len(row[-1]) for row in rows])
         self._bucket.charge(size, now_ms)
         base.size += size
@@ -340,6 +344,7 @@ class BaseWriter:
         base.codes.update([head.code_hash for head in heads if head.alive])
         base.packs.update(packs)
         base.through = max([base.through, _last_purge(replica), *[LogIndex(head.applied_through) for head in heads]])
+
         base.complete = not records
         if records:
             base.after = records[-1][0]
@@ -367,6 +372,7 @@ class BaseWriter:
             self._due_ms = math.inf
             self._hurry_log(now_ms)  # the bases of other shards are waiting for this one
             return
+
         if base.name.shard == SYSTEM_SHARD:
             base.codes |= self._context.metadata.codes | self._code.at_hand(self._context.metadata.current.parts)
         if self._code.ship(base.codes):
@@ -389,6 +395,7 @@ class BaseWriter:
             encode = partial(encode_end, self._cluster, self._context.metadata.semantics, base.name, end, files)
             self._uploads.add(Upload(base.name.end, encode), partial(self._on_end_stored, base))
             return
+
         self._due_ms = now_ms + LOOK_FOR_CODE_MS
         base.waiting_ms = min(base.waiting_ms, now_ms)
         if now_ms - base.waiting_ms >= (STORE_PATIENCE_MS if self._code.busy else CODE_PATIENCE_MS):

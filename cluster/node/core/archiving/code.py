@@ -36,6 +36,7 @@ class CodeShipper:
         self._missing = missing
         self._uploads = uploads
         self._downloads = downloads
+
         self.arrived: Callable[[], None] = lambda: None
         """Called after each uploaded bundle."""
         self._there = {SYSTEM_CODE}

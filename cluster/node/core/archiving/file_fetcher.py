@@ -101,6 +101,7 @@ class ArchivedFileFetcher:
             self._files.not_archived.clear()
         if now_ms < self._fetch_ms:
             return
+
         fetch = self._fetch
         if fetch is None:
             self._begin(now_ms)
@@ -163,6 +164,7 @@ class ArchivedFileFetcher:
                 break
         if fetch.parts:
             return
+
         if fetch.number < part_count(fetch.size):
             self._ask(fetch, now_ms)
         elif fetch.sha.hexdigest() == fetch.hash:

@@ -106,6 +106,7 @@ class FileShipper:
         self._downloads = downloads
         self._kept_ms = kept_ms
         self._checked = checked
+
         self._checking: set[ShardId] = set()
         """The shards with unverified files whose scan has started."""
         self._bucket = TokenBucket(bytes_per_second, PART_BYTES, 0.0)
@@ -119,6 +120,7 @@ class FileShipper:
         """The shards whose references remain to be scanned, each with its cursor."""
         self._unreadable: set[ShardId] = set()
         """The shards whose scan stopped at a corrupt reference."""
+
         self._queue: dict[tuple[str, ShardId], bool] = {}
         """The files to verify or upload, once for each referencing shard, because any of them may change leader. The value is
         True if an archived copy may predate the reference, and must therefore be renewed.
@@ -191,10 +193,12 @@ class FileShipper:
                     self._ask(shipment)
                 elif self._read(shipment, expired):
                     self._hand_out(shipment, now_ms)
+
         while self._scans and len(self._queue) < NAMES_AT_ONCE:
             self._scan()
             if expired():
                 break
+
         self._hear()
         if self._checking and not (self._queue or self._scans or self._shipment is not None):
             self._end_checks()
@@ -295,6 +299,7 @@ class FileShipper:
             except StorageDamaged:  # the next base detects this too, and hands over leadership
                 self._unreadable.add(shard)
                 self._checking.discard(shard)
+
         for hash in named:
             self._note(hash, shard)
         if after_next:

@@ -80,11 +80,13 @@ class HistoryShipper:
         (epoch, index), behind = rows[-1].last, (boundary.epoch, boundary.first_index + 1)
         following = history.between(document, (epoch, index + 1), behind, 0)[0]
         until = following.first
+
         gaps = [number for number, pair in enumerate(pairwise([*rows, following]), 1) if not _are_contiguous(*pair)]
         rows = rows[max(gaps, default=0) :]
         if not rows:
             self._until = until
             return
+
         self._number += 1
         day, writer = day_of(row_time_ms(rows[-1].body)), (self._node, self._boot, self._number)
         cluster = self._cluster_id.hex()

@@ -115,6 +115,7 @@ class LogShipper:
         self._object_bytes = object_bytes
         self._stamp = stamp
         self._ship_code = ship_code
+
         self.behind: dict[ShardId, None] = {}
         """The shards led here that have unarchived entries for the next object."""
         self._due: dict[ShardId, None] = {}
@@ -123,6 +124,7 @@ class LogShipper:
         """Whether an object is being assembled."""
         self.deadline_ms = 0.0
         """When to start the next object. An empty object is not uploaded."""
+
         self._in_flight = False
         self._hurried = False
         self._number = 0
@@ -131,6 +133,7 @@ class LogShipper:
         self._called_day = 0
         self._to_call: list[ShardId] = []
         """The idle shards that remain for the current object's roll call."""
+
         self._began_ms = 0.0
         self._pieces: list[Piece] = []
         self._bytes = 0
@@ -160,6 +163,7 @@ class LogShipper:
             if now_ms >= self.deadline_ms:
                 self._hand_out(self._held, now_ms)
             return
+
         if self.behind and not (self.busy or self._in_flight):
             self.deadline_ms = min(self.deadline_ms, now_ms + self._every_ms)
         if now_ms >= self.deadline_ms:
@@ -170,6 +174,7 @@ class LogShipper:
             if now_ms >= self._called_ms + ROLL_CALL_MS or wall_ms // DAY_MS != self._called_day:
                 self._called_ms, self._called_day = now_ms, wall_ms // DAY_MS
                 self._to_call = [shard for shard in self._replicas if shard not in self._due]
+
         while self.busy:
             if self._due and self._bytes < self._object_bytes:
                 self._read_next(now_ms)
@@ -194,11 +199,13 @@ class LogShipper:
                     self._healed[shard] = index
         except StorageDamaged as error:
             self._unreadable(self._replicas[shard], error, now_ms)
+
         if not runs:
             del self._due[shard]
             if begun is None:
                 self._tell_of_cut(shard)
             return
+
         self._bytes += sum([len(payload) for run in runs for payload in run.payloads])
         if begun is None:
             now = self._replicas[shard].raft.configuration
@@ -240,6 +247,7 @@ class LogShipper:
         if not pieces:
             self.deadline_ms = self._called_ms + ROLL_CALL_MS
             return
+
         self._number += 1
         self._in_flight = True
         replicas = [self._replicas[part.shard] for part, _ in pieces if part.shard in self._replicas]
@@ -251,6 +259,7 @@ class LogShipper:
         stored = partial(
             self._finish_upload, LogObject(name, [part for part, _ in pieces], self._healed, self._began_ms), next_ms
         )
+
         codes, self._codes, self._healed = self._codes, set(), {}
         self._hand_out(
             _DeferredUpload(Upload(name, encode), partial(self._note, notes, stored), codes, now_ms + CODE_PATIENCE_MS), now_ms

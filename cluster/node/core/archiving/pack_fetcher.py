@@ -72,6 +72,7 @@ class PackFetcher:
         if not replica.serves or not replica.health.may_propose:
             self._fail(replica, list(names), _not_served())
             return
+
         for name in names:
             if cold_storage is not None and cold_storage.brings(name):
                 continue
@@ -162,6 +163,7 @@ def _command(
     live = replica.cache.find_even_if_cold(document.space, document.key)
     if live is None or live.pack != pack:
         return None
+
     name = checkpoint_name(document)
     body = bodies.get(name, b"")
     try:

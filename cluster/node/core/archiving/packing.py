@@ -110,9 +110,11 @@ class Packer:
         self._downloads = downloads
         self._shares_archive = shares_archive
         self._ask = ask
+
         self._cold_ms = config.cold_after_ms
         self._bytes_min = config.cold_bytes_min
         self._bucket = TokenBucket(config.base_bytes_per_second, READ_BYTES, 0.0)
+
         self._searched: dict[ShardId, LogIndex] = {}
         """The `cut` of each shard's last completed scan."""
         self._search: _Search | None = None
@@ -144,6 +146,7 @@ class Packer:
         search = self._search
         if now_ms < self.deadline_ms:
             return
+
         if search is not None and search.pack:
             self._uploads.drop(search.pack)
         if search is not None and (search.pack or not search.stands):
@@ -153,6 +156,7 @@ class Packer:
         if search is None:
             self._due_ms = now_ms if self._queue else self._again_ms
             return
+
         self._due_ms = self._bucket.ready_at_ms(now_ms)
         if self._due_ms <= now_ms:
             self._read(search, now_ms)
@@ -183,6 +187,7 @@ class Packer:
             or replica.cache.doubts.documents
         ):
             return None
+
         cut = last_before(replica.archive.archived.marks, self._context.clocks.time_of(replica, now_ms) - self._cold_ms)
         if cut <= self._searched.get(replica.id, 0) or not replica.health.may_propose:
             return None
@@ -203,12 +208,14 @@ class Packer:
             replica.found_unreadable(error.message, self._context.turn)
             self._context.replica_changed(replica, now_ms)
             return
+
         self._bucket.charge(sum([len(body) for _, body in records]), now_ms)
         search.found += found
         search.rows += rows
         search.size += sum([len(body) for _, body in found]) + sum([len(row[-1]) for row in rows])
         if records:
             search.after = records[-1][0]
+
         if search.size >= PACK_BYTES or (search.found and not records):
             self._pack(search, now_ms)
         elif not records:

@@ -92,6 +92,7 @@ class Aggregates:
         self._cluster_id = context.cluster_id
         self._streams = streams
         self.deadline_ms = math.inf  # this task has no timers
+
         streams.answer_here(Kind.QUERY, lambda number, query: self._asked.append((number, query)))
         self._asked: list[tuple[int, Operation]] = []
         """The queries received since the last tick, with their stream numbers."""
@@ -224,6 +225,7 @@ class Aggregates:
         except ClusterError as error:
             self._answer(askers, b"", failure_for_clients(error), now_ms)
             return
+
         self._running.add(question)
         number = self._streams.open(self._keep)
         asked = self._rounds[number] = _Round(question, merged, askers, aggregate.hides_count)
@@ -245,12 +247,14 @@ class Aggregates:
         if reply.failure is not None and asked.question.public and reply.failure.reason == InvalidRequest.reason:
             error = Unavailable("a feed without `listing` waits until all shard leaders are upgraded", retry_after_ms=1_000)
             reply.failure = failure_for_clients(error)
+
         if reply.failure is None:
             part = _decode_part(reply.payload)
             asked.complete &= part.upgraded
             asked.left_out += part.left_out
             asked.merged.absorb(bytes(part.merged))
             asked.missing -= 1
+
         if reply.failure is not None or not asked.missing:
             del self._rounds[number]
             self._running.remove(asked.question)

@@ -83,12 +83,14 @@ class DocumentStreams:
                 self._streams.open(self.deliver, FOLLOWS_MAX), leader_task
             )
             self._owners[stream.number] = (shard, type(leader_task))
+
         operations, leader_task.operations = leader_task.operations, []
         if self.partition is not None:
             operations, leader_task.operations = self.partition.leaving(stream.number, operations)
         grants, leader_task.grants = leader_task.grants, []
         for watch, credit_bytes in grants:
             self._streams.grant(stream.number, watch, credit_bytes)
+
         if self._traces.causes:
             self._traces.sending((self._node, stream.number), operations)
         self._chains.sending(operations)

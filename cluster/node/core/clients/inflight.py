@@ -91,6 +91,7 @@ class InflightOperations:
         if now_ms - self._looked_at_ms < LOOK_EVERY_MS:
             return []
         self._looked_at_ms = now_ms
+
         deaf = [node for node in self._standing if not hears(node)]
         late = [key for node in deaf for key in self._standing.pop(node)]
         for by_node, timeout_ms in ((self._by_node, REMOTE_OPERATION_TIMEOUT_MS), (self._standing, STANDING_TIMEOUT_MS)):

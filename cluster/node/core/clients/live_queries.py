@@ -159,6 +159,7 @@ class LiveQueries:
         self._aggregates = aggregates
         self._permits = permits
         self._close = close
+
         self._lives: dict[QueryKey, _SharedQuery] = {}
         self._begun: Counter[str] = Counter()
         """The number of live queries that each principal has started."""
@@ -166,6 +167,7 @@ class LiveQueries:
         """The live queries, by the number of the internal stream that queries the shards."""
         self._watched: dict[int, dict[int, _SharedQuery | None]] = {}
         """The live query of each client stream and watch, or None until the next tick has processed the watch."""
+
         self._wanted: list[tuple[int, Operation]] = []
         """The client operations received since the last tick."""
         self._opening: dict[Requester, Operation] = {}
@@ -176,6 +178,7 @@ class LiveQueries:
         self._order = count()
         self._seen: tuple[int, int] = (-1, 0)
         """The versions of the cluster metadata and shard map for which all queries have been checked or scheduled."""
+
         streams.live = self
 
     def __len__(self) -> int:
@@ -199,6 +202,7 @@ class LiveQueries:
             self._want(number, operation, now_ms)
         if not (self._lives or self._timers):
             return
+
         seen = (self._metadata.current.version, self._routing.map.version)
         if seen != self._seen:
             self._seen = seen
@@ -208,6 +212,7 @@ class LiveQueries:
             if live.wakes_ms == at_ms:
                 live.wakes_ms = math.inf
                 self._stirred[live] = None
+
         for live in list(islice(self._stirred, LOOKED_AT_ONCE)):
             del self._stirred[live]
             if live.watchers:
@@ -285,10 +290,12 @@ class LiveQueries:
             if old is None:
                 raise InvalidArguments(f"no watch {watch} is open")
             operation.aggregate, operation.principal = old.question.name, old.watchers[asker].principal
+
         operation.page = normalize_query(operation.page or b"{}") if "." in operation.aggregate else b""
         question = self._aggregates.authorize(operation)
         if len(self._watched[number]) > WATCHES_PER_STREAM_MAX:
             raise TooLarge("too many watches on one stream", limit="watches_per_stream_max")
+
         live = self._lives.get(question)
         if live is None:
             if len(self._lives) >= QUESTIONS_MAX:
@@ -300,6 +307,7 @@ class LiveQueries:
             stream = self._streams.open(self._keep)
             live = _SharedQuery(question, stream, PartialResults(question, stream, self._streams), operation.principal)
             self._lives[question] = self._by_number[stream] = live
+
         code_hash = self._metadata.space(operation.space).code_hash
         answer_by_ms = now_ms + REMOTE_OPERATION_TIMEOUT_MS
         watcher = _Watcher(asker, operation.principal, operation.credit, operation.version, code_hash, answer_by_ms)
@@ -307,6 +315,7 @@ class LiveQueries:
             watcher.credit, watcher.answered = before.credit, before.answered
         elif before is not None and old is live and operation.index >= 0 and operation.epoch == before.at:
             watcher.state, watcher.at = before.state, before.at
+
         if old is not live:
             self._leave(asker)
         self._watched[number][watch] = live
@@ -379,11 +388,13 @@ class LiveQueries:
         except ClusterError as error:
             self._fail(live, failure_for_clients(error), now_ms)
             return
+
         if page is not None and ((page.personal and not live.question.who) or page.scope != live.question.scope):
             self._divide(live, now_ms)
             return
         if not any(watcher.is_permitted for watcher in live.watchers.values()):
             return  # a stranger must not be able to time a search of the rows
+
         answer = aggregate.total() if page is None else page
         if not live.parts.fits(self._routing.map, code_hash):
             if code_hash != live.code_hash:  # the new gate may deny access, and results may have a different shape
@@ -394,11 +405,13 @@ class LiveQueries:
             failure = live.parts.take(reply, answer, now_ms, live.next_ms)
             if failure is not None:
                 self._fail(live, failure, now_ms)
+
         if live.parts.whole:
             self._merge(live, aggregate, answer, now_ms)
         self._serve(live, aggregate, now_ms)
         if not live.watchers:
             return  # all viewers were rejected, and the query's stream is closed
+
         if live.next and not live.coming:
             live.coming, live.next = live.next, []
             live.parts.begin_round(now_ms)
@@ -443,6 +456,7 @@ class LiveQueries:
         comes = bool(live.coming) and not live.parts.round_runs
         shows = now_ms >= live.next_ms and not live.late
         early = b""
+
         if live.parts.changed and (shows or comes):
             about = live.parts.merge(answer, aggregate.hides_count)
             patch = answer.changes(live.answer) if live.answer is not None else []
@@ -467,6 +481,7 @@ class LiveQueries:
                 early = _encode({**about, **answer.result()})
             elif not differs:
                 live.parts.changed = False
+
         if comes and (not early or len(live.coming) <= SERVED_AT_ONCE):  # a larger group waits for the next update
             for watcher in filter(live.has, live.coming):
                 watcher.welcome = True

@@ -143,10 +143,12 @@ class PartialResults:
         shard = self._asked.pop(reply.id, None)
         if shard is None:
             return None
+
         shard.asked = 0
         if reply.failure is not None:
             shard.ask_ms = now_ms + max(RETRY_MS, reply.failure.retry_after_ms)
             return reply.failure
+
         mark = mark_of(reply.payload)
         if mark != shard.mark or shard.read is None:
             part = _decode_part(reply.payload)

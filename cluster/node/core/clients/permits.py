@@ -131,6 +131,7 @@ class Permits:
         known = self._open.get(event.id if isinstance(event, Reply) else event.watch)
         if known is None:
             return
+
         permit, listener = known
         if event.failure is not None:  # a retryable failure may redirect the client to another gateway
             self._suspend(permit, event.failure if event.failure.retryable else _UNDECIDED, now_ms)

@@ -55,6 +55,7 @@ class Routes:
         self._chains = chains
         self._contain = context.contain
         self._used = used
+
         self.unreachable_leaders = UnreachableLeaders(context, self.reachable_leader, patience_ms, now_ms)
         self.forwarded = 0
         """The number of operations that this node has forwarded to other nodes."""
@@ -116,14 +117,16 @@ class Routes:
             return self._liveness.leader_of(shard, self._reachable) or self._node
         if replica is not None and replica.leads:
             return self._node
+
         reachable = self._reachable
         if replica is not None:
             self._used(shard)
-            found = self._routing.node_for(shard, self._followed_leader(replica), reachable)
+            node = self._routing.node_for(shard, self._followed_leader(replica), reachable)
         else:
-            found = self._liveness.leader_of(shard, reachable)
-        if found is not None:
-            return found
+            node = self._liveness.leader_of(shard, reachable)
+        if node is not None:
+            return node
+
         self.unreachable_leaders.want(shard)
         if replica is not None or self.unreachable_leaders.failure(shard) is not None:
             return None

@@ -212,6 +212,7 @@ class Streams:
         stream = self._streams.get(number)
         if stream is None:
             return
+
         if stream.ended:
             for operation in operations:
                 if operation.kind != Kind.UNWATCH:
@@ -219,6 +220,7 @@ class Streams:
         if len(operations) == 1 and (only := operations[0]).kind == _SEND:  # a page's usual batch needs no grouping
             self._send(number, self._routing.shard_of(only.space, only.key), [only], now_ms)
             return
+
         groups: dict[ShardId, list[Operation]] = {}
         opening: dict[int, list[Operation]] = {}  # per watch, this batch's operations that open it or change its arguments
         withdrawn: set[int] = set()  # `id()` of operations whose watch is opened and closed in this batch
@@ -261,6 +263,7 @@ class Streams:
                 else:
                     group.append(operation)
                 space, key, group = operation.space, operation.key, groups[shard]
+
         for shard, gathered in groups.items():
             if withdrawn:
                 gathered = [operation for operation in gathered if id(operation) not in withdrawn]
@@ -355,9 +358,11 @@ class Streams:
             self._schedule.parts_called = True
             self.live.grant(number, watch, credit_bytes)
             return
+
         open_watch = stream.watches.get(watch) if stream else None
         if open_watch is None:
             return
+
         open_watch.credit_bytes += max(credit_bytes, 0)
         if open_watch.opening:
             open_watch.withheld_bytes += credit_bytes
@@ -375,6 +380,7 @@ class Streams:
         if self._new_leaders:
             self._give_up(self._inflight.take_misled(self._new_leaders))
             self._new_leaders = {}
+
         out: list[tuple[int, list[Event]]] = []
         while self._touched:
             touched, self._touched = self._touched, {}
@@ -496,6 +502,7 @@ class Streams:
         """
         key = (number, watch.operation.id)
         missed = self._watch_groups.take(key, watch)
+
         for delta in missed:
             if watch.node is None:
                 break
@@ -587,6 +594,7 @@ class Streams:
         self._ticked_ms = now_ms
         if self._watch_groups.busy:
             self._serve_watch_groups(now_ms)
+
         failed: set[int] = set()
         for number, watch in self._failover.take_due(now_ms, self._routing.map, self._is_served):
             if number in failed:
@@ -599,6 +607,7 @@ class Streams:
             except Exception as error:
                 self.fail(number, error)
                 failed.add(number)
+
         self._presence.send_due(now_ms)
         late = self._inflight.take_late(now_ms, self._liveness.acknowledges)
         self._give_up(late)
@@ -718,6 +727,7 @@ class Streams:
         if node is None:
             self._nobody(number, stream, shard, group, now_ms)
             return
+
         if stream.watches:
             for operation in group:
                 watch = stream.watches.get(operation.id)
@@ -728,6 +738,7 @@ class Streams:
                     self._watch_at(stream, node)
         if group and group[0].stays:  # empty if the frame closed every watch that it opened
             self._watch_at(stream, node)
+
         if node != self._routing.node:
             self._inflight.record_sent(node, number, shard, group, now_ms)
         self._routes.forward(node, shard, number, group)
@@ -774,6 +785,7 @@ class Streams:
         if error is not None:
             self.reply(number, Reply(operation.id, 0, 0, b"", failure_of(error)))
             return False
+
         epoch, index = (operation.epoch, operation.index) if operation.index >= 0 else (0, -1)
         operation.credit = operation.credit or CREDIT_DEFAULT_BYTES
         operation.sender_takes = SUPPORTS_WATCH_GROUPS
@@ -783,6 +795,7 @@ class Streams:
             operation.session = b""  # older leaders would name the connection differently
         answer_by_ms = now_ms + REMOTE_OPERATION_TIMEOUT_MS
         watch = Watch(operation, shard, epoch, index, operation.credit, answer_by_ms, operation.version)
+
         if before is not None:
             watch.asked = before.asked
             self._drop_watch(number, stream, operation.id)
@@ -849,12 +862,14 @@ class Streams:
         watch = stream.watches.get(change.watch)
         if reply.failure is None or watch is None:
             return reply
+
         newest = watch.operation.version == change.version
         if reply.failure.reason != InvalidArguments.reason:
             if not newest:
                 return reply
             self._failover.add(number, watch, now_ms)
             return Reply(reply.id)
+
         if newest:
             watch.restore(change)
         for identifier, later in stream.arguments.items():

@@ -88,15 +88,18 @@ class TallyCoalescer:
         self._cluster_time = context.cluster_time
         self._origin = f"{context.node} {context.liveness.generation}"
         self._streams = streams
+
         streams.answer_here(Kind.ADD, lambda number, operation: self._arrived.append((number, operation)))
         self._arrived: list[tuple[int, Operation]] = []
         """The increments received since the last tick, with their stream numbers."""
+
         self._number = 0
         """The number of the internal stream that carries the sums."""
         self._session = b""
         self._sessions = 0
         self._machine: ClientSession | None = None
         self._now_ms = 0.0
+
         self._sums: dict[_TallyKey, deque[_Sum]] = {}
         self._sent: dict[int, _TallyKey] = {}
         """The tallies whose first sum is in flight, by ticket."""
@@ -143,6 +146,7 @@ class TallyCoalescer:
         if not self._metadata.current.upgraded:
             self._send_alone(number, operation)  # log version 1 has no sums
             return
+
         try:
             amount = _amount_of(operation.payload).by
         except msgspec.DecodeError:
@@ -151,6 +155,7 @@ class TallyCoalescer:
             error = InvalidPayload(f"an increment must be between 1 and {ADDED_MAX}", field="by")
             self._streams.reply(number, Reply(operation.id, failure=failure_of(error)))
             return
+
         tally_key, who = (operation.space, operation.key, operation.channel, operation.pin), operation.principal
         sums = self._sums.get(tally_key)
         if sums is None:
@@ -158,6 +163,7 @@ class TallyCoalescer:
             self._ready[tally_key] = None
         elif (len(sums) == 1 and tally_key not in self._ready) or not sums[-1].takes(who, amount):
             sums.append(_Sum())  # the first sum is in flight, or the last one is full
+
         newest = sums[-1]
         newest.by[who] = newest.by.get(who, 0) + amount
         newest.total += amount
@@ -218,6 +224,7 @@ class TallyCoalescer:
             self._machine = ClientSession(self._make_session, lambda: 0.5, SETTINGS)
             self._number = self._streams.open(self._handle_replies)
             self._connect()
+
         assert self._machine is not None
         effects = self._machine.step(event, self._now_ms)
         for frame in effects.frames:
@@ -225,6 +232,7 @@ class TallyCoalescer:
             for operation in frame.operations:
                 operation.principal, operation.session = ADDERS, self._session
             self._streams.submit(self._number, frame.operations, self._now_ms)
+
         for happened in effects.happened:
             assert isinstance(happened, Answered), "this stream has no watches"
             self._finish_sum(happened.ticket, happened.reply)

@@ -79,6 +79,7 @@ class UnreachableLeaders:
         self._reached = reached
         self._patience_ms = patience_ms
         self._began_ms = began_ms
+
         self._wanted: dict[ShardId, None] = {}
         self._missed: dict[ShardId, _RedirectState] = {}
         self._awaited: dict[NodeId, float] = {}
@@ -114,6 +115,7 @@ class UnreachableLeaders:
         """Query peers about newly needed shards, and periodically about all whose leader is still unreachable."""
         if not self._wanted and now_ms < self._due_ms:
             return
+
         asked = self._wanted
         if now_ms >= self._due_ms:
             for shard in [shard for shard in self._missed if self._reached(shard) is not None]:
@@ -123,12 +125,14 @@ class UnreachableLeaders:
                 self._judge(missed_shard, missed, heard, now_ms)
             asked = dict.fromkeys(self._missed) | asked
             self._due_ms = _NEVER
+
         self._wanted = {}
         for shard in asked:
             self._missed.setdefault(shard, _RedirectState(now_ms))
         if not asked:
             self._awaited.clear()
             return
+
         self._due_ms = min(self._due_ms, now_ms + self._patience_ms / 2)
         request = ReachRequest(list(asked)[:ASKED_MAX])
         witnesses = self._choose_witnesses(request.shards, now_ms) if self._pacer.enabled else self._connected
@@ -158,6 +162,7 @@ class UnreachableLeaders:
             self._awaited.pop(node, None)
             if not item.led:
                 return
+
         heard = self._responsive_peers(now_ms)
         if isinstance(item, ReachRequest):
             led = []
@@ -169,6 +174,7 @@ class UnreachableLeaders:
                         led.append((shard, term, leader))
             self._turn.send_now(node, ReachReply(led, len(self._peers) - len(heard)))
             return
+
         for shard, term, leader in item.led:
             missed = self._missed.get(shard)
             if missed is not None:

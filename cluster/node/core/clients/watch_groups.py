@@ -118,6 +118,7 @@ class WatchMultiplexer:
         group = watch.watch_group
         if group is None or key not in group.late:
             return []
+
         held, version, number = (watch.epoch, watch.index), watch.version, group.name.number
         lacking = [
             Delta(
@@ -138,6 +139,7 @@ class WatchMultiplexer:
             for delta in group.deltas
             if (delta.epoch, delta.index) > held  # the watch may have joined after this delta
         ]
+
         self._mark_caught_up(key, group)
         return lacking
 

@@ -53,6 +53,7 @@ class BundleFetch:
         self._storage = storage
         self._metadata = metadata
         self._programs = programs
+
         self._asked_ms = float("-inf")
         self._requests = 0
         self._seen = (-1, 0)
@@ -61,6 +62,7 @@ class BundleFetch:
         """The bundles that have been confirmed to be stored locally."""
         self._wanted: dict[bytes, _Search] = {}
         """The bundles that are not known to be stored locally, in fetch order."""
+
         self._collected: bytes | None = None
         """The bundle that is currently being prefetched."""
         self._awaited: NodeId | None = None
@@ -93,17 +95,20 @@ class BundleFetch:
             else:
                 self._want({code for space in self._metadata.current.spaces for code in space.served_codes})
         self._want(self._programs.missing)
+
         if self._collected is not None:
             if self._awaited in peers and now_ms - self._collecting_ms < COLLECT_AGAIN_MS:
                 return
             self._wanted[self._collected] = self._wanted.pop(self._collected)
             self._collected = None
+
         if not (self._wanted and peers):
             return
         code_hash, search = next(iter(self._wanted.items()))
         if self.get(code_hash) is not None:
             self._mark_present(code_hash)
             return
+
         self._collected, self._collecting_ms = code_hash, now_ms
         search.requests += 1
         likely = [peer for peer in peers if peer not in search.lacking] or peers

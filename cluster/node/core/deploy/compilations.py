@@ -42,10 +42,12 @@ class CompilationExchange:
         self._compilations = context.programs.compilations
         self._schedule = context.schedule
         self._turn = context.turn
+
         self._known = context.metadata.codes
         self._deployments = _deployments(context.metadata.current.spaces)
         indexed = {name for replica in context.replicas.values() for name in replica.cache.indexer.progress}
         self._new = [space.code_hash for space in context.metadata.current.spaces if space.name in indexed][:PRECOMPILED_MAX]
+
         self._unanalysed: set[bytes] = set()
         """Code that is awaiting analysis, and that must be announced to peers once it is compiled."""
         self._asked: dict[bytes, float] = {}
@@ -94,6 +96,7 @@ class CompilationExchange:
             return False
         except (ApplyHalted, StorageDamaged):
             return False
+
         if engine:
             self._compilations.engines[code_hash] = engine
         self._compilations.note_compiled(self._node, code_hash, engine)
@@ -144,6 +147,7 @@ class CompilationExchange:
         """Compile new code, and ask peers about code that local leaders are waiting for."""
         if self._new:
             self._compile_new(self._new.pop(0))  # one per turn, so that other work is not delayed
+
         if not self._compilations.wanted:
             return
         for code_hash in list(self._compilations.wanted):
@@ -153,6 +157,7 @@ class CompilationExchange:
             own = self._compile(code_hash)
             if self._compilations.revision != revision:
                 self.touch_watched()
+
             peers = self._pacer.neighbors() if self._pacer.enabled else self._peers
             unheard = [peer for peer in peers if not self._compilations.has(peer, code_hash)]
             if own and not unheard:

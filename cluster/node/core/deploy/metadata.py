@@ -55,6 +55,7 @@ class MetadataSync:
         self._lifecycle = lifecycle
         self._splits = splits
         self._compilations = compilations
+
         self.versions: dict[NodeId, int] = {}
         """The metadata version that each peer reported in its latest heartbeat."""
         self.fenced = ""
@@ -62,6 +63,7 @@ class MetadataSync:
         self._asked_ms = float("-inf")
         self._behind_ms: float | None = None
         """Since when peers have had newer metadata than the local replica of the system shard."""
+
         self.tell()
 
     def tell(self) -> None:
@@ -79,15 +81,18 @@ class MetadataSync:
         if recovery is not None and self._lifecycle.has_copies:
             self.fenced = why_stopped(self._node, recovery)
             return False
+
         peers, before = list(self._peers), self._metadata.current
         if not self._metadata.absorb(metadata):
             return False
+
         encoded = self._metadata.encode()
         node_metadata.remember_directory(self._turn.batch, encoded)
         self._turn.sync_needed = True  # or a power failure would restore revoked tokens until the system shard has a leader
         self.tell()
         for node in sorted(set(peers).difference(self._peers)):
             self._turn.send_bulk(node, MetadataReply(encoded))  # so that a removed node learns of its removal
+
         shard_map = None if metadata.shard_map is None else ShardMap(metadata.shard_map)
         if shard_map is not None and metadata.recoveries[-1:] != before.recoveries[-1:]:
             self._routing.reset(shard_map)

@@ -109,6 +109,7 @@ class DivergenceDetector:
         due = 0.0 if self.reports.fresh or self.reports.unsaved else self._retry_ms
         if self._follower.ready:
             return 0.0
+
         for shard in self._busy & self._replicas.keys() if self._busy else ():
             state = self._states[shard]
             if state.comparison is not None:
@@ -198,10 +199,12 @@ class DivergenceDetector:
             return
         except (CodeMissing, ApplyHalted):
             return
+
         peers = self._peers(replica)
         if not marks or not peers:
             self.unexplained += not names
             return
+
         self._number += 1
         state.comparison = Comparison(self._number, since, through, set(peers), now_ms + ANSWER_MS)
         for peer, node in peers.items():
@@ -341,6 +344,7 @@ class DivergenceDetector:
         if plan.freezes:
             self._freeze(replica, state, replace(report, remedy=Resolution.FROZEN), turn)
             return
+
         if plan.heal is not None:
             report = replace(report, next_epoch=None)
         self.reports.publish(replica, report, turn)
@@ -349,10 +353,12 @@ class DivergenceDetector:
             replica.cache.want(examined.name)
         elif plan.heal is not None:
             entry = replica.proposer.propose_now([plan.heal], now_ms, turn)
+
         agreeing = [peer for peer, answer in examined.answers.items() if answer.chain == right]
         if right != replica.cache.get(*examined.name).chain:
             self._resign(replica, state, agreeing, report, now_ms, turn)
             return
+
         examined.outvoted = [peer for peer in examined.answers if peer not in agreeing]
         if plan.heal is None:
             self._heal(replica, state, examined, now_ms, turn)
@@ -373,9 +379,11 @@ class DivergenceDetector:
         if live.chain == examined.superseded:
             state.set_aside(examined)  # the heal has not run, so the epoch is not raised yet
             return
+
         report = replace(self.reports.open[(replica.id, examined.name)], next_epoch=live.epoch)
         self.reports.publish(replica, report, turn)
         self.reports.seen_equal(replica, examined.name, {replica.replica, *examined.answers} - {*examined.outvoted}, turn)
+
         first = report.index or max(0, live.index - divergence.MARKS_MAX)
         record, history, later = divergence.remedy_for(replica, live.id, report.epoch, first)
         for peer in examined.outvoted:
@@ -384,6 +392,7 @@ class DivergenceDetector:
                 head = (replica.id, replica.replica, peer, replica.raft.term)
                 turn.send_bulk(node, VerdictItem(*head, report, True, record, history, later))
                 examined.healing[peer] = live.chain
+
         examined.until_ms = now_ms + ANSWER_MS
         if not examined.healing:
             self._release(replica, state)
@@ -435,11 +444,13 @@ class DivergenceDetector:
         node = replica.members.node_of(reminder.sender)
         if not replica.leads or report.settled or node is None:
             return
+
         known = self.reports.open.get((replica.id, report.name))
         if known is not None:
             if report.right and not known.right and (report.epoch, report.index) == (known.epoch, known.index):
                 self.reports.keep(report)  # this replica missed the decision
             return
+
         ended = self.reports.end_of(report)
         if ended is None:
             self.reports.keep(report)
@@ -474,11 +485,13 @@ class DivergenceDetector:
         """
         if not self.compares and now_ms < self._retry_ms:
             return []
+
         moved = [self._replicas[shard] for shard in sorted(self._busy) if shard in self._replicas]
         self._busy.intersection_update(self._replicas)
         self._follower.answer(turn, work_for)
         if now_ms >= self._retry_ms or self.reports.fresh:
             self._retry_open(now_ms, turn)
+
         for replica in moved:
             with work_for(replica):
                 try:
@@ -488,6 +501,7 @@ class DivergenceDetector:
                     self.reset(replica)
                 except (CodeMissing, ApplyHalted):
                     self.reset(replica)
+
         self.reports.save(turn.batch)
         return moved
 
@@ -496,6 +510,7 @@ class DivergenceDetector:
         if state is None or not replica.serves or state.term != replica.raft.term:
             self.reset(replica)
             return
+
         if state.comparison is not None and now_ms >= state.comparison.until_ms:
             state.unanswered += 1
             if state.unanswered < COMPARISONS_MAX:
@@ -505,6 +520,7 @@ class DivergenceDetector:
             since, through = state.postponed
             state.postponed = None
             self._compare(replica, state, since, through, now_ms, turn)
+
         examined = state.examined
         if examined is not None and examined.awaits_apply and replica.applied >= examined.settled:
             if examined.asked:
@@ -513,6 +529,7 @@ class DivergenceDetector:
                 self._ask(replica, examined, now_ms, turn)
         elif examined is not None and now_ms >= examined.until_ms:
             self._overdue(replica, state, examined, now_ms, turn)
+
         if state.examined is None and state.suspected:
             name = next(iter(state.suspected))
             del state.suspected[name]
@@ -544,12 +561,14 @@ class DivergenceDetector:
         """Revisit all unresolved documents: examine those of locally led shards, and resend the other reports to leaders."""
         self.reports.fresh = False
         self._retry_ms = now_ms + RETRY_MS if self.reports.open else _NEVER
+
         for shard, name in list(self._unheard):
             led = self._replicas.get(shard)
             if led is not None and led.serves and led.cache.owns(*name):
                 self._queue(led, self._state_of(led), name)
             else:
                 del self._unheard[(shard, name)]
+
         for (shard, name), report in list(self.reports.open.items()):
             replica = self._replicas.get(shard)
             if replica is None:

@@ -200,6 +200,7 @@ class DivergenceReports:
         live = replica.cache.get(*name)
         if known is None or not known.index or not live.uncut_epoch <= known.epoch <= live.epoch:
             return counted
+
         nodes = dict(replica.raft.configuration.places)
         if not known.right:
             chain_by_node = {node: side.chain for side in known.sides for node in side.nodes}
@@ -211,6 +212,7 @@ class DivergenceReports:
                 **counted,
                 **{voter: held[chain_by_node[nodes[voter]]] for voter in away if chain_by_node[nodes[voter]] in held},
             }
+
         agreed = {chain for peer, chain in counted.items() if nodes[peer] in known.right}
         anew = [each for each in answers.values() if each.chain != live.chain and not divergence.missed_heal(live, each)]
         if len(agreed) != 1 or {(live.epoch, each.parts_at) for each in anew} - {(known.epoch, known.index)}:

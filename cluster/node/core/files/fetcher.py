@@ -114,6 +114,7 @@ class FileFetcher:
                 self._files.lacking[hash] = self._files.away[hash]  # a peer that timed out may have it
         for hash in [hash for hash in self._promised if hash not in self._files.lacking]:
             del self._promised[hash]
+
         for hash, receipt in list(self._open.items()):
             if hash not in self._files.lacking:
                 self._end(hash)
@@ -121,6 +122,7 @@ class FileFetcher:
                 self._ask(hash, receipt, now_ms)
             elif now_ms >= receipt.asked_ms + ANSWER_MS:
                 self._refuse(hash, receipt, now_ms)
+
         if self._files.no_room:
             return
         wanted = (hash for hash in chain(self._promised, self._files.lacking) if hash not in self._paused)
@@ -189,15 +191,18 @@ class FileFetcher:
         if item.hash not in self._files.lacking:  # it was uploaded directly since the last turn
             self._end(item.hash)
             return
+
         if not item.size:
             receipt.lacking.add(node)
         if item.size != receipt.size or len(item.data) != part_bytes(receipt.size, receipt.number):
             self._refuse(item.hash, receipt, now_ms)
             return
+
         receipt.sha.update(item.data)
         self._files.store.put_part(self._turn.batch, receipt.receipt, receipt.number, item.data)
         receipt.number += 1
         receipt.archived |= item.archived
+
         if receipt.number < part_count(receipt.size):
             self._rate.charge(len(item.data), now_ms)
             due_ms = now_ms if item.hash in self._promised else self._rate.ready_at_ms(now_ms)

@@ -59,6 +59,7 @@ class FileQuorumTracker:
             self._files.renew(hold, self._turn.batch)
             self._files.need(hold.hash, hold.size)
         self._files.promised_soon.clear()
+
         for upload in [each for each in self._files.wanted if now_ms >= self._due_ms.get(each, -math.inf)]:
             self._look_for_bytes(upload)
             replica = self._replicas.get(self._routing.shard_of(*upload[0]))

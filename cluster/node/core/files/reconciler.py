@@ -48,6 +48,7 @@ class FileReconciler:
         self._has_unsettled = has_unsettled
         self._postponed = False
         """Whether deletions are postponed, because a file with no visible reference may still be needed."""
+
         self._connected = context.connected
         self._replicas = context.replicas
         self._routing = context.routing
@@ -55,6 +56,7 @@ class FileReconciler:
         self._turn = context.turn
         self._slice: Callable[[], Callable[[], bool]] = context.slice
         self._files = files
+
         self._look_ms = now_ms
         self._doubted: dict[str, None] = {}
         """The candidates for deletion that the previous scan collected and the next one checks."""
@@ -66,6 +68,7 @@ class FileReconciler:
         """The scans in progress, as generators that yield after each step."""
         self._late: dict[ShardReplica, Hold] = {}
         """The replicas with an overdue hold that only a later entry can end."""
+
         self._files.store.recover(self._turn.batch)
 
     @property
@@ -85,10 +88,12 @@ class FileReconciler:
         expired = self._slice()
         while self._files.damaged:
             self._files.found_damaged(self._files.damaged.popitem()[0], self._turn.batch)
+
         if self._files.replica_left:
             self._files.replica_left = False
             self._spared_ms = now_ms + LEFT_MS
             self._all_ms = min(self._all_ms, self._spared_ms)
+
         if now_ms >= self._look_ms and not self._looks:
             self._look_ms = now_ms + LOOK_MS
             doubted, self._doubted = self._doubted, self._files.doubtful
@@ -101,12 +106,14 @@ class FileReconciler:
             self._files.doubtful |= dict.fromkeys([*self._files.lacking, *self._files.away])  # or they are fetched endlessly
         if self._files.store.has_orphans and not self._looks:
             self._looks.append(self._erase_orphans())
+
         if self._files.size_lost and not self._files.unread:
             self._files.size_lost, self._files.unread = False, dict.fromkeys(self._replicas)
         while self._files.unread:  # this must finish before anything is deleted
             self._read_names()
             if expired():
                 return
+
         if self._looks:
             self._postpone_if_unsettled()
             expired = self._slice()  # the check visits every replica, and must not leave the scan one step per turn
@@ -115,6 +122,7 @@ class FileReconciler:
                 if expired():
                     return
             self._looks.popleft()
+
         late, self._late = self._late, {}
         for replica, hold in late.items():
             if replica.leads:
@@ -216,6 +224,7 @@ class FileReconciler:
                 for hash, size in found.items():
                     self._files.need(hash, size)
                 self._files.found_named(found)
+
         if last:
             self._files.unread[shard] = last
         else:

@@ -75,6 +75,7 @@ def _halves(item: RaftLaneItem) -> tuple[RaftLaneItem, RaftLaneItem] | None:
             ForwardItem(item.shard, item.stream, item.operations[:middle]),
             ForwardItem(item.shard, item.stream, item.operations[middle:]),
         )
+
     if isinstance(item, AnswerItem):
         deltas = item.deltas
         replies = item.replies

@@ -214,6 +214,7 @@ class _Peer:
         self.awaited_ms = math.inf
         self.asked_ms = math.inf
         self.acking = False
+
         self.listed: dict[ShardId, Term] = {}
         self.digest = b""
         self.led: dict[ShardId, Term] = {}
@@ -222,6 +223,7 @@ class _Peer:
         self.sent_list = b""
         self.denied: tuple[ShardId, ...] = ()
         self.denied_at: tuple[bytes, int] = (b"", -1)
+
         self.promise_ms = 0
         self.promised: dict[ShardId, tuple[Term, float]] = {}
         self.round = 0
@@ -268,6 +270,7 @@ class NodeLiveness:
         self.generation = generation
         self.store_id = store_id
         self.promise_ms = promise_ms
+
         self._peers: dict[NodeId, _Peer] = {}
         self._led: dict[ShardId, tuple[Term, int]] = {}
         """The groups that this node leads, with the term and the first round that lists them."""
@@ -275,6 +278,7 @@ class NodeLiveness:
         """`_led` as it was last sent."""
         self._digest = digest_of(())
         self._list_current = True
+
         self._terms: dict[ShardId, Term] = {}
         """This node's term in each group."""
         self._floors: dict[ShardId, Term] = {}
@@ -284,6 +288,7 @@ class NodeLiveness:
         """Whether groups with no known term are also exceptions. A node that lost its store may have had a term in them."""
         self._terms_version = 0
         """Incremented whenever the exceptions in this node's replies may change."""
+
         self.silent: set[NodeId] = set()
         """Previously live or connected peers that have sent no heartbeat within the last election timeout."""
         self.deaf: set[NodeId] = set()
@@ -291,6 +296,7 @@ class NodeLiveness:
         self.silence_due_ms = float("inf")
         """When `find_silent` or `find_deaf` will next report a peer if nothing arrives. Updated once per round."""
         self._news = LivenessChanges()
+
         self.round = generation << ROUND_BITS
         """The number of the latest heartbeat round."""
         self._rounds: deque[float] = deque()
@@ -299,6 +305,7 @@ class NodeLiveness:
         """The heartbeat to resend during a stall. It is replaced atomically, so another thread can read it at any time."""
         self.standstill_ms_max = standstill_ms_max
         self._standstills: list[tuple[float, float]] = []
+
         self.decided = 0
         """The version of this node's cluster metadata."""
         self.lacks_code = False
@@ -517,15 +524,18 @@ class NodeLiveness:
         peer = self._peer(node)
         if reply.generation < peer.generation:
             return None
+
         peer.asked_ms = math.inf
         self.deaf.discard(node)
         if reply.list_needed:
             peer.sent_list = b""
+
         if reply.round <= peer.acked[0]:
             return None
         age = self.round - reply.round  # round numbers are consecutive
         if not 0 <= age < len(self._rounds) or reply.list_needed:
             return None
+
         sent_ms = self._rounds[-1 - age]
         peer.acked = (reply.round, sent_ms)
         peer.acking = True

@@ -53,10 +53,12 @@ class PlacementAgent:
         self._clocks = context.clocks
         self._slice = context.slice
         self._builds = changes.builds
+
         self._due_ms = 0.0
         self.deadline_ms = math.inf  # heartbeats trigger turns often enough, so no timer is needed
         self._round: Iterator[None] | None = None
         """The reporting and planning round in progress."""
+
         self.automatic = rules is not None
         rules = rules or PlacementRules()
         self.map_sync = MapSync(streams, context.routing)

@@ -52,6 +52,7 @@ def status_of(replica: ShardReplica) -> ConfigurationStatus:
     for member, node in now.places:
         match = matches.get(member, LogIndex(0))
         members.append(Member(member, node, match, last - match if replica.leads else 0))
+
     index = raft.configured_index
     return ConfigurationStatus(
         shard=replica.id,
@@ -84,11 +85,13 @@ class ConfigurationChanges:
         self._turn = context.turn
         self._replica_changed = context.replica_changed
         self._contain = context.contain
+
         self.builds = IndexBuilds(context)
         self.has_files: Callable[[ShardReplica, NodeId, float], bool] = lambda replica, node, now_ms: True
         """Returns whether a node has a shard's large files. The node core sets it to `FileCatchUpTracker.has_all`."""
         self.can_take_over: Callable[[ShardReplica, NodeId, float], bool] = lambda replica, node, now_ms: True
         """Returns whether a node's learner is able to lead. The node core sets it to `FileCatchUpTracker.can_take_over`."""
+
         self._replacing: dict[ShardId, dict[NodeId, float]] = {}
         """For each shard, when each node last reported a lost replica. A lost store can cause thousands of entries."""
         self._by_hand: dict[ShardId, float] = {}

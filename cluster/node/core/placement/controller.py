@@ -83,16 +83,19 @@ class ControllerRunner:
         self._send = send
         self._plan_split = plan_split
         self._splits_asked_ms = float("-inf")
+
         self.gossip_liveness: Callable[[], Mapping[NodeId, LivenessSince]] | None = None
         """Returns node liveness according to gossip. The driver sets it if gossip is in use."""
         self.full_nodes: Callable[[], Collection[NodeId]] = tuple
         """Returns the nodes whose disks are too full to accept commands. The driver sets it."""
+
         self.wall_ms = 0
         self.plan: Plan | None = None
         """The latest plan, or None while this node does not lead the system shard."""
         self.view: ClusterView | None = None
         """The view of the cluster on which the plan is based."""
         self.move_times = MoveTimes()
+
         self._controller = Controller(rules)
         self._term = Term(0)
         self._led_since_ms = 0.0
@@ -145,6 +148,7 @@ class ControllerRunner:
         """Replan if anything has changed, and send the orders. Runs about once per second, and yields after each shard."""
         if not self._lead(now_ms):
             return
+
         nodes = self._nodes(now_ms)
         states = tuple([(node.node, node.liveness, node.full, node.clock_differs) for node in nodes.values()])
         seen = (self._metadata.current.version, states)
@@ -156,6 +160,7 @@ class ControllerRunner:
                 return
             self.view, self.plan = view, plan
             self.move_times.note(plan, now_ms)
+
         self._send_orders(self.plan, now_ms)
         if self.plan.splits and now_ms >= self._splits_asked_ms + SPLIT_AGAIN_MS:
             self._splits_asked_ms = now_ms
@@ -169,6 +174,7 @@ class ControllerRunner:
             self.plan = self.view = None
             self._term = Term(0)
             return False
+
         if replica.raft.term != self._term:
             self._term = replica.raft.term
             self._led_since_ms = now_ms
@@ -198,6 +204,7 @@ class ControllerRunner:
             ranges=shard_map.shards[1:],
             expects_hosts=self._metadata.current.expects_hosts,
         )
+
         for shard in shard_map.shards:
             shards[shard.shard] = _report_on(shard, reported.get(shard.shard))
             yield
@@ -222,22 +229,23 @@ class ControllerRunner:
         gossip = self.gossip_liveness() if self.gossip_liveness is not None else {}
         full = self.full_nodes()
         ahead_ms = {self._node: 0.0, **self._clocks.peers_ahead_ms()} if self._clocks.off else {}
+
         views = {}
-        for one in self._metadata.current.nodes:
-            if one.belongs:
-                liveness, since_ms = gossip.get(one.node) or self._reported_liveness(one.node, now_ms)
-                if one.node == self._node:
+        for registered in self._metadata.current.nodes:
+            if registered.belongs:
+                liveness, since_ms = gossip.get(registered.node) or self._reported_liveness(registered.node, now_ms)
+                if registered.node == self._node:
                     liveness = Liveness.ALIVE
-                views[one.node] = NodeView(
-                    one.node,
-                    one.standing,
+                views[registered.node] = NodeView(
+                    registered.node,
+                    registered.standing,
                     liveness,
                     since_ms,
-                    one.zone,
-                    one.host_label,
-                    one.node in full,
-                    ahead_ms.get(one.node),
-                    labels_known=bool(one.directory or one.zone),
+                    registered.zone,
+                    registered.host_label,
+                    registered.node in full,
+                    ahead_ms.get(registered.node),
+                    labels_known=bool(registered.directory or registered.zone),
                 )
         return views
 

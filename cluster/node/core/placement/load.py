@@ -136,6 +136,7 @@ class LoadMeter:
                 del self._busy[shard]
                 if shard in self._reported:
                     self._report(shard, replace(self._reported[shard], load_permille=0, load_at=0, hottest=""))
+
         for shard, ran_ms in ran.items():
             if shard not in self._busy and busy_from and ran_ms >= busy_from * window_ms and shard in self._intervals:
                 self._busy[shard] = _ShardLoad(self._window_began_ms)
@@ -241,12 +242,14 @@ class SizeCounter:
         """Scan the next checkpoints if a step is due. Returns the result when a shard's scan completes."""
         if now_ms < self._due_ms or not self._waiting:
             return None
+
         self._due_ms = now_ms + COUNT_EVERY_MS
         if self._running is None:
             rested = next((shard for shard in self._waiting if now_ms >= self._last[shard].rest_ends_ms), None)
             if rested is None:
                 return None
             self._running = _RunningCount(self._waiting[rested], now_ms)
+
         replica = self._running.replica
         estimate = self._running.estimate
         records = []
@@ -256,6 +259,7 @@ class SizeCounter:
         enough = estimate.bytes > self._rules.split_bytes or estimate.documents > self._rules.split_documents
         if not estimate.complete and not (enough and estimate.documents > 1):  # a single document cannot be split
             return None
+
         rest_ms = max(REST_MS, 2 * (now_ms - self._running.began_ms))
         self._last[replica.id] = _Count(replica.commands_run, estimate.documents, now_ms + rest_ms)
         del self._waiting[replica.id]

@@ -38,6 +38,7 @@ class MapSync:
         """Propose a shard's placement if the map is stale, and return whether it is. Called during housekeeping."""
         if not replica.leads:
             return False
+
         index = replica.raft.committed_configured_index
         known = self._routing.map.get(replica.id)
         if index == 0 or known is None or not known.precedes(index, replica.replica):
@@ -46,6 +47,7 @@ class MapSync:
         placements = placements_of(committed)
         if committed.outgoing or placements == known.replicas:
             return False  # only a learner changed, or the final configuration is still to come
+
         if (
             index > known.configured or RULES[replica.services.metadata.semantics].follows_recoveries
         ):  # or it would have no effect yet

@@ -52,6 +52,7 @@ class PlacementReporter:
         self._leader = leader
         self._send = send
         self._weigh = weigh
+
         self._dirty: dict[ShardId, None] = {}
         self._watching: dict[ShardId, None] = {}
         """The locally led shards that are in the middle of a change."""
@@ -59,6 +60,7 @@ class PlacementReporter:
         """For each locally led shard, a digest of its state at the last check."""
         self._pending: dict[ShardId, int] = {}
         """Shards whose latest state the controller may not have, each with the report version that introduced that state."""
+
         self._unheard: dict[NodeId, float] = {}
         """The nodes that this node cannot reach, each with the time since when."""
         self._reported_unheard: frozenset[NodeId] = frozenset()
@@ -146,6 +148,7 @@ class PlacementReporter:
                 self._version += 1
                 self._pending[shard] = self._version
             return None
+
         status = status_of(replica)
         state = ShardState(
             shard=shard,
@@ -162,6 +165,7 @@ class PlacementReporter:
             held=self._changes.hold_reason(shard, now_ms),
             weight=self._weigh(shard),
         )
+
         behind = tuple(
             [
                 (member.replica, member.lag if member.replica in status.learners else CATCH_UP_ENTRIES)
@@ -175,6 +179,7 @@ class PlacementReporter:
             self._watching[shard] = None
         else:
             self._watching.pop(shard, None)
+
         digest = hash((state.term, status.index, status.committed, len(status.outgoing), state.held, behind, state.weight))
         if self._known.get(shard) != digest:
             self._known[shard] = digest

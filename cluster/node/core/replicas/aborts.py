@@ -70,6 +70,7 @@ class Aborts:
         known = self.inquiries.pop(replica.id, {})
         if not replica.cache.parked or not replica.health.may_vote or replica.health.damaged:
             return
+
         inquiries = {}
         try:
             for parked in list(replica.cache.parked.values()):
@@ -82,6 +83,7 @@ class Aborts:
                     self._decide(replica, inquiry, now_ms)
         except StorageDamaged as error:
             replica.silence(error, self._context.turn)
+
         if inquiries:
             self.inquiries[replica.id] = inquiries
 

@@ -206,6 +206,7 @@ class ArchivedReplicas:
         """
         replica = self._replica(shard, vacated, now_ms)
         raft = replica.raft
+
         proven_of, proven = self._proven.get(shard, (None, LogIndex(0)))
         known = max(raft.commit_index, proven) if proven_of is replica else raft.commit_index
         if known < run.first_index <= raft.last_index and raft.term_of(run.first_index) == run.term:
@@ -214,6 +215,7 @@ class ArchivedReplicas:
             raise StaleConfiguration(
                 f"the received entries do not directly follow entry {known}, the last known entry of shard {shard}", index=known
             )
+
         if timeline:
             _, run = _fork_timeline(raft.configuration, run, timeline)
         if known < run.last_index:

@@ -112,6 +112,7 @@ class Custody:
         """Destroy the copies that the last round has covered or expired, and ask about the others. Called by housekeeping."""
         passed_ms = 0 if self._round_ms is None else int(min(now_ms - self._round_ms, ROUND_MS_MAX))
         self._round_ms, self._healthy = now_ms, set()
+
         remaining: list[Label] = []
         for storage_id, record in self._aside.retired_copies():
             labels = self._labels(storage_id, record)
@@ -123,6 +124,7 @@ class Custody:
                 self._healthy |= {storage_id} if is_healthy else set()
                 if record.labels is None or self._unsaved_ms[storage_id] >= SAVE_EVERY_MS:
                     self._save(storage_id, replace(record, labels=labels), self._left_ms(storage_id, record))
+
         self._witnesses.begin_round()
         self._witnesses.ask(remaining)
 

@@ -62,6 +62,7 @@ def labels_of(replica: ShardReplica) -> tuple[Label, ...]:
     """Describe all data of a running replica, in order of its hashes."""
     if is_empty(replica):
         return ()
+
     raft, stored, start = replica.raft, replica.stored, replica.shard.start
     lineage = raft.configuration.lineage
     whole = Label(
@@ -75,6 +76,7 @@ def labels_of(replica: ShardReplica) -> tuple[Label, ...]:
         NO_GAP if stored.lacking is None else (stored.lacking.first, stored.lacking.last),
         not is_faulty(replica),
     )
+
     leaving = None if stored.leaving is None else replace(stored.leaving.heir, end=stored.leaving.end)
     return (*_divide_label(whole, unapplied_splits(replica)), *_leftovers(whole, leaving, lineage))
 

@@ -90,12 +90,14 @@ class ReplicaLifecycle:
         self._turn = context.turn
         self._replica_changed = context.replica_changed
         self._work_for = context.work_for
+
         self._held = held
         self._lost_logs = lost_logs
         self._custody = custody
         self._aside = aside
         self._recovery = recovery
         self._outbox = outbox
+
         self.absent: dict[ShardId, dict[ReplicaId, NodeId]] = {}
         """The new replicas of shards led here that their nodes have reported as absent. Each is invited once its configuration
         is committed.
@@ -127,8 +129,10 @@ class ReplicaLifecycle:
             return
         if not self._lost_logs.may_create(item.shard):
             return
+
         if not opens:
             self._turn.send_now(node, AbsentItem(item.shard, item.receiver))
+
         message = item.message
         if isinstance(message, AppendEntries):
             message = AppendEntries(message.term, message.previous_index, message.previous_term, LogIndex(0), [])
@@ -219,6 +223,7 @@ class ReplicaLifecycle:
             self._held.erase(shard)  # it has no entries, or `make_way` would have moved it
         if self._held.erased_at.get(shard) == self._outbox.written:
             return
+
         self._held.erased_at.pop(shard, None)
         owned = self._held.without_split_off(item.shard, item.term)
         if record is None:
@@ -229,6 +234,7 @@ class ReplicaLifecycle:
             record = ReplicaRecord(
                 owned, item.replica, item.replica, NO_MEMBERS, term, record.lost, record.why, reported=record.reported
             )
+
         replica = self._held.open(record, now_ms)
         self._held.save(record)
         self._liveness.floor_term(shard, record.term)

@@ -83,6 +83,7 @@ class LostLogs:
         self._changes = changes
         self._read_salvage = read_salvage
         self._blank = blank
+
         self.unexamined = dict.fromkeys(held.lost)
         """The lost replicas that may be the only voters of their shards. They are examined at the next heartbeat."""
         self._salvages: dict[ShardId, Salvage | Unsalvageable] = {}
@@ -90,6 +91,7 @@ class LostLogs:
         """The replicas whose logs were found to be lost in this turn, with the reason. They are taken down at its end."""
         self._reports: dict[NodeId, _Report] = {}
         """The last loss report from each node."""
+
         self._liveness.excepts_unknown = blank
         for shard in held.lost:
             self._liveness.refuse(shard)

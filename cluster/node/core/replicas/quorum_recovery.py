@@ -98,6 +98,7 @@ class QuorumRecovery:
         self._liveness = context.liveness
         self._turn = context.turn
         self._replica_changed = context.replica_changed
+
         self._held = held
         self._lost_logs = lost_logs
         self._custody = custody
@@ -106,6 +107,7 @@ class QuorumRecovery:
         self._agreed = {each.shard: each for each in agreed}
         self._ended_timelines = ended_timelines
         self._timeline_ceiling = timeline_ceiling
+
         self._reported: frozenset[_Damage] = frozenset()
         """The damaged copies in the last survey."""
         self._planned: frozenset[_Damage] = frozenset()
@@ -142,6 +144,7 @@ class QuorumRecovery:
         decided = self._metadata.current
         registered = {each.node: each for each in decided.nodes}
         removed = {node for node, known in registered.items() if not known.belongs}
+
         best, others = self._survivors.survey(), self._survivors.other_copies()
         self._reported = _damage_in((*best, *others))
         return Survey(
@@ -280,9 +283,11 @@ class QuorumRecovery:
         salvage = self._lost_logs.salvage(shard) if storage_id is None else self._aside.salvage(storage_id)
         if self._aside.is_moving(shard) or not isinstance(salvage, Salvage):
             return self._aside.is_moving(shard)
+
         self._lost_of(shard, salvage.configuration, NOBODY, vacated, now_ms)
         self._check_planned(shard)
         record = self._held.records[shard]
+
         if storage_id is None:
             has_duplicate = any(
                 self._held.aside[each].reserve.lost == record.lost for each in self._aside.storage_ids_of(shard)
@@ -425,10 +430,12 @@ class QuorumRecovery:
         record = self._held.records.get(order.shard)
         if record is not None and record.replica == order.replica:
             return
+
         replica = self._replicas.get(order.shard)
         if replica is None or record is None:
             raise NoReplica(f"node {self._node} has no replica of shard {order.shard}")
         self.lost_members(replica, order.vacated, now_ms)
+
         now = surviving(replica)
         if now.unwell and not now.halted_at:
             raise NothingSurvives(f"this replica of shard {order.shard} is unusable: {now.unwell}", shards=order.shard)
@@ -443,6 +450,7 @@ class QuorumRecovery:
         if order.replica <= now.highest or order.term <= now.term:
             raise InvalidRequest("a recovered shard must have a new replica id and a later term")
         replica.raft.configuration.lineage.check_next(order.timeline)
+
         replica.stored.give_up(self._turn)  # a snapshot from a lost leader includes entries that no longer exist
         self._write(replica, order)
         self._held.save(msgspec.structs.replace(record, replica=order.replica, highest=order.replica, term=order.term))

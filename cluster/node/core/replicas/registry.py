@@ -59,6 +59,7 @@ class ReplicaRegistry:
         self.records = records
         self.aside = aside
         self.open = open_held
+
         self.lost: dict[ShardId, ReplicaRecord] = {}
         """The records of replicas that lost their logs, until a replacement becomes a voter."""
         self.reserves: dict[ShardId, ReplicaRecord] = {}
@@ -71,6 +72,7 @@ class ReplicaRegistry:
         """The running replicas that the shard map does not list. They may have been removed."""
         self.erased_at: dict[ShardId, int] = {}
         """For each erased replica, the last batch emitted before the erasure. Its data stays on disk until a later batch."""
+
         self.opening: dict[ShardId, Child] = {}
         """The child shards that a split has created here. They are opened in the next turn."""
         self.reopening: dict[ShardId, int] = {}
@@ -81,12 +83,14 @@ class ReplicaRegistry:
         """The replicas in `reopening` that stay stopped while their data is copied aside."""
         self.committed: dict[ShardId, Committed] = {}
         """The last committed entry of each replica that was suspended, until it is reopened."""
+
         self._parents: dict[ShardId, set[ShardId]] = {}
         """For each child, the shards that have begun to hand over its history. They may have finished or stopped since."""
         self._stopped_at: dict[ShardId, int] = {}
         """For each replica that was stopped, the last batch emitted before that."""
         self._closed: set[ShardId] = set()
         """A superset of the shards whose recorded replica is not running. `has_unsettled` prunes it."""
+
         for replica in self._replicas.values():
             self.note_handover(replica)
         for storage_id, each in aside.items():

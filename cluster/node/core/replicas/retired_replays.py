@@ -54,13 +54,16 @@ class RetiredReplays:
         progress = self._progress.get(storage_id)
         if progress is None or progress.labels != record.labels:
             progress = self._progress[storage_id] = _Progress(record.labels or ())
+
         status = self._apply_next(storage_id, record, progress, committed, now_ms)
         if status is ReplayStatus.RUNNING:
             return status
+
         replay, progress.replay = progress.replay, None
         progress.stalls += 1
         if status is ReplayStatus.STALLED and progress.stalls < STALLS_MAX:
             return status
+
         del self._progress[storage_id]
         if replay is not None:
             self._aside.update(
@@ -73,6 +76,7 @@ class RetiredReplays:
     ) -> ReplayStatus:
         if self._aside.lacks_room or self._aside.is_moving(storage_id):
             return ReplayStatus.STALLED
+
         try:
             if progress.replay is None:
                 salvage = self._read_salvage(storage_id, record.first)

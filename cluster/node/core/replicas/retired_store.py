@@ -219,11 +219,13 @@ class CopyRelocator:
     def _step(self, shard: ShardId) -> None:
         if not self._held.is_written(shard):
             return
+
         move, returns = self._moving[shard], self.is_returning(shard)
         source, target = (move.place, shard) if returns else (shard, move.place)
         if move.slices is None:
             erase_stored(target, self._turn.batch)  # the remains of an interrupted attempt
             move.slices = self._copy(source, target)
+
         if (batch := next(move.slices, None)) is not None:
             self._turn.batch.extend(batch)
         elif returns:

@@ -69,12 +69,14 @@ class SplitExecutor:
         self._replica_changed = context.replica_changed
         self._work_for = context.work_for
         self._contain = context.contain
+
         self._held = held
         self._narrowing = narrowing
         self._locate = locate
         self._report = report
         self._vacate = vacate
         self._divergences = divergences
+
         self._plans: tuple[Split, ...] = ()
         self._forgotten: list[Split] = []
         """Completed splits that the system shard lost in a recovery."""
@@ -164,6 +166,7 @@ class SplitExecutor:
         """
         if now_ms < self.deadline_ms:
             return
+
         self._due_ms = now_ms + PAUSE_MS
         self._copies_due = False
         reports = now_ms >= self._report_due_ms
@@ -174,6 +177,7 @@ class SplitExecutor:
                 child = self._replicas.get(split.child)
                 if child is not None:
                     self._report_done(split, child, now_ms)
+
         for split in self._plans:
             replica = self._replicas.get(split.shard)
             if replica is None or replica.split_staging is not None or replica.stored.clears:
@@ -182,6 +186,7 @@ class SplitExecutor:
                 with self._work_for(replica):
                     prepare(replica, split)
                     self._copying[split.shard] = None
+
         for shard in list(self._copying):
             self._copy(shard, now_ms)
         for shard in [each for each in self._erasing if each not in self._waiting]:
@@ -208,6 +213,7 @@ class SplitExecutor:
             return
         if replica.health.damaged or replica.health.halted:
             return
+
         record = self._held.records.get(staging.split.child)
         with self._work_for(replica):
             if record is not None and record.replica:

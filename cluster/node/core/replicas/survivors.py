@@ -145,6 +145,7 @@ class Survivors:
         if (storage_id := self.preferred_storage_id(shard)) is not None or replica is None:
             _, pieces = self._read_salvage(shard, storage_id or shard, after)
             return pieces[-1][0] if pieces else b""
+
         try:
             if not after:
                 _read_unapplied(replica)
@@ -152,6 +153,7 @@ class Survivors:
             replica.health = replica.health.after(HealthEvent.LOG_LOST, error.message)
             self._replica_changed(replica, now_ms)
             raise
+
         try:
             return _read_records(replica.cache.records, after)
         except StorageDamaged as error:
@@ -196,19 +198,20 @@ class Survivors:
         record, replica = self._held.records.get(shard), self._replicas.get(shard)
         if record is None:
             return None
+
         if replica is not None:
             configuration = replica.raft.configuration
             is_detached = not configuration.voters or (bool(record.lost) and replica.replica not in members_of(configuration))
-            found = dataclasses.replace(surviving(replica), detached=is_detached)
-            if found.history_gap == (0, replica.shard.configured) and self._inherits_history(replica):
-                found = dataclasses.replace(found, history_gap=NO_GAP)
+            survivor = dataclasses.replace(surviving(replica), detached=is_detached)
+            if survivor.history_gap == (0, replica.shard.configured) and self._inherits_history(replica):
+                survivor = dataclasses.replace(survivor, history_gap=NO_GAP)
         elif record.replica:
             raise StaleConfiguration(f"{self._node} has not opened its replica of shard {shard} yet")
         elif (salvage := self._lost_logs.salvage(shard)) is not None:
-            found = _describe_salvage(record, salvage)
+            survivor = _describe_salvage(record, salvage)
         else:
             return None
-        return found if found.extent.index or not found.detached else None
+        return survivor if survivor.extent.index or not survivor.detached else None
 
     def _inherits_history(self, child: ShardReplica) -> bool:
         """Whether a local parent is handing over this child's history, and is an only voter, so that no recovery removes it."""
@@ -226,9 +229,11 @@ class Survivors:
                 *_overruled_commands(replica),
             )
             return dataclasses.replace(found, splits=tuple(unapplied_splits(replica)), outvoted=outvoted)
+
         salvage = self._salvage(found.shard, storage_id)
         if not isinstance(salvage, Salvage):
             return found
+
         record = self._held.records[storage_id] if storage_id == found.shard else self._held.aside[storage_id].reserve
         shard, read = record.shard, partial(salvage.records.get, salvage.records.generation)
         lineage = salvage.configuration.lineage

@@ -87,6 +87,7 @@ class Unquiescer:
             self._hear()
         if not self.busy:
             return
+
         self._look_at_next()
         for shard, restarted in self._take().items():
             replica = self._replicas.get(shard)

@@ -71,6 +71,7 @@ class Evictor:
                 context.replica_changed(replica, now_ms)
             if not done:
                 return False
+
             steps.pop()
             if self._budget.used_bytes <= self._budget.target_bytes:
                 steps.clear()

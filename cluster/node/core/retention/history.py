@@ -46,10 +46,12 @@ class HistoryRetention:
         self._schedule = context.schedule
         self._work_for = context.work_for
         self._settings = context.metadata.settings
+
         self._archive = archive
         self._packs = packs
         if archive is not None:
             archive.on_arrived = self._advance
+
         self._shards: list[ShardId] = []
         """The shards that remain to be scanned, processed from the end."""
         self._after: DocumentId | None = None
@@ -68,6 +70,7 @@ class HistoryRetention:
         if self._peers and not self._clocks.known:  # only the local clock is known, and it may be wrong
             self.deadline_ms = now_ms + ALONE_MS
             return
+
         expired, wall_ms = self._slice(SLICE_MS), now_ms + self._clocks.earliest_ms
         self._shards = self._shards or list(self._replicas)
         self.deadline_ms = now_ms + PAUSE_MS
@@ -85,6 +88,7 @@ class HistoryRetention:
                 self._shards.pop()
             if self._shards and expired():
                 return
+
         self.deadline_ms = now_ms + EVERY_MS
 
     def _advance(self, now_ms: float) -> None:
@@ -99,8 +103,10 @@ class HistoryRetention:
         stored = replica.stored
         if replica.id == SYSTEM_SHARD or stored.lacking is not None or replica.health.damaged or replica.health.failed:
             return None
+
         if self._settings.cuts_history:
             stored.note_cut(self._turn.batch)
+
         document: DocumentId | None = None
         with suppress(StorageDamaged):  # readers of this history will get the error
             document = stored.history.next_document(self._after)

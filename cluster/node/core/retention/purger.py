@@ -60,6 +60,7 @@ class Purger:
             self._deleted, self._checked = context.metadata.deleted, {}
             for replica in context.replicas.values():
                 self.look_at(replica)
+
         if now_ms - self._round_ms >= min(ROUND_MS, self._kept_ms):  # heartbeats cause turns often enough
             self._round_ms = now_ms
             wall_ms = now_ms + context.clocks.earliest_ms  # one fast clock must not shorten the retention
@@ -68,6 +69,7 @@ class Purger:
                     proposer, time_ms = self._proposer(replica), replica.time_at(now_ms, wall_ms)
                     erased = proposer.purge_erased(max(0, int(time_ms - self._kept_ms)))
                     self._start(replica, "tombstones", chain(erased, proposer.purge_ended(time_ms, self._kept_ms)))
+
         if now_ms >= self.deadline_ms:
             self._advance(now_ms)
 
@@ -100,6 +102,7 @@ class Purger:
                 self._checked.pop(replica.id, None)
             if context.replicas.get(replica.id) is not replica or replica.health.damaged or replica.health.failed:
                 continue
+
             with context.work_for(replica):
                 try:
                     pause_ms = next((pause_ms for pause_ms in running.job if pause_ms or expired()), None)
@@ -112,5 +115,6 @@ class Purger:
                     context.replica_changed(replica, now_ms)
             if expired():
                 break
+
         due_ms = min([running.due_ms for running in self._running.values()], default=math.inf)
         self.deadline_ms = max(due_ms, now_ms + PAUSE_MS)

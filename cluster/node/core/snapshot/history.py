@@ -230,11 +230,13 @@ class HistoryPuller:
             search.copies.clear()  # the rows of a removed peer may have reached the others only after they were copied
         search.peers = frozenset(others)
         others.sort(key=lambda peer: peer != replica.raft.leader)
+
         search.peer = next((peer for peer in others if peer not in search.refused), None)
         if search.peer is not None:
             self._asking[replica.id] = search
             self._pull(search, now_ms, turn)
             return
+
         stored, kept_since_ms = replica.stored, replica.time_at(now_ms, 0.0) - self._keep_ms()
         if now_ms < stored.inherits_until_ms:
             self._hope(search)
@@ -242,6 +244,7 @@ class HistoryPuller:
             stored.history_complete(turn)
             del self._searches[replica.id]
             return
+
         search.refused = frozenset()
         self._plan(search, now_ms + search.pause_ms)
         search.pause_ms = min(search.pause_ms * 2, PAUSE_MAX_MS)

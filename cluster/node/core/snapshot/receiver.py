@@ -95,6 +95,7 @@ class SnapshotReceiver:
         under_way = self._incoming.get(replica.id)
         if under_way is not None and (under_way.sender, under_way.number) == (opening.sender, opening.transfer):
             return
+
         if opening.receiver != replica.replica or opening.term < replica.raft.term or not _may_install(replica):
             _close(replica, opening.sender, opening.transfer, False, turn)
             return
@@ -103,10 +104,12 @@ class SnapshotReceiver:
             self._incoming.pop(replica.id, None)  # a transfer from an earlier leader is not needed either
             _close(replica, opening.sender, opening.transfer, True, turn)
             return
+
         full = under_way is None and len(self._incoming) >= TRANSFERS_MAX
         if full or not self._make_ready(replica, opening, turn):
             _close(replica, opening.sender, opening.transfer, False, turn)
             return
+
         patience = AdaptiveTimeout(self._patience_ms, self._patience_ms * PATIENCES_MAX)
         incoming = self._incoming[replica.id] = _Incoming(replica, opening.sender, opening.transfer, patience)
         self._pull(incoming, now_ms, turn)
@@ -189,16 +192,19 @@ class SnapshotReceiver:
         assert partial is not None, "a partial snapshot must exist"
         if end.meta.index != partial.point:
             return False
+
         resets = replica.raft.needs_snapshot(end.meta)
         if not resets and not replica.wants_snapshot:
             replica.stored.give_up(turn)
             return True
         if not resets and not replica.snapshot_index_min <= end.meta.index <= replica.raft.commit_index:
             return False
+
         start, ends = replica.cache.interval
         whole_until = _whole_until(replica, end)
         if end.start != start or whole_until < start:
             return False
+
         replica.install(end.meta, ShardMetadata(end.now_ms), resets_log=resets, now_ms=now_ms, turn=turn)
         replica.stored.adopt_floors(end.floors, turn.batch)
         if whole_until < ends:

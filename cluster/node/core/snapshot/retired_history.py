@@ -127,10 +127,12 @@ class RetiredHistory:
         source = sources.get((node, pull.label))
         if replica is None or source is None or source.pull != pull or replica is not self._context.replicas.get(item.shard):
             return
+
         stored, turn = replica.stored, self._context.turn
         lacking = stored.lacking
         if lacking is None or (lacking.first, lacking.last) != (pull.first, pull.last) or not _may_write(replica):
             return
+
         try:
             stored.write_history(item.rows, lacking.after, turn)
         except InvalidName:
@@ -138,6 +140,7 @@ class RetiredHistory:
         if item.through:
             self._pull(replica, node, pull.label, source, item.through)
             return
+
         source.pull, source.is_drained = None, True
         if _has_all_hashes(replica, pull.label) and not stored.ahead_of_log:
             through = pull.label.history_through
@@ -161,20 +164,24 @@ class RetiredHistory:
         """Send one chunk, or apply one entry for it, if the rate limit allows it."""
         if self.deadline_ms(now_ms) > now_ms:
             return
+
         node, shard = next(iter(self._requests))
         pull = self._requests.pop((node, shard))
         if (storage_id := self._storage_id_with(pull.label)) is None:
             return
+
         if pull.committed is not None:
             status = self._replays.step(storage_id, pull.committed, now_ms)
             if status is not ReplayStatus.STALLED:  # otherwise the replica repeats its request
                 self._requests[node, shard] = pull if status is ReplayStatus.RUNNING else replace(pull, committed=None)
             return
+
         history = self._history_of(storage_id)
         try:
             rows, through, size = read_history(history, MissingHistory(pull.first, pull.last, pull.after), self._chunk_bytes)
         except StorageDamaged:
             return  # the copy stays uncovered, and is reported
+
         self._bucket.charge(size, now_ms)
         chunk = RetiredHistoryChunk(pull.shard, pull, rows, through)
         if node != self._context.node:

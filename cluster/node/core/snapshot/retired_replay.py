@@ -41,6 +41,7 @@ class RetiredReplay:
         records, history = salvage.records, HistoryStore(around.engine, storage_id)
         self._log = salvage.log
         self._isolations = Isolations(records, salvage.log)
+
         self._cache = cache = DocumentCache(
             records,
             around.programs,
@@ -54,6 +55,7 @@ class RetiredReplay:
         cache.awaits_history = salvage.history_gap != NO_GAP
         if shard.shard != SYSTEM_SHARD:
             HistoryTruncator(cache, history)  # it attaches itself to the cache
+
         self._applier = Applier(shard.shard, cache, history, around.applier, lambda _: None, AppliedDigest(salvage.applied))
         self._applier.patience = FOLLOWER_PATIENCE  # an entry that the copy does not have may abort a command
         self.applied = salvage.applied
@@ -63,6 +65,7 @@ class RetiredReplay:
         """Apply one entry. Raises ApplyHalted, CodeMissing or StorageDamaged, after which this replay cannot continue."""
         index = LogIndex(self.applied + 1)
         term, payload = self._log.term(index), self._log.runs(index, index, 0)[0].payloads[0]
+
         if is_reserved([payload]):
             self._cache.pass_recoveries(decode(payload).lineage)
         elif payload and payload[0] == SPLIT_MARK:
@@ -75,4 +78,5 @@ class RetiredReplay:
             self._applier.apply(index, payload, None, turn, now_ms, isolated, undecided)
             if self._applier.interrupted:
                 raise ApplyHalted(f"a command of entry {index} was interrupted")
+
         self.applied = index

@@ -182,6 +182,7 @@ class SnapshotSender:
             return
         if not self._responds(node):
             return  # the transfer would checkpoint needlessly and occupy a slot that other receivers need
+
         under_way = self._outgoing.get(key)
         if under_way is not None:
             if under_way.offered and under_way.pull is None and now_ms - under_way.heard_ms >= self._patience_ms:
@@ -190,6 +191,7 @@ class SnapshotSender:
         if len(self._outgoing) >= TRANSFERS_MAX:
             self._waiting[key] = (replica, damaged)
             return
+
         self._waiting.pop(key, None)
         self._number += 1
         point = replica.settled
@@ -197,6 +199,7 @@ class SnapshotSender:
             point = max(replica.raft.snapshot.index, replica.archive.floor(point))
         if is_unconfirmed(replica):  # the receiver may lead next, and other voters need the split entry from its log
             point = max(replica.raft.snapshot.index, min(point, replica.raft.progress.get(peer, LogIndex(0))))
+
         self._outgoing[key] = _Outgoing(replica, peer, self._number, point, now_ms, doubted)
         resumed = replica.retention.interrupted.get(peer, point)
         replica.retention = replica.retention.keep(peer, max(replica.raft.snapshot.index, min(point, resumed)))
@@ -307,6 +310,7 @@ class SnapshotSender:
             self._end(key, now_ms, turn, failed=True, notify_peer=True)
             replica.found_unreadable(error.message, turn)
             return
+
         doubted = transfer.doubted or bool(replica.cache.doubts.documents)
         end = b""
         if not records:
@@ -314,11 +318,13 @@ class SnapshotSender:
             meta = raft.snapshot_at(pull.point)
             floors = replica.cache.purged.floors
             end = msgspec.msgpack.encode(SnapshotEnd(meta, replica.time_ms, doubted, *replica.cache.interval, floors))
+
         transfer.pull = None
         size = sum(len(name) + len(body) for name, body in records)
         self._bucket.charge(size, now_ms)
         transfer.sent_bytes += size
         replica.log_size.allowance_bytes = max(replica.log_size.allowance_bytes, transfer.sent_bytes)
+
         node = replica.members.node_of(transfer.peer)
         if node is not None:
             head = (replica.id, replica.replica, transfer.peer, replica.raft.term, transfer.number)

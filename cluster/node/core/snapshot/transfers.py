@@ -175,5 +175,6 @@ def check_item(item: TransferItem | PullItem) -> None:
         numbers = [item.first, item.last]
         if len(item.documents or ()) > REQUESTED_MAX:
             raise InvalidRequest(f"a request for history must list at most {REQUESTED_MAX} documents")
+
     if any(not 0 <= number <= NUMBER_MAX for number in numbers):
         raise InvalidRequest(f"numeric fields of a snapshot message must be between 0 and {NUMBER_MAX}")

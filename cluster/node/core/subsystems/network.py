@@ -51,6 +51,7 @@ class PeerNetwork:
         self._archiver = archiver
         self.garbage_frames = 0
         self.unreadable: dict[NodeId, UnreadableFrames] = {}
+
         self.heartbeats = Heartbeats(context, outbox, replica_set.peer_failures, metadata_sync, stores, config, context.now_ms)
         self.routers = Routers(context, outbox, config)
         self.inbox = Inbox(
@@ -90,6 +91,7 @@ class PeerNetwork:
             if lane is Lane.LIVENESS:
                 self._outbox.say(node, Fenced(b""))
             return
+
         try:
             if lane is Lane.LIVENESS:
                 self.heartbeats.on_frame(node, frame, now_ms)
@@ -158,6 +160,7 @@ class PeerNetwork:
         context = self._context
         if self._is_forgotten(node):
             return
+
         self._schedule.parts_called = True
         context.now_ms = now_ms
         if is_router(node):
@@ -166,6 +169,7 @@ class PeerNetwork:
             context.turn.send_now(node, ResetItem())
             self.heartbeats.greet(now_ms)
             return
+
         context.connected.add(node)
         self._liveness.on_connect(node, now_ms)
         context.files.node_connected()
@@ -183,6 +187,7 @@ class PeerNetwork:
             if node in self.routers.attached:  # a router that is still running attaches again
                 self.forget_router(node)
             return
+
         context.connected.discard(node)
         self._outbox.resets.add(node)  # its watches are closed here, and its connection for responses may still work
         self.heartbeats.identified.discard(node)
@@ -192,6 +197,7 @@ class PeerNetwork:
         context.clocks.forget(node)
         if self._archiver is not None:
             self._archiver.on_disconnect(node)
+
         self._liveness.on_disconnect(node)
         replica_set.peer_failures.messages_lost(node, now_ms)
         if refused:

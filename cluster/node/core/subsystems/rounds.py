@@ -73,10 +73,12 @@ class HeartbeatRounds:
         self._heartbeats.due_ms = now_ms + self._config.heartbeat_ms
         self._heartbeats.greeting_due = False
         self._disk.check_stall(now_ms)
+
         for router in self._routers.find_expired(now_ms):
             self._network.forget_router(router)
         for node in sorted(self._outbox.resets & (context.connected | self._routers.connected)):
             context.turn.raft_now.setdefault(node, [])
+
         replica_set.recovery.reopen(now_ms)
         replica_set.lost_logs.mend(replica_set.recovery.is_ending)
         peers = context.heartbeat_peers()
@@ -84,6 +86,7 @@ class HeartbeatRounds:
         self._code.bundles.collect(peers, now_ms, context.turn)
         self._liveness.lacks_code = self._code.bundles.may_get_more(peers)
         context.programs.note_search(pending=self._code.bundles.may_get_more(context.peers))
+
         urgent = context.turn.round_needed or bool(context.schedule.reading)
         pacer = context.pacer if context.pacer.enabled else None
         if pacer is not None:
@@ -95,6 +98,7 @@ class HeartbeatRounds:
         )
         context.pacer.wanted.clear()
         self._liveness.update_silence_due(self._config.election_timeout_ms)
+
         ahead_ms = context.cluster_time.to_store()
         if ahead_ms:
             node_metadata.remember_cluster_ahead(context.turn.batch, ahead_ms)

@@ -48,6 +48,7 @@ class BackgroundTasks:
         self._archiver = archiver
         self._due_ms = now_ms
         """The earliest deadline of any task, valid until `Schedule.parts_called` is set."""
+
         self.purger = Purger(context, config.tombstones_kept_ms, now_ms)
         self.log_budget = LogBudget(context, compaction)
         self.housekeeping = Housekeeping(
@@ -66,6 +67,7 @@ class BackgroundTasks:
             Evictor(context, context.cache_budget),
             now_ms,
         )
+
         packs = config.archive is not None and config.archive.cold_after_ms > 0
         self.before: tuple[BackgroundTask, ...] = (
             replica_set.relocator,
@@ -80,6 +82,7 @@ class BackgroundTasks:
             clients.aggregates,
             clients.live_queries,
         )
+
         self.after: tuple[BackgroundTask, ...] = (
             clients.streams,
             clients.routes.unreachable_leaders,

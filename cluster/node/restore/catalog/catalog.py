@@ -470,11 +470,13 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
     """
     contents = _Contents(at_ms)
     catalog = _read_bases(archive, contents)
+
     listed = list(archive.names(LOGS))
     invalid = describe_misnamed(name for name in listed if parse_log_name(name) is None)
     names = [name for name in listed if name not in invalid]
     after_gaps = _after_gaps(names, catalog)
     catalog = replace(catalog.with_problems(invalid | after_gaps), after_gaps=frozenset(after_gaps))
+
     errors: dict[str, ArchiveDamaged] = {}
     enough = False
     for day, named in reversed([(day, list(named)) for day, named in groupby(names, _day_of)]):
@@ -488,11 +490,13 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
             else:
                 _note_log(contents, name, pieces)
         catalog = replace(catalog, since=day)
+
     catalog = catalog.with_errors(errors).with_unexpired(archive)
     disputed = _discard_disputed(archive, contents)
     catalog = replace(catalog.with_problems(disputed), disputed=frozenset(disputed))
     if catalog.problems:
         catalog = replace(catalog, misdated=misdated_nodes(catalog.timelines, catalog.problems))
+
     _settle_reshipped(archive, contents)
     _extend_to_target(archive, contents)
     return cut_at_target(archive, catalog)
@@ -621,6 +625,7 @@ def _read_bases(archive: Archive, contents: _Contents) -> Catalog:
             invalid.append(name)
         else:
             stored.setdefault(base, set()).add(name)
+
     ends = {base.end: base for base, names in stored.items() if base.end in names}
     for name, end in archive.each(ends, lambda name, body: _complete(body, archive.cluster, ends[name], stored[ends[name]])):
         if isinstance(end, ArchiveDamaged):
@@ -629,6 +634,7 @@ def _read_bases(archive: Archive, contents: _Contents) -> Catalog:
             timeline = contents.timelines.add(ends[name].shard, end.lineage)
             timeline.bases.append(Base(ends[name], end))
             timeline.newest_ms = max(timeline.newest_ms, end.now_ms)
+
     catalog = replace(contents.view(), base_timelines={(base.shard, base.timeline) for base in stored})
     return catalog.with_problems(describe_misnamed(invalid)).with_errors(errors)
 

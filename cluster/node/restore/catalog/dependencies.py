@@ -103,10 +103,12 @@ def find_lacks(
     needs = _ReferenceCollector(archive.cluster if offloads else None, bundles | {SYSTEM_CODE}, problems)
     for load, run in _entries(archive, loads):
         needs.note_entries(load, run)
+
     bases: dict[Base, list[Load]] = {}
     for load in loads:
         if isinstance(load.source, RestoreSource) and load.source.base is not None:
             bases.setdefault(load.source.base, []).append(load)
+
     packs = {stub.pack for stub in needs.stubs}.union(*[base.end.packs for base in bases])
     unreadable = _unreadable_packs(archive, [name for name in packs if not needs_comparison(name)], ())
     damaged = []
@@ -118,9 +120,11 @@ def find_lacks(
                 break
             for stored, body in records:
                 needs.note_record(owners, document_of(stored), body, unreadable)
+
     unreadable |= _unreadable_packs(archive, filter(needs_comparison, packs), needs.all_stubs)
     stubs = [stub for stub in needs.stubs if stub.pack in unreadable]
     problems |= unreadable
+
     named = {hash for base in bases if base not in damaged for hash in archive.named_files(base)}
     if files is None:
         wanted = named | needs.files

@@ -37,6 +37,7 @@ def _forks(timelines: LogLineages, shard: ShardId, records: list[tuple[int, int]
         for timeline in timelines.of(shard).values()
         for each in zip((0, *timeline.lineage.forks), timeline.lineage.forks, timeline.lineage.numbers, strict=False)
     }
+
     times = dict(records)  # an interrupted recovery may be recorded again
     forks: dict[int, int] = {fork: fork for _, fork, _ in branches if fork in times}
     for first, at_ms in times.items():

@@ -226,6 +226,7 @@ def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: Clus
     recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
     splits = catalog.splits
     restored = {SYSTEM_SHARD, *latest.histories, *[each.shard for each in latest.histories.values()]}
+
     for shard in sorted({shard for shard, _ in catalog.timelines} - restored):
         number, timeline = max(catalog.timelines.of(shard).items())
         is_split_off = shard in splits or shard not in catalog.divisions

@@ -55,7 +55,8 @@ def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: boo
     sources |= based_before_gaps(catalog, missing) if before_gaps else {}
     starts = starts_of(catalog, system.metadata, sources, rivals=True)
     ranges, ends = ArchivedRanges(catalog, system.ranges), dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
-    found = []
+
+    latest = []
     youngest = {start: sources.get(shard) for shard, start in sorted(starts.items())}
     for shard in sorted((starts.keys() & sources.keys()) - {SYSTEM_SHARD}, key=starts.__getitem__):
         source = sources[shard]
@@ -64,8 +65,8 @@ def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: boo
             end = ends[starts[shard]] if may_be_stale else history.end
             while end < history.end and youngest[end] is not None and supersedes(source, youngest[end]):
                 end = ends[end]
-            found.append(LatestSource(history, source, min(end, history.end), shard in missing))
-    return found
+            latest.append(LatestSource(history, source, min(end, history.end), shard in missing))
+    return latest
 
 
 def with_newest(

@@ -65,6 +65,7 @@ def arrange(catalog: Catalog, system: SystemDocument, *undone: Container[ShardId
     newest, missing = catalog.sources()
     newest = {shard: source for shard, source in newest.items() if not any(shard in each for each in undone)}
     ranges, sources = choose_sources(catalog, system, newest)
+
     histories: dict[ShardId, ArchivedHistory] = {}
     shards: list[Shard] = []
     for each in ranges:
@@ -77,6 +78,7 @@ def arrange(catalog: Catalog, system: SystemDocument, *undone: Container[ShardId
         else:
             shards.append(Shard(each.shard, each.start, each.end, 1, decided.shards[0].replicas))
         histories[shards[-1].shard] = each.archived
+
     chosen = {SYSTEM_SHARD: newest[SYSTEM_SHARD]} | {shard: sources[history] for shard, history in histories.items()}
     return Layout(map_of(decided, shards), newest | chosen, histories)
 
@@ -124,20 +126,22 @@ def superseded_shards(archive: Archive, catalog: Catalog, system: SystemDocument
     """
     if not catalog.highest_timeline:
         return set()
+
     layout = arrange(catalog, system)
     overlaps = Overlaps(layout.histories.values())
-    found = {
+    superseded = {
         other.shard
         for shard, history in layout.histories.items()
         if layout.sources[shard].lineage.timelines or not system.metadata.recoveries  # counted timelines are not comparable
         for other in overlaps.within(history)
         if has_taken_over(archive, layout.sources[shard], other)
     }
+
     try:
-        arrange(catalog, system, found)
+        arrange(catalog, system, superseded)
     except ArchiveDamaged:  # they have the only copy of some hashes; `cluster.node.restore.planning.omissions` reports the loss
         return set()
-    return found
+    return superseded
 
 
 def skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocument) -> Catalog:
@@ -189,6 +193,7 @@ def starts_of(
     assert metadata.shard_map is not None, "replay_metadata has found one"
     starts = {each.shard: each.start for each in metadata.shard_map.shards}
     owners = {each.start: each.shard for each in metadata.shard_map.shards}
+
     splits = catalog.splits
     for child in sorted({*splits, *sources} - starts.keys()):
         if child in splits and splits[child].shard in starts:
@@ -199,6 +204,7 @@ def starts_of(
                 del starts[owners[at]]
             starts[child], owners[at] = at, child
             continue
+
         base = sources[child].base if child in sources else None
         is_orphan = child not in catalog.divisions or (child in splits and base is not None and base.name.shard == child)
         if not is_orphan or base is None:

@@ -126,6 +126,7 @@ def replay_metadata(archive: Archive, source: RestoreSource) -> SystemDocument:
             for name, body in pieces:
                 records.put_named(turn.batch, 0, name, body)
     engine.write(turn.take().batch)
+
     bundles = BundleStore(engine)
     programs, usage = ProgramCache(bundles, loader, {SYSTEM_CODE: SystemProgram(loader, bundles)}), Usage()
     metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations)
@@ -136,23 +137,25 @@ def replay_metadata(archive: Archive, source: RestoreSource) -> SystemDocument:
     cache.lineage = source.lineage.until(source.point)
     history = HistoryStore(engine, SYSTEM_SHARD)
     applier = Applier(SYSTEM_SHARD, cache, history, shared, lambda failure: None, AppliedDigest(source.point))
-    found = SystemDocument(cache.get(SYSTEM_SPACE, SYSTEM_KEY))
-    found.note(archive, None)
+
+    system = SystemDocument(cache.get(SYSTEM_SPACE, SYSTEM_KEY))
+    system.note(archive, None)
     for segment in source.entries:
         for run in archive.entries(segment):
             for offset, payload in enumerate(run.payloads):
                 index = LogIndex(run.first_index + offset)
                 if payload:
-                    before = found.metadata.shard_map
+                    before = system.metadata.shard_map
                     applier.apply(index, payload, None, turn, 0.0)
-                    found.note(archive, before)
+                    system.note(archive, before)
                 else:
                     cache.pass_recoveries(source.lineage.until(index))
             engine.write(turn.take().batch)
-    found.time_ms = max(applier.now_ms, source.base.end.now_ms if source.base is not None else 0)
-    if found.metadata.shard_map is None:
+
+    system.time_ms = max(applier.now_ms, source.base.end.now_ms if source.base is not None else 0)
+    if system.metadata.shard_map is None:
         raise SourceMissing.of(SYSTEM_SHARD, "the archive ends before the cluster had a shard map")
-    return found
+    return system
 
 
 def restored_metadata(
@@ -174,6 +177,7 @@ def restored_metadata(
     ends = {each.shard: sources[each.shard].last for each in shard_map.shards}
     rows = tuple([Row(shard, node.node, REPLICA, end, end) for shard, end in ends.items()])
     origins = (*now.origins, cluster) if has_files else now.origins
+
     after = decide(
         Recover(_RESTORED_BY, _RESTORED_FROM + cluster, (), rows),
         replace(now, nodes=(), shard_map=shard_map),

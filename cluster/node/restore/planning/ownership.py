@@ -25,12 +25,14 @@ class ProvenRanges:
         """By shard and timeline, the ranges to which the shard was confined after an index."""
         self._ends: dict[tuple[ShardId, int], list[int]] = defaultdict(list)
         """By shard and timeline, the ends of the ranges that the shard itself has owned."""
+
         for key, timeline in catalog.timelines.items():
             for name, end in timeline.bases:
                 self._limits[key].append((name.point, (end.start, end.end)))
                 if name.point > end.lineage.fork:
                     owned[end.lineage].append((end.start, end.end))
                     self._ends[key].append(end.end)
+
         for child, divisions in {**catalog.divisions, **catalog.disregarded}.items():
             for each in divisions:
                 self._limits[each.shard, each.timeline].append((each.at, (0, each.split.at)))
@@ -39,6 +41,7 @@ class ProvenRanges:
                     owned[each.born].append(each.interval)
                     for shard in (each.shard, child):
                         self._ends[shard, each.born.timeline].append(each.interval[1])
+
         self._owned = {lineage: _union(intervals) for lineage, intervals in owned.items()}
 
     def has_owned(self, lineage: Lineage, start: int, end: int) -> bool:

@@ -58,8 +58,9 @@ class StaleCopies:
         """
         if start == history.start:
             return None
+
         own = [each for each in self._newest_first if (each[0].shard, each[0].start) == (history.shard, history.start)]
-        found = []
+        prefixes = []
         for other, later in own:
             if end > other.end or later.last <= source.last or later.lineage.until(source.last) != source.lineage:
                 continue
@@ -68,8 +69,9 @@ class StaleCopies:
             if forks and own[0][1].lineage.includes(*later.place):  # otherwise a recovery has abandoned those entries
                 last = max(last, last_owned(self._archive, other, later, start))
             if last > source.last and (prefix := _prefix(later, last)) is not None:
-                found.append(prefix)
-        longest = max(found, key=lambda each: each.place, default=None)
+                prefixes.append(prefix)
+
+        longest = max(prefixes, key=lambda each: each.place, default=None)
         if longest is None or (extended := self._ranges.history(history.shard, longest, history.start)) is None:
             return None
         return extended, longest

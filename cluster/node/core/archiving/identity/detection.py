@@ -57,6 +57,7 @@ class ArchiveIdentity:
         self.trouble = ""
         self.deadline_ms = math.inf
         """When to read the id next, or when the current read times out."""
+
         self._cluster = cluster
         self._address = address
         self._introduction = introduction
@@ -66,6 +67,7 @@ class ArchiveIdentity:
         self._every_ms = every_ms
         self._admits = admits
         self._confirmed = confirmed
+
         self._reading = False
         uploads.on_other_registration = self._read_registration
         self._begin()

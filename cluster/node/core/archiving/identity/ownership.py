@@ -59,6 +59,7 @@ class OwnershipCheck:
         self._downloads = downloads
         self._ask_again = ask_again
         self._refuted = refuted
+
         self.trouble = ""
         self._archive = b""
         """The id of the surveyed archive."""

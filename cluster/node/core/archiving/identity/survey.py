@@ -88,6 +88,7 @@ def take_survey(cluster: str, today: str, store: Store) -> Survey:
         if name != IDENTITY:
             with suppress(ArchiveDamaged):
                 survey.directories[NodeId(name.removeprefix(NODES))] = unseal(name, store.read(name), cluster, bytes)[0]
+
     for day in reversed(store.folders(LOGS)):
         samples: list[Sample] = []
         for writer, names in _by_writer(store, day).items():
