@@ -206,6 +206,7 @@ async def ask_first(routes: Sequence[NodeRoute], method: str, *, but_not: str = 
         if not last_error:
             return await ask_one(route, method, timeout_s=CHANGE_TIMEOUT_S, **fields)
         tried.append(f"{route}: {last_error}")
+
     if refused is not None:
         raise refused
     raise Unreachable(f"no node answered ({'; '.join(tried)})", "check moot status, or select another node with --address")

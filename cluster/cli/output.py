@@ -157,6 +157,7 @@ def failure_of(error: ClusterError) -> CommandFailed:
     """Convert a cluster error into a command failure."""
     if isinstance(error, Unreached):
         return Unreachable(error.message, error.next_step)
+
     code = Exit.REFUSED
     if isinstance(error, ConfigurationInvalid):
         code = Exit.USAGE
@@ -166,6 +167,7 @@ def failure_of(error: ClusterError) -> CommandFailed:
         code = Exit.UNKNOWN
     elif isinstance(error, OperatorError):
         code = Exit.OPERATOR
+
     message = error.message
     if isinstance(error, InvalidBundle):
         message = f"the code cannot be deployed:\n{error.message}"
@@ -190,10 +192,12 @@ def report(failed: CommandFailed, as_json: bool) -> None:
             }
         )
         return
+
     err.print(styled("error:", "bold red"), end=" ")
     refusal = failed.details.get("name", "") if failed.reason == HandlerRefused.reason else ""
     named = refusal and refusal != failed.what
     err.print(f"{refusal}: {failed.what}" if named else failed.what, soft_wrap=True)
+
     error_id = failed.details.get("error_id")
     facts = [("reason", failed.reason), ("error id", error_id), ("state", failed.state), ("next", failed.next_step)]
     for name, text in facts:
@@ -255,6 +259,7 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
             code = failure.code
         finally:
             _OutputFormat.as_json = False
+
         if code:
             raise typer.Exit(int(code))
 

@@ -100,6 +100,7 @@ class AdaptiveTable:
         title = self._title or None
         grid = Table(box=None, title=title, title_justify="left", title_style="bold", pad_edge=False, padding=(0, 2, 0, 0))
         grid.show_header = any(self._columns)
+
         for column, head, cells in zip(self._columns, self._heads, self._by_column(), strict=True):
             is_short = all(_width(cell) <= WORD_MAX and " " not in cell for cell in cells)
             grid.add_column(
@@ -109,6 +110,7 @@ class AdaptiveTable:
                 overflow="fold",  # wrap instead of truncating
                 header_style="dim",
             )
+
         for row in self._rows:
             grid.add_row(*(cell if isinstance(cell, Text) else Text(cell) for cell in row))
         return grid

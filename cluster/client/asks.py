@@ -162,11 +162,13 @@ class Asks:
         self._connection = connection
         self._answer = answer
         self._refuse = refuse
+
         self._opening = wire.WorkRequest()
         self._opening.open.space = space
         self._opening.open.take = take
         self._opening.open.undoes = undoes
         self._opening.open.lease_ms = lease // timedelta(milliseconds=1)
+
         self._finished: list[tuple[Ask, int]] = []  # each with its redelivery delay in milliseconds
         self._postpones = False  # whether the gateway supports delays; if not, the client holds the ask meanwhile
         self._newer_token = ""
@@ -234,15 +236,18 @@ class Asks:
         self._finished, self._newer_token, self._postpones = [], "", False
         call = channel.stream(METHOD, wire.WorkRequest.SerializeToString, wire.WorkResponse.FromString, metadata)
         tasks: list[asyncio.Task[None]] = []
+
         try:
             await call.write(self._opening)
             self._connection.renewal.further.add(self._on_token_renewed)
             self._connection.on_end.add(call.cancel)
             tasks.append(asyncio.ensure_future(self._tell(call)))
+
             while True:
                 response = await call.read()
                 if response is None:
                     raise Unavailable("the stream ended")
+
                 self._postpones = self._postpones or response.postpones
                 self._confirms_starts = self._confirms_starts or response.confirms_starts
                 self._confirm(response.confirmed)

@@ -508,6 +508,7 @@ class Client:
         loop = asyncio.get_running_loop()
         deadline = min(latest, loop.time() + self._call_timeout_ms / 1000)
         renewed = False
+
         while True:
             self._connection.channel()  # raises if this client is closed
             metadata: Metadata = ()
@@ -544,6 +545,7 @@ class Client:
         deadline = loop.time() + self._call_timeout_ms / 1000
         in_doubt = False
         protected_until = math.inf
+
         while True:
             began = loop.time()
             try:
@@ -557,9 +559,11 @@ class Client:
                     if in_doubt and not is_outcome(failure_of(error)):  # the error describes only the last attempt
                         error.applied = Applied.UNKNOWN
                     raise
+
                 if not in_doubt and error.applied is Applied.UNKNOWN:
                     in_doubt, protected_until = True, began + (KEPT_MS - ON_ITS_WAY_MS) / 1000
                     deadline = min(deadline, protected_until)
+
                 wait_s = max(CALL_RETRY_MS, error.retry_after_ms) / 1000
                 if "key" in error.details or self._connection.is_over or loop.time() + wait_s >= deadline:
                     error.applied = Applied.UNKNOWN if in_doubt else error.applied

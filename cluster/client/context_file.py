@@ -63,6 +63,7 @@ class Context:
             raise ContextInvalid("a context must have at least one gateway address", field="addresses")
         for address in self.addresses:
             check_address(address)
+
         if self.ca:
             check_certificate(self.ca, "ca")
         if self.token and self.token_command:

@@ -74,9 +74,11 @@ class Credentials:
             raise ContextInvalid("cannot use both a token and a principal: omit the principal", field="principal")
         if token is None and not principal:
             raise ContextInvalid("a client requires a token, or a principal for a plain cluster", field="token")
+
         self.trust = ca if isinstance(ca, Trust) else Trust(ca)
         self.server_name = server_name
         self.secure = bool(self.ca) or token is not None
+
         self._token = token
         self._clock_s = clock_s
         self._getting = asyncio.Lock()
@@ -84,6 +86,7 @@ class Credentials:
         self._newest = ""
         self._failing = False
         self._calling: asyncio.Future[str | Awaitable[str]] | None = None
+
         self._metadata: Metadata = ()
         if token is None:
             self._metadata = _principal_metadata(principal)
@@ -246,6 +249,7 @@ def credentials_of(
     """
     for address in addresses:
         check_no_url(address)
+
     trust = ca if isinstance(ca, Trust) else Trust(certificate_of(ca) if ca else "")
     if context is not None:
         addresses = addresses or context.addresses
@@ -256,6 +260,7 @@ def credentials_of(
             token = context.token
         if token is None:
             principal = principal or context.principal
+
     if not addresses:
         raise ContextInvalid(
             "a client requires a gateway address or a context: `moot up` writes .moot/context.toml", field="addresses"

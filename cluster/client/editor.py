@@ -82,12 +82,14 @@ class TextEditor:
             path, parameters, on_change = [field or path], {}, on_change or parameters
         if isinstance(channel, str):
             send_pinned = partial(_send_unpinned, document, channel)
+
         self._document = document
         self._path: Sequence[str] = path
         self._pointer = pointer(path)
         self._send_pinned: SendPinned = send_pinned or channel
         self._parameters: Mapping[str, Any] = parameters
         self._on_change: OnChange | None = on_change
+
         self._local: LocalText | None = None
         self._epoch = 0
         self._moved = asyncio.Event()

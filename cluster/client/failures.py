@@ -52,10 +52,12 @@ def error_of(failure: Failure, refusals: Mapping[str, type[Exception]] = NO_REFU
     """
     if failure.reason != HandlerRefused.reason:
         return session_error_of(failure)
+
     refusal = refusal_of(failure.message, failure.retry_after_ms, failure.details)
     author = refusals.get(refusal.name)
     if author is None or "arguments" not in refusal.details:  # a gRPC status omits arguments that are too long
         return refusal
+
     arguments = refusal.arguments
     if issubclass(author, TypedRefusal):
         try:
@@ -63,6 +65,7 @@ def error_of(failure: Failure, refusals: Mapping[str, type[Exception]] = NO_REFU
         except msgspec.ValidationError:
             return refusal  # a later version of the document changed the arguments
         arguments[: len(typed)] = typed
+
     error = author(*arguments)
     BaseException.__setattr__(error, "__cause__", refusal)  # it may be a frozen dataclass
     return error

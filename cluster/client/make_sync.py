@@ -232,6 +232,7 @@ def _method(owner: str, method: ast.FunctionDef | ast.AsyncFunctionDef) -> Itera
     assert method.returns is not None
     kind, given = ast.unparse(method.returns), _format_arguments(method.args)
     inner = f"self._inner.{method.name}"
+
     yield ""
     if method.decorator_list:
         yield "    @property"
@@ -244,10 +245,12 @@ def _method(owner: str, method: ast.FunctionDef | ast.AsyncFunctionDef) -> Itera
         call = f"self._wait({inner}({given}))"
     else:
         call = f"self._call({', '.join(filter(None, (inner, given)))})"
+
     if kind == "Asks":
         kind, call = "Iterator[Ask]", f"(Ask(each, self._opened) for each in self._iterate(aiter({call})))"
     elif kind in BASES:
         call = f"{kind}({call}, self._opened)"
+
     yield f"    def {method.name}({ast.unparse(method.args)}) -> {kind.removeprefix('Async')}:"
     yield _format_docstring(_docstring(method), 8)
     yield f"        return {call}" if kind != "None" else f"        {call}"

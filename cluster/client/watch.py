@@ -115,6 +115,7 @@ class Watch:
         self._consumed = consumed
         self._asked = asked
         self._version = 0
+
         self.arrivals = DeltaBuffer()
         """The buffer that the connection fills."""
         self.view: Any = None
@@ -146,8 +147,10 @@ class Watch:
                 raise error_of(arrivals.failure, self._authors)
             arrivals.news.clear()
             await arrivals.news.wait()
+
         delta = arrivals.deltas.popleft()
         self._consumed(delta.credit_bytes)
+
         patch = None
         if delta.reset:
             self.view = _decode(delta.body)
@@ -155,6 +158,7 @@ class Watch:
             patch = _decode(delta.body)
             if self.view is not None:
                 self.view = apply_patch(self.view, patch)
+
         self.position = Position(delta.epoch, delta.index)
         return Change(self.position, self.view, patch, delta.arguments, events_of(delta))
 

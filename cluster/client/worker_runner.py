@@ -178,6 +178,7 @@ class _TaskBackend:
         ask = _to_ask(leased)
         question = DispatchedAsk(ask, leased.request, leased.age, leased._lost, leased._interrupted)
         entry = self.ledger.acquire(ask)  # an earlier attempt may close the ask while this one waits for a slot
+
         try:
             if entry.running:
                 return  # waiting for a slot could end in releasing the lease, which the running attempt needs

@@ -53,16 +53,19 @@ def parse(payload: bytes, *, bytes_max: int, depth_max: int, large_floats: bool 
     if len(payload) > bytes_max:
         raise TooLarge(f"the payload has {len(payload)} bytes, at most {bytes_max} are allowed")
     _check_nesting(payload, depth_max)
+
     try:
         value = decode(payload)
         plain = encode(value) == payload
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise InvalidPayload(f"the payload is not JSON: {error}") from None
+
     has_long_number = _LONG_NUMBER in payload.translate(_AS_ZEROS)  # much faster than a regular expression
     if large_floats and has_long_number:
         value = _parse_slowly(payload, _LARGE_FLOATS)
     elif not plain:
         value = _parse_slowly(payload, _STRICT)
+
     if has_long_number and not in_range(value):
         raise InvalidPayload(
             "an integer in the payload exceeds 2**53 - 1; send it as a string if the parameter's type allows that"

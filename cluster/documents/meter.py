@@ -193,13 +193,16 @@ class Meter:
         if not self.decimals_fixed:
             self._outer_decimals = decimal.getcontext()
             decimal.setcontext(FIXED_DECIMALS)
+
         self.steps_left = self.steps_allowed = steps
         self.allowance_left = ALLOWANCE_PER_STEP * steps if semantics >= STEP_ALLOWANCE else 0
         self.calls_left = depth
         self.run += 1
+
         self._outer_semantics = self.semantics
         self.semantics = semantics
         self.zoned = zoned
+
         self.limit = ""
         self.refusal = None
         self.fault = None

@@ -100,6 +100,7 @@ class Quarantine:
             if self._pauses:
                 self.check(read)
             host.begin(read)
+
         patience, METER.patience = METER.patience, 1.0  # exports run during apply, which may have disabled the guard
         try:
             return action()

@@ -70,11 +70,13 @@ def halt_for(fault: BaseException, what: str) -> ApplyHalted:
         limit = "memory" if isinstance(first, MemoryError) else "recursion"
     else:
         return ApplyHalted(f"{what}: {type(fault).__name__}: {fault}")
+
     filename, line, traceback = "", 0, first.__traceback__
     while traceback is not None:
         if is_authors(traceback.tb_frame):
             filename, line = traceback.tb_frame.f_code.co_filename, traceback.tb_lineno or 0
         traceback = traceback.tb_next
+
     clear_frames(first.__traceback__)  # their locals may hold most of the node's memory
     where = f"{PurePosixPath(filename).name}:{line}" if filename else ""
     return Runaway(limit, where, linecache.getline(filename, line).strip())

@@ -113,10 +113,12 @@ def _convert(value: Any, path: _Path) -> Any:
     for base, convert in _CONVERSIONS:
         if isinstance(value, base):
             return convert(value)
+
     if isinstance(value, Mapping):
         return _object(value.items(), path)
     if isinstance(value, Sequence | Set | ValuesView):
         return _array(value, path)
+
     if isinstance(value, msgspec.Struct):  # remains a Struct, to keep its tag and its renamed fields
         struct = copy.copy(value)
         for name in value.__struct_fields__:
@@ -125,6 +127,7 @@ def _convert(value: Any, path: _Path) -> Any:
             if not _encodes_as(item, converted):  # `omit_defaults` recognizes a default by its identity
                 msgspec.structs.force_setattr(struct, name, converted)
         return struct
+
     if (names := _field_names(type(value))) is not None:
         fields = [(name, getattr(value, name, msgspec.UNSET)) for name in names]
         return _object([(name, item) for name, item in fields if item is not msgspec.UNSET], path)

@@ -158,9 +158,11 @@ def _compare(exported: dict[str, Any], changed: dict[str, Any], who: Principal, 
     other = WhatIf(changed)
     other.begin()
     times = [row["time_ms"] for row in exported["commands"]]
+
     for one, row, until_ms in zip(steps(exported), changed["commands"], [*times[1:], 0], strict=True):
         outcome = other.step(row)
         found.viewed += 1
+
         before, events = _view(one.instance, who), _visible_events(one.instance, one.outcome, who)
         own = row["sender"] == str(who) and one.position != found.changed  # the sender already knows the secret
         answered = own and (one.outcome.code, one.outcome.answer) != (outcome.code, outcome.answer)
@@ -168,6 +170,7 @@ def _compare(exported: dict[str, Any], changed: dict[str, Any], who: Principal, 
         for each, rung in other.catch_up(one.instance, row, until_ms):
             views.append(_view(each, who))
             other_events += _visible_events(each, rung, who)
+
         after = next((view for view in views if view != before), before)
         if before != after or events != other_events or answered:
             found.differing += 1
@@ -178,6 +181,7 @@ def _compare(exported: dict[str, Any], changed: dict[str, Any], who: Principal, 
                     found.seen.append({"op": "replace", "path": EVENTS, "value": other_events})
                 if answered:
                     found.seen.append({"op": "replace", "path": ANSWER, "value": msgspec.json.decode(outcome.answer)})
+
     found.unmatched = other.absent + other.added
 
 

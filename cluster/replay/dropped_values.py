@@ -65,26 +65,30 @@ def regained(exported: dict[str, Any], present: Program, state: bytes, programs:
     assert isinstance(present, DocumentProgram), "only user documents are replayed"
     replay = Replay(exported, programs)
     replay.begin()
-    found = _newest_drop(exported, replay, present)
-    if found is None:
+
+    upgrade = _newest_drop(exported, replay, present)
+    if upgrade is None:
         if exported["whole"]:
             return RecoveredValues([])
         raise InvalidRequest("the document's retained history contains no upgrade that dropped one of its fields")
+
     rows = exported["commands"]
-    at = "{epoch}.{index}".format(**rows[found.place]["position"])
-    reason = REASON.format(at, ", ".join(sorted(found.fields)))
-    if any(_is_done(row, reason) for row in rows[found.place :]):
+    at = "{epoch}.{index}".format(**rows[upgrade.place]["position"])
+    reason = REASON.format(at, ", ".join(sorted(upgrade.fields)))
+    if any(_is_done(row, reason) for row in rows[upgrade.place :]):
         return RecoveredValues([], reason)
+
     with replay.checked():
-        for row in rows[: found.place]:
+        for row in rows[: upgrade.place]:
             replay.step(row)
-    wanted = _taken_over(replay, found.before, present)
-    replay.step(rows[found.place])
+    wanted = _taken_over(replay, upgrade.before, present)
+    replay.step(rows[upgrade.place])
     replay.check()
-    left = _taken_over(replay, found.after, present)
+    left = _taken_over(replay, upgrade.after, present)
+
     now = present.load(replay.live.id, state).state()
     left_out: list[str] = []
-    patch = list(_changes(found, present, (wanted, left, now), left_out))
+    patch = list(_changes(upgrade, present, (wanted, left, now), left_out))
     return RecoveredValues(patch, reason, tuple(left_out))
 
 
@@ -104,6 +108,7 @@ def _newest_drop(exported: dict[str, Any], replay: Replay, present: DocumentProg
             code, found = "", None
         if row["code"] != Code.OK.name or row["kind"] not in ("create", "upgrade", "thaw", "fork", "import"):
             continue
+
         if row["kind"] == "upgrade" and code:
             before, after = replay.program(code), replay.program(row["code_hash"])
             assert isinstance(before, DocumentProgram), "only user documents are replayed"

@@ -72,13 +72,16 @@ def replayable(exported: Row, epoch: int = 0, index: int = 0) -> tuple[Row, list
         rows, end = exported["commands"], position_of(exported)
         head = decode_head(base64.b64decode(exported["record"])) if "record" in exported else None
         gaps = gaps_in(rows, None if head is None else Position(head.epoch, head.index), end)
+
     if not gaps:
         return exported, gaps
+
     last_epoch = position_of(rows[-1]).epoch if rows else gaps[0].first.epoch
     latest = last_epoch if _is_same_epoch(last_epoch, end.epoch) else end.epoch
     wanted = Position(epoch or epoch_at(exported, index, latest), index or sys.maxsize)
     if later := [gap.first for gap in gaps if wanted < gap.first]:
         exported = cut(exported, Position(later[0].epoch, later[0].index - 1)) | {"whole": False, "chain": ""}
+
     if earlier := [gap for gap in gaps if gap.first <= wanted]:
         gap = earlier[-1]
         rows = list(dropwhile(lambda row: position_of(row) <= gap.last or not begins(row), exported["commands"]))

@@ -50,6 +50,7 @@ def instance_of(document: DocumentId, program: Program, seen: dict[str, Any], in
     instance = program.new(document)
     left_out = []
     who = Principal.parse(seen["as"])
+
     for name, spec in program.declaration.fields.items():
         if name not in seen["view"]:
             continue

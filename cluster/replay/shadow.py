@@ -246,6 +246,7 @@ class _Run:
         self.found.commands += 1
         last, self._last = self._last, past
         kind, old_instance = past.number, None if self._deleted else self._old.instance
+
         if past.aborted or past.code == Code.POISONED.name or (kind is CommandKind.CREATE and self._old.instance is not None):
             return  # it did not run, or the document already existed
         if kind is CommandKind.HEAL or concerns_memory(old_instance, kind, past.channel, past.payload, past.sender):
@@ -257,25 +258,30 @@ class _Run:
             self._run_old(past)
             self._upgrade_new(past)  # `finish` reports a failure
             return
+
         if len(self._viewers) < VIEWERS_MAX and past.sender.authority != MOOT_AUTHORITY:
             self._viewers[past.sender] = None
+
         at = f"{past.epoch}.{past.index}"
         where = _name_of(past)
         payload = self._check_payload(past, at, where)
         if self._apart and payload is not None and last is not None:
             self._join(last)
+
         old = self._run_old(past)
         new = None if payload is None else self._run_new(past, payload, at)
         if old.deletes or (kind is CommandKind.DELETE and old.code is Code.OK):
             self._deleted = True
         if new is None:
             return
+
         self.found.note(at, "outcome", where, old.code.name, new.code.name, new.error)
         self._apart |= old.code is not new.code
         if old.code is new.code:
             self.found.note(at, "effect", where, *["deletes" if each.deletes else "does not delete" for each in (old, new)])
         if old.code is new.code and old.code in (Code.OK, Code.REFUSED):
             self.found.note(at, "answer", where, old.answer.decode(), new.answer.decode())
+
         before = self.found.steps.get(where, (0, 0))
         self.found.steps[where] = (max(before[0], old.steps), max(before[1], new.steps))
 
@@ -346,6 +352,7 @@ class _Run:
         assert old is not None, "a history begins with a creation"
         assert last is not None, "a history has a command"
         at = f"{last.epoch}.{last.index}"
+
         upgraded, why = (None, "") if self._deleted else self._upgrade(last)
         self.found.note(at, "upgrade", "", "", why, why)
         if upgraded is not None:
@@ -358,6 +365,7 @@ class _Run:
             self._compare(at, "aggregate", "", _contributions(old), _contributions(upgraded))
             if new is not None and not self._apart:
                 self._compare(at, "effect", "", fields, _fields(new))
+
         for channel, (now, then) in self.found.steps.items():
             if then > now * STEPS_RATIO and then > now + STEPS_MORE:
                 self.found.note(at, "steps", channel, str(now), str(then))

@@ -207,6 +207,7 @@ def repaired(exported: dict[str, Any], order: bytes, who: Principal) -> tuple[Po
     live = end(exported)
     instance = _existing(exported, live.position, instance_in(live))
     assert live.program is not None, "a document has code"
+
     payload = check_order(order, live.program.settings)
     expect = order_of(payload).expect
     if expect is not None and expect != (live.epoch, live.index):
@@ -214,6 +215,7 @@ def repaired(exported: dict[str, Any], order: bytes, who: Principal) -> tuple[Po
             f"{exported['document']} is at position {live.position}, not at the position that the repair expects",
             current=live.position,
         )
+
     time_ms = max((row["time_ms"] for row in exported["commands"]), default=0)
     invocation = Invocation(REPAIR_CHANNEL, payload, who, time_ms, NO_SEED, live.index + 1)
     before = instance.state()
@@ -257,11 +259,13 @@ def difference(
     start, wanted = Position(epoch or _epoch_at(exported, first), first), epoch or _epoch_at(exported, last)
     history = _until(exported, wanted, last)
     replay = _begin_replay(history)
+
     for reached in _unchecked_states(replay, history):
         position, instance = reached
         if position == start and instance is not None:
             replay.check()
             old = (position, shown(instance, who))
+
     if old is None:
         raise _no_position(exported, start.epoch, first)
     if reached is None or (last and reached[0].index != last):

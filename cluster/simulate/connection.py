@@ -213,6 +213,7 @@ class Connection:
             else:
                 assert isinstance(happened, WatchEnded)
                 self._screens.pop(happened.watch).ended = self._failed(happened.failure)
+
         for frame in effects.frames:
             self._session = frame.session or self._session
             if self._stream:

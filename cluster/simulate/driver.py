@@ -99,15 +99,19 @@ class CoreDriver:
         core = self.core
         if core.has_unwritten:
             self.carry_out(core.flush(self._now_ms()))
+
         if not core.peers and self.syncing is None and self._start_sync == self.finish_sync:
             self._turn_alone()
             return
+
         output = core.step(self._now_ms(), self._wall_ms())
         self._passed(STEPPED)
         self.carry_out(output)
+
         if core.needs_sync and self.syncing is None:
             self.syncing = Sync(core.written, self.engine.batches_written)
             self._start_sync()
+
         self._passed(APPLYING)
         output = core.apply(self._now_ms())
         self._passed(APPLIED)

@@ -126,6 +126,7 @@ class TestKit:
                 return compare(self._worlds, request.value)
             case "forget":
                 return self._worlds.clear()
+
         simulation = self._simulations[request.of]
         match request.do:
             case "beside":
@@ -154,6 +155,7 @@ class TestKit:
                 return self._screens[request.screen].screen.present(request.value)
             case "close":
                 return self._screens[request.screen].screen.close()
+
         visitor = simulation.visitor(request.who)
         match request.do:
             case "send":

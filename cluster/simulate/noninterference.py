@@ -157,6 +157,7 @@ def difference(one: Recording, other: Recording, labels: tuple[str, str]) -> str
     present = left or right
     if present is None:
         return ""
+
     lines = [("message", f"{number}, the {_title(present)}")]
     if left is None or right is None or _title(left) != _title(right) or left.parts == right.parts:
         lines.append(("handler", _handlers(present, present, one.viewer)))
@@ -171,6 +172,7 @@ def difference(one: Recording, other: Recording, labels: tuple[str, str]) -> str
         lines.append(("handler", _handlers(left, right, one.viewer)))
         lines.append(("byte", f"{offset} of the {part}"))
         lines += [(label, _excerpt(data, offset)) for label, data in zip(labels, both, strict=True)]
+
     lines = [(name, text) for name, text in lines if text]
     width = max(len(name) for name, _ in lines) + 1
     return "\n".join(f"  {f'{name}:':<{width}} {text}" for name, text in lines)
@@ -216,6 +218,7 @@ def _handlers(one: Received, other: Received, viewer: str) -> str:
     """Describe the commands that produced a message. Empty if they are unknown, as for a query."""
     if one.history is None or other.history is None or not one.document.key:
         return ""
+
     history = one.history(one.document)
     after, through = one.after, one.through
     if one.channel == VIEW:  # a full view depends on all commands, so name the one at which the views diverged
@@ -227,6 +230,7 @@ def _handlers(one: Received, other: Received, viewer: str) -> str:
         equal = [at for at, view in left.items() if at <= through and _same(view, right.get(at))]
         after = max(equal, default=BEGINNING)
         through = min([at for at in left if after < at <= through], default=after)
+
     named = [
         f"{row['channel'] if row['kind'] == 'send' else row['kind']} by {row['sender']} at {position_of(row)}"
         for row in history["commands"]

@@ -119,6 +119,7 @@ class Project:
         """
         named = [ProjectClass(path, each) for path, files in self.code.items() for each in each_class(files, load)]
         check_distinct(list({(each.space, each.path): each for each in named}.values()))
+
         taken = {each.space for each in named}
         others = [
             (main, other)
@@ -128,6 +129,7 @@ class Project:
             if other._moot_space not in taken
         ]
         self._check_settings(taken | {other._moot_space for _, other in others})
+
         return named + [
             ProjectClass(main.path, choose(replace(self.code[main.path], entry=f"{inside(other)}:{other.__name__}"), load))
             for main, other in others

@@ -88,6 +88,7 @@ class SimulatedWorkers(NodeTaskBackend):
         """See Answering."""
         if self._running:
             return False
+
         self._running = True
         try:
             now = self.now()
@@ -96,6 +97,7 @@ class SimulatedWorkers(NodeTaskBackend):
             steps += [self._threads.pop(thread) for thread in list(self._threads) if thread.done()]
             for step in steps:
                 run_to_end(step(), self._loop)
+
             asked = [(who, ask) for who in self._functions for ask in self._simulation.open_asks(Principal.parse(who))]
             self._tried = {ask.id: work for _, ask in asked if (work := self._tried.get(ask.id)) is not None}
             ready = [each for each in asked if (work := self._tried.get(each[1].id)) is None or work.again <= now]

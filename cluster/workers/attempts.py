@@ -78,6 +78,7 @@ async def attempt(functions: Sequence[Function[..., Any]], question: DispatchedA
         backend.report(f"no worker function accepts the request from {ask.document}: {str(question.request)[:200]}\n{names}")
         backend.give_back(ask, UNKNOWN_AGAIN)
         return
+
     entry = backend.ledger.acquire(ask)
     try:
         if entry.running:

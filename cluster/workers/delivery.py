@@ -156,6 +156,7 @@ async def _settle(job: Job, value: Any, send: Callable[[], Awaitable[str]], *, u
                 pause = timedelta(seconds=REDELIVERY.pause_s(number, backend.draw()))
                 backend.later(min(pause, left), job.wrap_deferred(partial(step, number + 1)))
                 return
+
         job.entry.deliveries -= 1
         if why and undoes:
             await _undo(job, value, why, 1)
@@ -172,6 +173,7 @@ async def _answer(job: Job, answer: bytes, since: datetime | None) -> str:
     if error is None or verdict is Verdict.CONSUMED:
         entry.closed, entry.consumed = True, answer
         return ""
+
     match verdict:
         case Verdict.CLOSED:
             return "" if answer == entry.consumed else "the ask was already closed"

@@ -100,6 +100,7 @@ def _module(file: Path) -> ModuleType:
     """Import a file under the name by which its neighbors import it. Raises ValueError if it has no such name."""
     if b"\0" in file.read_bytes():  # Python's own error would not name the file
         raise ValueError(f"{file} is in UTF-16 or has null bytes, which Python cannot import: save it as UTF-8")
+
     parts = [] if file.name == "__init__.py" else [file.stem]
     folder = _root(file)
     while (folder / "__init__.py").is_file():
@@ -109,10 +110,12 @@ def _module(file: Path) -> ModuleType:
         raise ValueError(
             f"{file} cannot be imported, because a name in its path has a dot: rename it, or delete it if it is a stray copy"
         )
+
     if str(folder) not in sys.path:
         sys.path.insert(0, str(folder))
     name = ".".join(parts)
     module = import_module(name) if file.suffix == ".py" or find_spec(name) else _from_file(name, _root(file) / file.name)
+
     origin = getattr(module, "__file__", None)
     if origin is None or not file.samefile(origin):
         raise ValueError(f"{file} has the same name as another module, {origin or module.__name__}: rename it")

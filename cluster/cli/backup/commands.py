@@ -52,6 +52,7 @@ def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = Fa
     location = ArchiveLocation(store, machine, key_file)
     with progress("reading", None) as advance:
         rows = [_row(cluster, *_plan_restore(location.archive(cluster, advance))) for cluster in location.clusters]
+
     if_json({"clusters": rows})
     if not rows:
         say(f"no cluster has an archive in {store}")
@@ -65,6 +66,7 @@ def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = Fa
         for row in rows:
             _say_wrong(row)
             say_cut(row, f"{row['cluster']}: ")
+
     return Exit.DONE if rows and all(row["restorable"] for row in rows) else Exit.NO
 
 
@@ -269,11 +271,12 @@ def _row(cluster: str, catalog: Catalog, plan: Plan | None) -> dict[str, Any]:
     gaps: missing entries that only restores to earlier times need.
     problems: error messages by object name.
     """
-    found, missing = catalog.sources()
-    shards = len(found) + len(missing)
+    sources, missing = catalog.sources()
+    shards = len(sources) + len(missing)
     if plan is not None:  # the last resort of --before-gaps assigns new IDs, under which nothing is archived
         known = {*plan.system.ranges, *catalog.divisions, *[shard for shard, _ in catalog.timelines]}
         missing = {shard: why for shard, why in missing.items() if shard in known}
+
     return {
         "cluster": cluster,
         "oldest_ms": -(-catalog.begins_ms // 1000) * 1000,

@@ -118,6 +118,7 @@ def say_cut(row: dict[str, Any], prefix: str = "", show: Callable[[str, str], No
         show(f"{prefix}shard {each['shard']} loses any later commands in {each['object']}", "yellow")
     for document in row["lost"]:
         show(f"{prefix}{document} is lost with its pack", "yellow")
+
     for in_latest, heading in _LEFT_OUT.items():
         if shards := [each for each in row["left_out"] if each["in_latest"] == in_latest]:
             show(f"{prefix}{heading}:", "")
@@ -127,9 +128,11 @@ def say_cut(row: dict[str, Any], prefix: str = "", show: Callable[[str, str], No
             since = f" since {moment(each['since_ms'], seconds=True)} UTC" if each["since_ms"] else ""
             more = ", plus any commands that only its base has" if each["more_in_base"] else ""
             show(f"  shard {each['shard']}: {entries}{commands}{since}{more}", "")
+
     omitted = [each for each in row["left_out"] if each["commands"] or each["more_in_base"]]
     if any(each["shard"] == SYSTEM_SHARD for each in (*row["before_gaps"], *row["hidden"], *omitted)):
         show(f"{prefix}{SETTINGS_LOST}", "yellow")
+
     if row["erased"]:
         show(f"{prefix}left out because of a later erasure: {counted(row['erased'], 'document')}", "")
     if row["erased_histories"]:
@@ -138,6 +141,7 @@ def say_cut(row: dict[str, Any], prefix: str = "", show: Callable[[str, str], No
         names = row["erased_history_documents"]
         more = f" and {len(names) - _NAMES_SHOWN} more (--json lists all)" if len(names) > _NAMES_SHOWN else ""
         show(f"  {', '.join(names[:_NAMES_SHOWN])}{more}", "yellow")
+
     for reason in row["unverified"]:
         show(f"{prefix}messages between documents may be lost or repeated: {reason}", "yellow")
     for document in row["healed"]:

@@ -58,12 +58,14 @@ def _show(found: dict[str, Any]) -> None:
         grid.add(run["workload"], f"{run['size']:,}", *(f"{run[name]:,.1f}" if name in run else "" for name in COLUMNS))
     out.print(grid)
     say("")
+
     for run in found["runs"]:
         if "restart_s" in run:
             say(
                 f"Loading {counted(run['size'], 'row')}: a restart took {run['restart_s']:.1f} s, "
                 f"and its longest turn {run['loading_turn_ms']:,.0f} ms of CPU time."
             )
+
     say(
         f"{counted(found['nodes'], 'node')}, {found['rate']:,} writes/s for {found['seconds']:g} s, "
         f"{counted(found['cores'], 'core')} {found['machine']}",

@@ -110,6 +110,7 @@ def _show_soak(report: dict[str, Any]) -> None:
         cause = pause["explained_by"] or styled("no known fault", "red")
         pauses.add(pause["who"], f"{pause['at_s']:,.0f} s", f"{pause['lasted_s']:.1f} s", cause)
     out.print(pauses)
+
     nodes = table("node", ">ran for", ">memory", ">open files", "")
     for node in report["nodes"]:
         memory = " to ".join(f"{each / 2**20:.0f}" for each in node["memory_bytes"])
@@ -117,6 +118,7 @@ def _show_soak(report: dict[str, Any]) -> None:
         verdict = styled("flat", "green") if node["flat"] else styled("grows", "red")
         nodes.add(node["node"], f"{node['lived_s'] / 60:.0f} min", f"{memory} MiB", files, verdict)
     out.print(nodes)
+
     stories = ", ".join(f"{name} {counted(count, 'time')}" for name, count in report["stories"].items())
     say(
         f"{counted(report['acknowledged'], 'message')}, {counted(report['viewers'], 'viewer')}, "

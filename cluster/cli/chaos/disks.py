@@ -41,9 +41,10 @@ def disks(
 
 def _show(report: dict[str, Any]) -> None:
     grid = table("writes resumed", ">times", ">median", ">at worst")
-    for label, found in report["writes_after_room_s"].items():
-        grid.add(label, found["times"], f"{found['median']:.1f} s", f"{found['max']:.1f} s")
+    for label, waits in report["writes_after_room_s"].items():
+        grid.add(label, waits["times"], f"{waits['median']:.1f} s", f"{waits['max']:.1f} s")
     out.print(grid)
+
     again = ", ".join(f"{node} {counted(count, 'time')}" for node, count in report["begun_again"].items())
     say(
         f"{counted(report['acknowledged'], 'message')} acknowledged, {counted(len(report['lost']), 'document')} wrong; "
@@ -51,6 +52,7 @@ def _show(report: dict[str, Any]) -> None:
         f"longest time without a read {max(report['longest_s_without_read'].values(), default=0.0):.1f} s; "
         f"begun again: {again}"
     )
+
     for each in report["lost"]:
         say(styled("lost:", "red") + f" {each}")
     if report["failure"]:

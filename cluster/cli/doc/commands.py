@@ -236,10 +236,12 @@ def _show_change(change: Change, as_json: bool) -> None:
             step["events"] = [{"name": each.name, "value": each.value} for each in change.events]
         print_line({"position": position_json(change.position), "reset": change.reset, **step})
         return
+
     label = Text(f"{change.position!s:<10}", style="bold cyan")
     if change.patch is None:
         out.print(label, Text("the whole view", style="dim"))
         show_json(change.view)
+
     lines = [_format_operation(operation) for operation in change.patch or ()]
     lines += [Text.assemble((each.name, "magenta"), f" {_compact(each.value)}") for each in change.events]
     if not lines and not change.reset:

@@ -27,6 +27,7 @@ def divergences(cluster: Cluster) -> Exit:
     """
     rows = run(_rows(cluster))
     if_json({"divergences": rows})
+
     if not rows:
         say("the nodes that responded have no record of a divergence")
     else:
@@ -45,6 +46,7 @@ def divergences(cluster: Cluster) -> Exit:
                 )
             if row["next_epoch"] or row["remedy"] == "healed":
                 say(f"{row['document']}: {consequence(row)}")
+
     return Exit.DONE if all(row["remedy"] == "healed" for row in rows) else Exit.NO
 
 

@@ -43,17 +43,20 @@ def flows(
         if_json({"document": str(target), "stopped": stop, "position": position_json(position)})
         say(f"{stop} ended at {position}", hint=f"moot doc log {target} --from {position.index}")
         return Exit.DONE
-    found = run(_flows_of(cluster.routes, target))
-    if_json({"document": str(target), "flows": [_row(each) for each in found]})
-    if not found:
+
+    waiting_flows = run(_flows_of(cluster.routes, target))
+    if_json({"document": str(target), "flows": [_row(each) for each in waiting_flows]})
+
+    if not waiting_flows:
         say(f"{target} has no waiting flows", "dim")
     else:
         grid = table("id", "at", "since", "waits for", "until", ">failures")
-        for each in found:
+        for each in waiting_flows:
             until = "" if each.due is None else f"{each.due:%F %T}"
             grid.add(each.id, each.at, f"{each.since:%F %T}", ", ".join(each.waits_for), until, str(each.failures or ""))
         out.print(grid)
-    return Exit.NO if any(each.failures for each in found) else Exit.DONE
+
+    return Exit.NO if any(each.failures for each in waiting_flows) else Exit.DONE
 
 
 def _row(each: FlowStatus) -> dict[str, Any]:

@@ -78,16 +78,19 @@ def inspect(cluster: Cluster, document: Address) -> Exit:
     """
     target = document_of(document)
     rows, errors = run(_inspect_replicas(cluster.routes, target))
+
     by_position: dict[str, set[str]] = {}
     for row in rows:
         by_position.setdefault(row["position"], set()).add(row["record_hash"])
     equal = all(len(hashes) == 1 for hashes in by_position.values())
+
     if_json({"document": str(target), "equal": equal, "replicas": rows, "errors": errors})
     grid = table("node", ">position", "checkpoint", "chain", ">state bytes", ">sessions", "code", "")
     for row in rows:
         notes = ", ".join(name for name in ("deleted", "frozen", "unsaved") if row[name])
         grid.add(*_replica_cells(row), notes)
     out.print(grid)
+
     for node, text in errors.items():
         out.print(Text(f"cannot query {node}: {text}", style="yellow"))
     if not equal:
@@ -177,6 +180,7 @@ def _print_commands(listing: Listing, epoch: int) -> None:
             one_line(shorten(row["answer"], 40)),
         )
     out.print(grid)
+
     answer, current = listing.answer, listing.position
     if listing.is_truncated and position_of(listing.rows[0]).epoch == answer.epochs[0] and not answer.archive_trouble:
         say("nothing older is kept", "dim")

@@ -26,6 +26,7 @@ def links(cluster: Cluster, document: Address) -> Exit:
     target = document_of(document)
     found, failures = run(links_of(cluster.routes, target))
     if_json({"document": str(target), "links": [_row(each) for each in found], "failures": failures})
+
     if not found and not failures:
         say(f"{target} links to nothing", "dim")
     else:
@@ -37,6 +38,7 @@ def links(cluster: Cluster, document: Address) -> Exit:
             grid.add(str(each.source), each.export, value, str(each.position or ""), each.why)
         if found:
             out.print(grid)
+
     return Exit.NO if failures or any(each.why for each in found) else Exit.DONE
 
 

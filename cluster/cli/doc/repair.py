@@ -128,6 +128,7 @@ def _operations(argument: str) -> Patch:
         message = f"cannot read {argument}: {error.strerror}"
     except (ValueError, RecursionError) as error:
         message += f": {error}"
+
     raise WrongUsage(
         message,
         state="nothing was sent",

@@ -86,6 +86,7 @@ def diff(
     exported = history_of(source, cluster, (epoch, first), (epoch, last))
     with reading():
         before, after, patch = difference(exported, first, last, who, epoch)
+
     if_json(
         {
             "document": exported["document"],
@@ -190,9 +191,11 @@ def audit_(
     exported = history_of(source, cluster)
     with reading():
         found = audit(exported, who, secret, payload, epoch)
+
     if wants_json():
         print_json(_audit_row(exported["document"], found))
         return Exit.DONE if found.hidden else Exit.NO
+
     say(f"the payload of command {found.changed} was changed from {shorten(found.was)} to {shorten(found.became)}", "dim")
     say(f"views with access to private fields: {', '.join(found.views) or 'nothing'}", "dim")
     for each in found.repairs:
@@ -202,10 +205,12 @@ def audit_(
             f"{counted(found.unmatched, 'command')} ran in only one of both histories: positions show that something happened",
             "yellow",
         )
+
     if found.hidden:
         same = counted(found.viewed, "position is", "positions are")
         say(Text.assemble(("hidden", "bold green"), f"  {same} the same for {viewer}, byte for byte"))
         return Exit.DONE
+
     viewed = counted(found.viewed, "position")
     differ = f"{viewer} sees another state at {found.differing} of {viewed}, first at {found.first}:"
     say(Text.assemble(("seen", "bold red"), f"  {differ}"))

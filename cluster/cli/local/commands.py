@@ -387,6 +387,7 @@ def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Timeout = 
     local = LocalCluster.open(folder)
     node = local.find(name)
     before = local.state(node)
+
     began = time.monotonic()
     if before == "paused":
         local.resume(node)
@@ -399,6 +400,7 @@ def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Timeout = 
             run((wait_for_router if node.is_router else _back)(local, node, timeout))
     finally:
         resume_supervisor(local)
+
     took_ms = (time.monotonic() - began) * 1000
     if_json({"node_id": node.node_id, "before": before, "state": local.state(node), "took_ms": round(took_ms)})
     say(f"{node.node_id} is back after {took_ms / 1000:.1f} s (it was {before})")
@@ -409,6 +411,7 @@ async def _back(local: LocalCluster, node: LocalNode, timeout_s: float) -> None:
     deadline = time.monotonic() + timeout_s
     access = access_to_local(local)
     others = [access.at(each.address) for each in local.nodes if local.state(each) == "running"]
+
     while True:
         if local.process(node) is None:
             raise CommandFailed(
@@ -418,6 +421,7 @@ async def _back(local: LocalCluster, node: LocalNode, timeout_s: float) -> None:
                 code=Exit.OPERATOR,
                 reason="NODE_EXITED",
             )
+
         seen = 0
         for address in others:
             try:
@@ -427,6 +431,7 @@ async def _back(local: LocalCluster, node: LocalNode, timeout_s: float) -> None:
             seen += any(each.node_id == node.node_id and each.state == admin_pb2.NODE_STATE_ALIVE for each in listed.nodes)
         if seen == len(others):
             return
+
         if time.monotonic() >= deadline:
             raise CommandFailed(
                 f"{node.node_id} has not rejoined the cluster after {timeout_s:.0f} s",

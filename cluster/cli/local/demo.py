@@ -221,6 +221,7 @@ def _report_together(values: dict[str, Any]) -> None:
     ):
         grid.add(text, _cell(values[name]))
     out.print(grid)
+
     say(
         f"\n{counted(values['strokes'], 'stroke')} by {counted(values['authors'], 'author')} in "
         f"{counted(values['messages'], 'message')} and {values['seconds']:.1f} s ({values['strokes_per_s']:,}/s), "

@@ -60,6 +60,7 @@ async def ask_until_answered(addresses: list[NodeRoute], method: str, *, looks: 
                     error.applied = Applied.UNKNOWN
                 raise
         await asyncio.sleep(LOOK_EVERY_S)
+
     if lost is not None:
         raise lost
     assert last is not None, "at least one node was asked"

@@ -255,6 +255,7 @@ def _end(
             queued_output.flush()
             os._exit(Exit.DONE)
         _begin_again()
+
     if isinstance(error, OperatorError):
         failed = failure_of(error)
     else:
@@ -265,8 +266,10 @@ def _end(
             code=Exit.OPERATOR,
             reason=error.reason if isinstance(error, ClusterError) else type(error).__name__,
         )
+
     report(failed, as_json=False)
     queued_output.flush()
+
     may_clear = isinstance(error, StorageDamaged) or not isinstance(error, OperatorError)  # a start replaces a corrupt store
     code = removed_code if isinstance(error, REMOVALS) else failed.code
     os._exit(Exit.NO if supervised and may_clear else code)

@@ -60,6 +60,7 @@ class ModuleBuilder:
             self._watch(space_paths(self._node.path))
         except ClusterError as error:
             return self._node.refuse(error.message)
+
         builds = self._builds.values()
         for build in builds:
             build.start_if_saved()
@@ -68,11 +69,13 @@ class ModuleBuilder:
             build.collect(wait=wait)
         if any(build.is_running for build in builds):
             return False
+
         built, self._has_built = self._has_built, False
         if failures := dict.fromkeys(build.failure for build in builds if build.failure):
             if built and not self._node.saves:
                 self._node.look_at_files()  # start with the existing modules
             return self._node.refuse("\n".join(failures))
+
         is_new = self._node.look_at_files()
         if built and not is_new:
             self._report("built: the module is the same as before")

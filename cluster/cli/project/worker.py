@@ -112,11 +112,13 @@ def worker(
             check_space(space)
         except InvalidName as error:
             raise WrongUsage(error.message, next_step="--space shop") from None
+
     order = _WorkerConfig(path, tuple(spaces or ()), concurrency, cluster.access)
     outlive_hangups()
     if processes == 1 and not reload and not until_stdin_closes:
         run(_work(order))
         return Exit.DONE
+
     order = replace(order, parent=os.getpid())
     supervisor = Supervisor(
         lambda number, started: _in_child(replace(order, first=not number, started=started)),

@@ -50,12 +50,14 @@ class Supervisor:
         """Run until this process is signaled or all workers have exited. Returns the exit code."""
         for each in (signal.SIGINT, signal.SIGTERM):
             signal.signal(each, lambda *_: setattr(self, "_stopped", True))
+
         seen, code = self._files(), 0
         self._start_all()
         while not self._stopped:
             if until_stdin_closes and select.select([sys.stdin], [], [], 0)[0] and not os.read(0, 4_096):
                 break
             time.sleep(LOOK_S)
+
             for number, ended in self._reap():
                 if self._stopped:  # a service manager signals all processes at once
                     break
@@ -66,12 +68,14 @@ class Supervisor:
                     self._start(number)
                 else:
                     code = code or ended
+
             if not self._running and self._watched is None:
                 return code
             if (files := self._files()) != seen:
                 seen = files
                 self._stop_all()
                 self._start_all()
+
         self._stop_all()
         return 0
 
@@ -87,6 +91,7 @@ class Supervisor:
         if pid:
             self._running[pid] = number
             return
+
         code = 1
         try:
             os.setpgid(0, 0)  # only the supervisor receives Ctrl-C, and it signals the workers

@@ -129,6 +129,7 @@ def add(
             next_step=f"for cluster-signed tokens: moot authority add {name} --cluster; for a provider: --issuer URL"
             " --audience AUDIENCE; for no tokens: --anonymous --spaces SPACES",
         )
+
     if bool(issuer) != bool(audience) or (not issuer and (keys or ca or client_id or reach)) or (by_cluster and spaces):
         raise WrongUsage(
             "--issuer and --audience must be used together, and --keys, --ca, --spaces, --client-id and --pages-reach"
@@ -138,6 +139,7 @@ def add(
         )
     if bool(groups) != bool(groups_claim) or (not issuer and (email_if or groups)):
         raise WrongUsage("--groups and --groups-claim require each other, and claims need --issuer", state="nothing was sent")
+
     named = [checked_space(space) for each in spaces or () for space in each.split(",")]
     request: dict[str, Any] = {"name": name, "reason": reason, "spaces": named, "anonymous": anonymous}
     if issuer:
@@ -145,9 +147,11 @@ def add(
         request |= {"client_id": client_id, "reach": _split(reach)}
         request |= {"email_if": _split(email_if), "groups_claim": groups_claim, "groups": _split(groups)}
         request |= {"keys": _key_set(keys), "ca": certificate_of(ca) if ca is not None else ""}
+
     answer = cluster.ask("AddAuthority", **request)
     if email_if or groups:
         _check_selected(cluster, name)
+
     if_json({"authority": name, "changed": answer.changed})
     if not answer.changed:
         say(f"the authority {name} already exists")
@@ -162,6 +166,7 @@ def add(
         say(f"all pages need a token\nnext: moot authority add {name} --anonymous --spaces SPACES opens those of some spaces")
     else:
         say(f"the cluster accepts users of {name}\nnext: moot token create alice@{name} --ttl 1h")
+
     if audience == EVERY_CLIENT:
         err.print(
             styled("warning:", "yellow")

@@ -75,20 +75,24 @@ def create(
         raise WrongUsage("--gateway requires --context FILE.toml", state="nothing was sent")
     for address in gateways or ():
         check_address(address)
+
     wanted = [checked_space(space) for space in spaces or ()]
     answer = cluster.ask("CreateToken", principal=principal, duration_ms=length_ms(ttl), spaces=wanted)
     until = f"valid until {moment(answer.expires_at_ms)} UTC"
     row: dict[str, Any] = {"principal": principal, "expires_at_ms": answer.expires_at_ms, "spaces": wanted}
+
     if context is None:
         if_json(row | {"token": answer.token})
         say(answer.token)
         note(until)
         return
+
     addresses = tuple(dict.fromkeys(gateways or answer.gateway_addresses))  # members may all advertise one load balancer
     try:
         Context(addresses, answer.authority, answer.token).save(context)
     except OSError as error:
         raise CommandFailed(f"cannot write {context}: {error.strerror}", state="the token is lost", code=Exit.USAGE) from None
+
     if_json(row | {"context": str(context)})
     say(f"{context} authenticates {principal}, {until}")
     say("send it over a secure channel", "dim")

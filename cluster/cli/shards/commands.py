@@ -49,15 +49,18 @@ def list_(
     """
     if halted:
         return _list_halted(cluster.routes)
+
     rows, version = run(_best_rows(cluster))
     stopped = [] if all(row["leader"] for row in rows) else run(lost_quorums(cluster.routes))
     if_json({"shards": rows, "shard_map_version": version, "without_quorum": stopped})
+
     grid = table(">shard", "hashes", "leader", ">term", "replicas", ">committed", ">applied")
     for row in rows:
         leader = styled(row["leader"], "bold") if row["leader"] else styled("none", "red")
         span = "system shard" if row["shard"] == 0 else f"{row['hash_begin']:08x}-{row['hash_end'] - 1:08x}"
         grid.add(row["shard"], span, leader, row["term"], replicas_cell(row), row["commit_index"], row["applied_index"])
     out.print(grid)
+
     for row in rows:
         if row["split"]:
             say(f"\n{describe_split(row['shard'], row['split'])}", "yellow")
@@ -88,6 +91,7 @@ async def _best_rows(cluster: Cluster) -> tuple[list[dict[str, Any]], int]:
             knowledge = (shard.leader == node, shard.term, shard.commit_index)
             if shard.shard_id not in best or knowledge > best[shard.shard_id][0]:
                 best[shard.shard_id] = (knowledge, shard)
+
     by_map = ("hash_begin", "hash_end", "split")
     newest = {number: {name: value_of(each, name) for name in by_map} for number, each in intervals.items()}
     return [shard_row(best[number][1]) | newest[number] for number in sorted(newest)], max(version, 0)

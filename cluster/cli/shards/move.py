@@ -133,12 +133,14 @@ def move(
             state="nothing was sent",
             next_step=f"moot shards show {shard}; moot nodes",
         )
+
     progress = Progress(shard, leaving, joining)
     try:
         run(_drive_with_progress(addresses, progress, timeout, force))
     except KeyboardInterrupt:
         note(f"\nstopped waiting; {_resume_advice(progress)}")
         raise
+
     if_json(_row(progress))
     if not progress.changed and not progress.stage_ms:
         say(f"shard {shard}: {joining} has a replica and {leaving} has none; nothing to do")
@@ -188,6 +190,7 @@ async def _drive(
     """
     deadline = progress.began + timeout_s
     leader = ShardLeader(progress.shard, await gateways(addresses), deadline)
+
     while True:
         answer = await leader.attempt("MoveReplica", from_node=progress.leaving, to_node=progress.joining, force=force)
         pause_ms = TROUBLE_PAUSE_MS
@@ -197,6 +200,7 @@ async def _drive(
         else:
             report(progress.record_response(answer))
             pause_ms = min(max(answer.retry_after_ms, POLL_MS_MIN), POLL_MS_MAX)
+
         if progress.done:
             return
         if time.monotonic() >= deadline:

@@ -66,9 +66,11 @@ def why(cluster: Cluster, shard: OptionalShard = None) -> Exit:
             code=Exit.UNREACHABLE,
             reason="NO_LEADER",
         ) from error
+
     row = row_of(answer)
     if_json(row)
     _print(row, shard)
+
     if not wants_json() and any(each["state"] == "unknown" for each in row["shards"]):
         tell_lost_quorums([each for each in run(lost_quorums(cluster.routes)) if shard in (None, each["shard"])])
     troubled = any(each["state"] != "busy" for each in row["shards"])
@@ -93,6 +95,7 @@ def _print(row: dict[str, Any], shard: int | None) -> None:
         line = summary(row)
         if line:
             say(f"\n{line}", hint=f"{row['controller']} decides")
+
     for node in row["nodes"]:
         if shard is None and node["why"]:
             say(f"{node['node_id']}: {node['why']}", "dim")

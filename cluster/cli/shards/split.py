@@ -201,6 +201,7 @@ def _print(watched: SplitProgress, *, dry_run: bool) -> None:
         say(
             f"shard {watched.shard} holds {seen}{counted(content.documents, 'document')}, {size(content.bytes)}; {below}", "dim"
         )
+
     if dry_run:
         say(f"shard {watched.shard} would keep the hashes below {at:08x}, and a new shard get the others")
     elif watched.done:

@@ -64,11 +64,13 @@ def compare_code(name: str, agreed: NegotiatedCode, sample: int, cluster: Cluste
                 await client.admin("GetSpace", space=name)
             except UnknownSpace:
                 return programs, []
+
             keys: list[str] = []
             async for key, _ in client.list(name, page_size=1000):
                 keys.append(key)
                 if len(keys) >= LISTED_MAX:
                     break
+
         chosen = sorted(sorted(keys, key=lambda key: blake2b(key.encode(), digest_size=8).digest())[:sample])
         histories = []
         for document in [DocumentId(name, key) for key in chosen]:

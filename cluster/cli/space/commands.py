@@ -42,6 +42,7 @@ def list_(cluster: Cluster) -> None:
     if not rows:
         say("no space is deployed", hint="moot space deploy NAME FILE")
         return
+
     grid = table("space", "code", ">version", "deployed by", "=at (UTC)", ">bytes")
     for row in rows:
         grid.add(
@@ -183,6 +184,7 @@ def _type(kind: dict[str, Any]) -> str:
         return "integer"
     if "anyOf" in kind:
         return " | ".join(_type(each) for each in kind["anyOf"])
+
     name = kind.get("type", "any")
     if "prefixItems" in kind:
         return f"({', '.join(_type(each) for each in kind['prefixItems'])})"

@@ -199,6 +199,7 @@ async def deploy_with_retries(client: Client, **fields: Any) -> Any:
     """
     until = time.monotonic() + COMPILING_S_MAX
     lost = 0
+
     while True:
         try:
             return await client.admin("DeploySpace", **fields)
@@ -290,8 +291,10 @@ def rollback(
     checked_space(name)
     asks = not wants_json() and in_terminal()
     keep_fields = asks if drop_fields is None else not drop_fields
+
     answer = cluster.ask("RollbackSpace", space=name, keep_fields=keep_fields, keep_audience=asks)
     say_warnings(list(answer.warnings))
+
     if answer.held_back:
         loses = keep_fields and bool(answer.fields_dropped)
         would = "more viewers may see these fields"
@@ -306,6 +309,7 @@ def rollback(
                 reason="FIELDS_LOST" if loses else "NOT_AGREED",
             )
         answer = cluster.ask("RollbackSpace", space=name)
+
     row = {**row_of(answer.space), "returns": answer.returns, "fields_dropped": list(answer.fields_dropped)}
     if_json(row | {"warnings": list(answer.warnings)})
     say(styled(name, "bold") + f" runs {row['code_hash'][:12]} again (deployment {row['deployments']})")

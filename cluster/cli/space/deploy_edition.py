@@ -77,6 +77,7 @@ def agree(cluster: Cluster, space: str, files: Bundle, dry_run: Callable[[bytes]
     """Choose the edition of code for a space, and have the cluster check the deployment. Raises ClusterError."""
     deployed = None if files.is_pinned else authors_code(cluster, space)
     newest, choice = FORMAT, _local_choice(files, deployed, FORMAT)
+
     while True:
         bundle = choice.bundle if choice else candidates(files, deployed, newest)[0]
         try:
@@ -85,6 +86,7 @@ def agree(cluster: Cluster, space: str, files: Bundle, dry_run: Callable[[bytes]
             if error.details.get("first") != "release" and not _UNKNOWN_FORMAT.search(error.message):
                 raise
             too_new = _too_new(bundle, error)
+
         if files.is_pinned or bundle.format <= (deployed.format if deployed else FORMAT_MIN):
             raise too_new
         newest = bundle.format - 1

@@ -47,6 +47,7 @@ def check(
         target = format_named(edition, "--edition")
     except InvalidBundle as error:
         raise WrongUsage(error.message) from None
+
     if {".", "/", ":"}.isdisjoint(source):
         bundle = decode(deployed_bundle(cluster, checked_space(source)))
         now = Choice(bundle, load(bundle))
@@ -56,8 +57,10 @@ def check(
             now = choose(files, load, deployed=replace(files, format=FORMAT_MIN))
     if target < now.bundle.semantics:
         raise WrongUsage(f"{source} has edition {EDITIONS[now.bundle.semantics]}, which is newer than {edition}")
+
     found = effects(now.bundle, now.program, target)
     if_json({"from": EDITIONS[now.bundle.semantics], "to": edition, **found})
+
     say(f"{source}: from edition {EDITIONS[now.bundle.semantics]} to {edition}", "bold")
     for kind, lines in found.items():
         if lines:
@@ -66,6 +69,7 @@ def check(
         say("no change was found that affects this code")
     if target > now.bundle.semantics:
         say(f"to move, {now.how_to_pin(target)}", "dim")
+
     return Exit.NO if any(found.values()) else Exit.DONE
 
 

@@ -31,8 +31,10 @@ def explain(
     """
     if code and code not in EXPLANATIONS:
         raise WrongUsage(f"unknown finding code {code!r}", next_step="moot space explain lists all codes")
+
     only_typescript = is_typescript(Path()) and (not code or code in IN_TYPESCRIPT)
     explanations = IN_TYPESCRIPT if only_typescript else EXPLANATIONS
+
     if wants_json():
         print_json(asdict(explanations[code]) if code else {"codes": [asdict(each) for each in explanations.values()]})
     elif code:

@@ -101,14 +101,17 @@ async def _restored_one(
     """Return the number of values restored to a document, and a description of any that were not. Raises ClusterError."""
     named = {"space": document.space, "key": document.key}
     written = 0
+
     for attempt in range(ATTEMPTS):
         record = await used_record(client, *document, codes)
         if record.code_hash not in codes:
             return 0, "it has older code, because it is frozen or its upgrade failed"
         if record.epoch == 1 and not record.upgraded_index:
             return 0, ""  # the document was never upgraded
+
         exported = (await best_export(routes, document, BEGINNING)).unwrap()
         found = regained(exported, programs[record.code_hash.hex()], record.state, programs)
+
         expected = {"epoch": record.epoch, "index": record.index}
         try:
             for first in range(0, len(found.patch), OPERATIONS_MAX):

@@ -69,11 +69,13 @@ def status(
     addresses, local = access.routes, access.local
     if watch:
         return run(_watch(addresses, local))
+
     data = run(_wait_until_settled(addresses, local, timeout if wait_healthy else 0.0, copies))
     if wants_json():
         print_json(data)
     elif data["state"] != "refused":
         out.print(overview(data))
+
     if not data["reachable"]:
         failed = not_shown(data)
         if not wants_json():

@@ -33,6 +33,7 @@ def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
         for address, error in data["errors"].items():
             text.append(f"\n  {address}: {error}", style="dim")
         return text
+
     head = Text()
     head.append(f"{sign('●', '*')} {data['state']}", style=f"bold {STATE_STYLES[data['state']]}")
     alive, total = data["nodes_alive"], data["nodes_total"]
@@ -40,6 +41,7 @@ def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
     if data["archive"] is not None:
         head.append(f"   archive {_archive(data['archive'])}")
     head.append(f"   {data['cluster_id'][:8]}\n", style="dim")
+
     parts: list[RenderableType] = [head, _nodes_table(data["nodes"])]
     if data["routers"]:
         parts += [Text(), routers_table(data["routers"])]

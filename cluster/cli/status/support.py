@@ -37,6 +37,7 @@ def bundle(
     access = cluster.access
     files = run(support_files(access.routes, access.local))
     missing = sorted(name.partition("/")[0] for name in files if name.endswith("/missing.txt"))
+
     try:
         with open(target, "xb", opener=private) as opened, zipfile.ZipFile(opened, "w", zipfile.ZIP_DEFLATED) as written:
             for name, text in files.items():
@@ -47,6 +48,7 @@ def bundle(
         with contextlib.suppress(OSError):
             target.unlink()  # a partial file, for example on a full disk, would block the next attempt
         raise
+
     if_json({"file": str(target), "files": sorted(files), "nodes_missing": missing})
     say(f"{target} contains names of documents and users, but no contents or secrets: review it before you share it")
     if missing:

@@ -70,6 +70,7 @@ def open_channel(address: str, credentials: Credentials, limits: Http2Limits = O
         raise Unavailable(str(error)) from None
     if port > PORT_MAX:
         raise Unavailable(f"{address} is not a valid address: the port must be at most {PORT_MAX}")
+
     proxy = proxy_for(address, os.environ)
     return Http2Channel(
         address,

@@ -35,8 +35,10 @@ def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
         request.open.session = frame.session
     for identifier, traceparent in frame.traces:
         request.traces.add(operation=identifier, parent=traceparent)
+
     if runs and not frame.grants and _add_runs(request, frame.operations):
         return request
+
     add = request.operations.add
     for operation in frame.operations:
         message = add()
@@ -98,6 +100,7 @@ def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
         else:
             assert kind == Kind.UNWATCH
             message.unwatch.SetInParent()
+
     for watch, credit_bytes in frame.grants:
         message = add()
         message.id = watch
@@ -178,6 +181,7 @@ def _delta(delta: wire.Delta) -> Delta:
     position = delta.position
     event = Delta(delta.watch, base.epoch, base.index, position.epoch, position.index)
     event.from_arguments, event.arguments = delta.base_arguments, delta.arguments
+
     if change == "view":
         event.reset = True
         event.body = Relayed(delta.view)
@@ -185,6 +189,7 @@ def _delta(delta: wire.Delta) -> Delta:
         event.body = Relayed(delta.patch)
     elif change == "error":
         event.failure = decode_error(delta.error)
+
     if delta.events:
         event.emitted = [
             Emitted(one.name, Relayed(one.payload), one.position.epoch, one.position.index) for one in delta.events

@@ -171,9 +171,11 @@ class Connection:
         self.check_use()
         with contextlib.suppress(Unavailable):
             await self._credentials.metadata()  # outside the timeout, because it may require an interactive login
+
         self._permit = await self._openings.acquire()
         self._first = self._loop.create_future()
         self._begin()
+
         try:
             async with asyncio.timeout(self._open_timeout_ms / 1000):
                 await asyncio.shield(self._first)
@@ -400,8 +402,10 @@ class Connection:
     def _step(self, event: Event) -> Effects:
         if self._over is not None:
             return Effects()
+
         session = self._session
         effects = session.step(event, self._loop.time() * 1000)
+
         if effects.happened:
             futures = self._futures
             for happened in effects.happened:
@@ -415,6 +419,7 @@ class Connection:
                     self._watches[happened.watch].refuse(happened.version, happened.failure)
                 else:
                     self._watches.pop(happened.watch).end(happened.failure)
+
         if effects.frames:
             self._frames += effects.frames
             self._wanted.set()
@@ -426,6 +431,7 @@ class Connection:
             self._second.look(self._line)
         elif effects.elsewhere is not None:
             self._redirects.consider(effects.elsewhere, self.address)
+
         wake_at_ms = session.wake_at_ms
         if wake_at_ms is not None and wake_at_ms < self._timer_ms:
             if self._timer is not None:
@@ -481,18 +487,22 @@ class Connection:
         """Keep a stream open. After a failure, try the next address; once all have failed, try a spare gateway or back off."""
         failures = 0
         spare = ""
+
         while self._is_needed():
             if not self._is_starting:
                 self._permit = await self._openings.acquire()  # meanwhile, other sessions may find a working gateway
+
             address = spare or self._next_address(failures)
             self._opened_s = math.inf
             error = await self._serve_gateway(address)
             failures = 0 if self._is_stable else failures + 1
+
             is_final = self._credentials.is_final(error) or not (self._was_open or error.retryable)
             if is_final and failures >= self._refusals_max:
                 if not self._tell_start(error):
                     self._end(failure_of(error))
                 return
+
             self._last_error = error
             logger.info("the session's stream to %s ended: %s", address, error.message)
             rounds = failures // len(self._gateways)
@@ -571,6 +581,7 @@ class Connection:
         open_timeout_ms: float = self._open_timeout_ms
         if self._is_starting:
             open_timeout_ms /= min(len(self._gateways), FIRST_TRIED_MAX)
+
         call: SessionCall | None = None
         tasks: list[asyncio.Task[None]] = []
         try:
@@ -581,20 +592,24 @@ class Connection:
             hello.open.resumes = self._resumes
             if self._near is not None:
                 hello.open.near.space, hello.open.near.key = self._near
+
             async with asyncio.timeout(open_timeout_ms / 1000):
                 call = await self._call_over(line, metadata)
                 await call.write(hello)
                 first = await call.read()
             self._permit.release()
+
             if first is None or not first.HasField("opened"):
                 return Unavailable(f"{address} did not open the session")
             if self._is_other_cluster(address, first.opened.cluster_id):
                 self._gateways.forget(address)
                 return Unavailable(f"{address} belongs to another cluster")
+
             self._resumes = self._was_cut or stream_of(call).is_proxied
             if self._resumes and not hello.open.resumes:  # not by default, as it delays the disconnect of a client that exits
                 hello.open.resumes = True
                 await call.write(hello)
+
             self._begin_stream(line, call, first.opened, hello.open.session)
             tasks.append(asyncio.ensure_future(self._write(call, runs=first.opened.takes_runs)))
             if isinstance(call, StreamCall):  # a shared stream monitors itself
@@ -634,6 +649,7 @@ class Connection:
         self._gateways.learn(opened.gateways)
         self._opened_s = self._loop.time()
         self._pulse = self._pulses.of(line.address, opened.gateways)
+
         self._line = line
         line.note_opened(opened)
         self._call = call
@@ -641,12 +657,14 @@ class Connection:
         self._frames = []
         if opened.time_ms:
             self._began_ms = opened.time_ms - self._opened_s * 1000
+
         limits = decode_limits(opened)
         self._pacer = pacer_for(call) if self._was_cut else None
         if self._was_cut:  # a gateway executes nothing from a frame that is cut short
             limits = replace(limits, frame_bytes_max=min(limits.frame_bytes_max, FIRST_ROUND_BYTES))
         self._was_cut = False
         self._step(Connected(limits, session))
+
         self._newer_token = ""
         self.renewal.begin(opened)
         self.identified.repeat(self.submit, opened.token_expires_ms)

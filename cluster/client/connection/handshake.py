@@ -67,6 +67,7 @@ async def _trouble_with(address: str, credentials: Credentials, error: object) -
     """Diagnose a failed connection, given its error if known. Returns None if the cause is unrelated to TLS."""
     if isinstance(error, OSError) and not isinstance(error, ssl.SSLError):
         return None
+
     if not credentials.secure:
         certificate = await _shake(address, credentials.server_name, tls_context(None))
         if isinstance(certificate, OSError):
@@ -74,6 +75,7 @@ async def _trouble_with(address: str, credentials: Credentials, error: object) -
         return _handshake_error(
             "plain_text", address, f"{address} requires TLS: configure the cluster's CA certificate and a token"
         )
+
     if error is None:
         error = await _shake(address, credentials.server_name, tls_context(credentials.trust))
     if isinstance(error, ssl.SSLCertVerificationError):

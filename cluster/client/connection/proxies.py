@@ -23,25 +23,28 @@ EXCEPTIONS_VARIABLES: Final = ("no_grpc_proxy", "no_proxy")
 
 def proxy_for(address: str, environment: Mapping[str, str]) -> Proxy | None:
     """Return the proxy for a gateway, or None to connect directly."""
-    named = environment.get(PROXY_VARIABLE)
-    if not named or address.startswith(UNIX):
+    proxy_url = environment.get(PROXY_VARIABLE)
+    if not proxy_url or address.startswith(UNIX):
         return None
+
     host = split_address(address)[0]
     exceptions = next((environment[name] for name in EXCEPTIONS_VARIABLES if name in environment), "")
     if _is_loopback(host) or any(_covers(each.strip(), host) for each in exceptions.split(",")):
         return None
+
     try:
-        url = urlsplit(named)
-        found, port = url.hostname, url.port or PORT_DEFAULT
+        url = urlsplit(proxy_url)
+        proxy_host, port = url.hostname, url.port or PORT_DEFAULT
     except ValueError:
-        found = None
-    if not found or url.scheme != "http":
+        proxy_host = None
+    if not proxy_host or url.scheme != "http":
         logger.error(
             "ignoring %s, because it is not the URL of an HTTP proxy", PROXY_VARIABLE
         )  # the value may contain a password
         return None
+
     user = unquote(url.netloc.rpartition("@")[0])
-    return Proxy(found, port, user)
+    return Proxy(proxy_host, port, user)
 
 
 def _covers(exception: str, host: str) -> bool:

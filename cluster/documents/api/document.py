@@ -459,6 +459,7 @@ def _named_by(cls: type[Document], name: str, function: FunctionType) -> Functio
         or not any(mark.kind in ("message", "export") for mark in marks_of(function))
     ):
         return function
+
     inherited: dict[str, FunctionType] = cls._moot_inherited
     if name not in inherited:
         same = FunctionType(function.__code__, function.__globals__, name, function.__defaults__, function.__closure__)
@@ -552,17 +553,21 @@ class Document(metaclass=DocumentType):
         if space:
             check_space(space)
         cls._moot_space = space or cls.__name__.lower()
+
         if type(guests) is not bool:
             raise TypeError(f"guests of {cls.__name__} must be True or False")
         cls._moot_guests = guests
         cls._moot_page = page
         cls._moot_inherited = {}
+
         if on_missing not in ("refuse", "create"):
             raise TypeError(f'on_missing of {cls.__name__} must be "create" or "refuse"')
         cls._moot_creates_missing = on_missing == "create"
+
         if not isinstance(version, int) or version < 1 or (version is True and METER.semantics >= DECLARATION_CHECKS):
             raise TypeError(f"version of {cls.__name__} must be a positive integer")
         cls._moot_version = version
+
         if delete_after is not None and not (isinstance(delete_after, timedelta) and delete_after >= DELETE_AFTER_MIN):
             raise TypeError(f"delete_after of {cls.__name__} must be a duration of at least {DELETE_AFTER_MIN.seconds} seconds")
         cls._moot_delete_after_ms = 0 if delete_after is None else delete_after // timedelta(milliseconds=1)

@@ -42,17 +42,20 @@ def without_unknown(kind: StateType, value: Any, defaults: Defaults | None = Non
     """
     if isinstance(kind, OptionalType):
         return without_unknown(kind.inner, value, defaults)
+
     if isinstance(value, list):
         if isinstance(kind, FixedTupleType):
             kept = value if defaults is not None else value[: len(kind.items)]
             return [without_unknown(*each, defaults) for each in zip(kind.items, kept, strict=False)] + kept[len(kind.items) :]
         item = getattr(kind, "item", None)
         return value if item is None else [without_unknown(item, each, defaults) for each in value]
+
     if not isinstance(value, dict):
         return value
     if isinstance(kind, DictType | TableType):
         inner = kind.value if isinstance(kind, DictType) else kind.row
         return {name: without_unknown(inner, each, defaults) for name, each in value.items()}
+
     if not isinstance(kind, MembersType):
         return value
     spare = None if defaults is None else defaults.get(kind.name, {})

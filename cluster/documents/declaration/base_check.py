@@ -42,6 +42,7 @@ def check_python_bases(
     """
     cls, is_strict = declaration.cls, declaration.semantics >= STRICT_BASES
     bases = [kind for kind in cls.__mro__ if kind.__module__.partition(".")[2] in modules]
+
     for base, mixin, name in _shadowed_members(cls, bases):
         reason = f"{base.__name__}.{name} overrides {mixin.__name__}.{name}"
         instead = f"list {mixin.__name__} before {base.__name__} among the base classes, or rename {mixin.__name__}.{name}"
@@ -53,6 +54,7 @@ def check_python_bases(
             declaration.undeployable.append(finding)
         else:
             declaration.doubts.append(str(finding))
+
     holder = next((kind for kind in cls.__mro__ if _OPEN_DEFAULT in vars(kind)), None)
     if is_strict and holder in bases and not declaration.undeployable:
         reason = f"{cls.__name__} does not override {_OPEN_DEFAULT}, which admits everyone who passes the gate"

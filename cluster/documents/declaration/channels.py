@@ -123,11 +123,13 @@ class Channel:
                     raise InvalidPayload(f"{self.name or 'construct'}.{name}: {error}") from None
             elif parameter.required:
                 raise InvalidPayload(f"{self.name or 'construct'} requires the parameter {name!r}", parameters="other")
+
         if len(members) != len(given):
             unknown = sorted(set(given) - self._known)
             raise InvalidPayload(f"{self.name or 'construct'} has no parameter {unknown[0]!r}", parameters="other")
         if self._safe_integers and (why := unsafe_integer(self._safe_integers, members)):
             raise InvalidPayload(f"{self.name or 'construct'}.{why}")
+
         return canonical_json.encode(members)
 
     def coerce_values(self, given: dict[str, object]) -> bytes:

@@ -40,18 +40,22 @@ def link_uses(declaration: Declaration) -> LinkUses:
     """Return what the links of a class are used for."""
     if not declaration.links:
         return NO_LINK_USES
+
     reader = _LinkReaders(declaration)
     gate = reader.links([declaration.gate, declaration.command_gate])
     view = gate | reader.links(_view_deciders(declaration))
     watch = view | reader.links(reader.event_policies())
+
     handlers = _HandlerLinks(declaration, reader, gate)
     answer = reader.links(each.function for name, each in declaration.answers.items() if name not in declaration.after_sends)
     if declaration.gates_asks and declaration.answers.keys() - declaration.after_sends:
         answer |= gate
     access = watch | answer | handlers.all
+
     export_policies = reader.links(export.to for export in declaration.exports)
     exported = reader.all_links(export.function for export in declaration.exports) | export_policies
     permits = {name: gate | reader.links([policy]) for name, policy in declaration.viewer_policies.items()}
+
     if not (access or exported or any(permits.values())):
         return NO_LINK_USES
     return LinkUses(

@@ -132,6 +132,7 @@ class Linked:
             given = self._link.keys(document)
         finally:
             leave_call()
+
         try:
             if not self._link.many:
                 found = [] if given is None or given == "" else [given]
@@ -143,6 +144,7 @@ class Linked:
         except (TypeError, InvalidName) as error:
             returned_by(self._link.keys, error)
             raise
+
         if len(keys) > KEYS_MAX:
             METER.exhaust("links")
         charge(len(keys))

@@ -113,11 +113,13 @@ def read_presence(name: str, annotation: Any, value: object, refuse: Refuse) -> 
     if not (isinstance(kind, type) and issubclass(kind, Record)):
         refuse("presence", f"{name} does not specify a Record type for its values", "write Presence[Cursor] with a Record")
         return None
+
     record = record_type_of(kind)
     if redactor_of(record) is not None:
         refuse("presence", f"{name}: {kind.__name__} has non-public fields", "restrict the whole field with field.visible")
     if holds_blobs(record):
         refuse("presence", f"{name}: {kind.__name__} contains a blob, but presence values are not stored", "use its hash")
+
     given = FieldOptions() if value is inspect.Parameter.empty else value
     options = given if isinstance(given, FieldOptions) else FieldOptions(default=given)
     policy = options.visibility if callable(options.visibility) else None
@@ -125,6 +127,7 @@ def read_presence(name: str, annotation: Any, value: object, refuse: Refuse) -> 
         refuse("presence", f"the visibility of {name} is not a valid policy", "write a @read.policy that takes (self, who)")
     elif policy is None and options.visibility != "public":
         refuse("presence", f"no viewer could see {name}", "write field.public() or field.visible(policy)")
+
     of_state = (options.default, options.key, options.window, options.add, options.was)
     if of_state != (ABSENT, None, None, None, None) or options.index:
         refuse("presence", f"{name} has an option that applies only to state fields", "remove it")

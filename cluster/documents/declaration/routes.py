@@ -382,6 +382,7 @@ def read_route(
     if mark.method not in (WRITE_METHODS if writes else READ_METHODS):
         refuse("http-route", f"unsupported HTTP method {mark.method!r}", f"use one of {', '.join(WRITE_METHODS)}")
         return None
+
     names = _path(mark.path, refuse)
     if names is None:
         return None
@@ -392,6 +393,7 @@ def read_route(
     body = _body(hints, type_of_result, refuse)
     if body is None:
         return None
+
     if _is_reserved(WEBHOOK) and mark.path.startswith(WEBHOOK_PATH):
         return Webhook(function, mark.path, given, body) if _is_valid_webhook(function, mark, refuse) else None
     parts = tuple(part if name is None else (name, name in numbers) for part, name in names)
@@ -416,6 +418,7 @@ def _path(path: object, refuse: Refuse) -> list[tuple[str, str | None]] | None:
     if not isinstance(path, str) or not path.startswith("/"):
         refuse("http-route", "the path of an HTTP handler must start with /", fix)
         return None
+
     parts: list[tuple[str, str | None]] = []
     for part in parts_of(path):
         named = _NAMED.match(part)
@@ -423,6 +426,7 @@ def _path(path: object, refuse: Refuse) -> list[tuple[str, str | None]] | None:
             refuse("http-route", f"the path {path!r} has an invalid component {part!r}", fix)
             return None
         parts.append((part, None if named is None else named[1]))
+
     if len(parts) > PARTS_MAX:
         refuse("http-route", f"the path {path!r} has more than {PARTS_MAX} components", "use query parameters")
         return None

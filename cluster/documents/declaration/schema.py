@@ -31,6 +31,7 @@ def document_schema(declaration: Declaration) -> dict[str, Any]:
     aggregates = {name: list(each.measures) for name, each in declaration.aggregates.items() if each.measures}
     orders = [order for each in declaration.aggregates.values() for order in each.indexes.values()]
     error_ids = {"type": "object", "additionalProperties": {"type": "string"}}
+
     return {
         "document": declaration.cls.__name__,
         "version": declaration.version,

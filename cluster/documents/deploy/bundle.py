@@ -227,6 +227,7 @@ def from_path(path: Path, *, entry: str = "") -> Bundle:
         found = _files(in_every_edition(listed))
         found |= vendoring.collect_vendored_files(vendoring.requirements(path), found)
         entry = entry or f"{path.name}{cls}"
+
     bundle = Bundle(entry, _add_dependencies(found)).with_own_pin(lambda: pin_of_project(path))
     files = with_site(dict(bundle.files), listed, bundle.format if bundle.is_pinned else None, _files)
     return replace(bundle, files=tuple(sorted(files.items())))
@@ -274,10 +275,12 @@ def _with_module(manifest: Path) -> tuple[dict[str, bytes], Listing]:
         plain = not {"", ".", ".."} & set(named.split("/"))
     except (ValueError, RecursionError, LookupError, TypeError, AttributeError):
         return found, {}
+
     if plain and (manifest.parent / named).is_file():
         found[named] = pack_module(_read(manifest.parent / named, MODULE_BYTES_MAX))
     if members.get("time_zones"):
         found[RULES_FILE] = installed_rules()
+
     listed = _list_files(manifest.parent / STATIC, PurePosixPath(manifest.stem, STATIC)) if members.get("page") else {}
     found |= _files(in_every_edition(listed))
     for path in (named, manifest.name):

@@ -47,9 +47,11 @@ class _Freezer:
             if not is_constant(members[name]):
                 value = self._freeze_once(members[name])
                 setattr(cls, name, value if is_constant(value) else CopiedVariable(value))
+
         for name, member in members.items():
             if is_special(name) and is_authored(member):
                 self._freeze_once(member)
+
         for _, default in defaults_in(cls):  # those of a Struct cannot be replaced
             self._freeze_once(default)
         for field in members.get("__dataclass_fields__", {}).values():
@@ -80,6 +82,7 @@ class _Freezer:
             return MethodType(value.__func__, frozen(value.__self__))
         if isinstance(value, tuple):
             return tuple.__new__(type(value), map(frozen, tuple.__iter__(value)))
+
         if isinstance(value, partial):
             state = frozen(value.func), frozen(value.args), self._values(value.keywords, levels), None
             value.__setstate__(state)  # type: ignore[attr-defined]

@@ -792,6 +792,7 @@ def page() -> str:
         "See also the [available modules and built-ins](reference.md#standard-library-and-built-ins), the",
         "[state types](state.md#types), the [WebAssembly manifest](wasm.md#the-manifest), and [versioning](versions.md).",
     ]
+
     for title, group in GROUPS.items():
         lines += ["", f"## {title}", "", "| Code | Rejected | Why | Write instead |", "|---|---|---|---|"]
         lines += [f"| `{each.code}` | {each.refused} | {each.why} | {each.instead} |" for each in group]

@@ -49,6 +49,7 @@ class PrivacyCheck:
         self._census = census
         self._semantics = semantics
         self._misplaced: dict[Finding, FieldOptions] = {}
+
         self.doubts: dict[Finding, None] = {}
         """The findings of heuristics."""
         self.warnings: dict[tuple[str, str], None] = {}
@@ -56,6 +57,7 @@ class PrivacyCheck:
         self._markers = {id(marker.options) for marker in census.markers}
         self._placed: set[int] = set()
         """The IDs of markers that are class attributes. Each either declares a field or already has a finding."""
+
         records = [record for record in census.records if issubclass(record, Record)]
         defined = [kind for module in modules.modules.values() for kind in defined_in(module, object).values()]
         for kind in dict.fromkeys(base for each in (*defined, *records) for base in each.__mro__):
@@ -125,9 +127,11 @@ class PrivacyCheck:
         meant = [(options.visibility, record._declared[name][2]), *self._dropped_visibility(record, name)]
         if self._semantics < POLICY_RESOLUTION:
             meant += self._annotated_visibilities(record, name)
+
         if name in record_type.masked and options.visibility != "private":
             masked = masked_field(record_type.masked[name], name)
             self._report(*masked.where, "privacy", masked.reason, masked.replacement)
+
         policies = []
         for visibility, owner in meant:
             if inspect.isfunction(visibility):
@@ -140,12 +144,14 @@ class PrivacyCheck:
                 elif isinstance(policy, AllOf) and self._semantics < POLICY_RESOLUTION:
                     reason = f"answers show {record.__name__}.{name} without checking the override of {visibility.__name__}"
                     self._report(record, visibility.__name__, "policy", reason, "deploy it again")
+
         if any(visibility == "private" for visibility, _ in meant):
             settled: Any = "private"
         elif policies:
             settled = policies[0] if len(policies) == 1 else _all_of(policies)
         else:
             return
+
         if self._semantics >= POLICY_RESOLUTION:
             record_type.options[name] = dataclasses.replace(options, visibility=settled)
         elif settled != options.visibility:

@@ -182,6 +182,7 @@ def load_manifest(given: CompiledManifest, origins: Mapping[str, str]) -> tuple[
     except (ValueError, RecursionError) as error:
         module.discard()
         raise invalid([module.finding((), str(error))]) from None
+
     try:
         return module, _declaration(module, _manifest(module, members), given)
     except BaseException:
@@ -245,6 +246,7 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     if guest is None:
         reason = f"there is no file {manifest.module!r} in the manifest's directory"
         raise invalid([module.finding(("module",), reason, "run moot wasm build to compile it")])
+
     unknown = module.unknown_options()
     if unknown and bundle.semantics >= STRICT_SOURCE_MAPS and bundle.is_pinned:
         raise invalid(unknown)
@@ -252,32 +254,38 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     if manifest.time_zones and not zones.rules:
         instead = "deploy it with `moot space deploy`, which adds them"
         raise invalid([module.finding(("time_zones",), "the bundle has no time zone rules", instead)])
+
     found = DocumentClasses(manifest, guest, module.module.__name__, module.filename, module.line_of, bundle.semantics)
     if found.findings:
         raise invalid([module.finding(*finding) for finding in found.findings])
+
     files = dict(bundle.files)
     found.declared.source_map = cache(lambda: SourceMap.beside(manifest.module, files))
     vars(module.module).update(found.by_name)
     module.places = found.places
+
     try:
         aggregates = tuple(found.aggregates.values())
-        made = read_class(found.document, found.refusals, found.events, aggregates, bundle.semantics, lambda cls: ClassSource())
+        declaration = read_class(
+            found.document, found.refusals, found.events, aggregates, bundle.semantics, lambda cls: ClassSource()
+        )
     except InvalidDeclaration as error:
         advised = _ADVISED_IN_TYPESCRIPT if module.is_generated else ()
         findings = [
             (_manifest_path_of(where, found), why, how if code in advised else "") for where, code, why, how in error.findings
         ]
         raise invalid([module.finding(*each) for each in findings]) from None
-    made.documents = (found.document,)
-    made.warnings += found.warnings
-    made.doubts += map(str, unknown)
+
+    declaration.documents = (found.document,)
+    declaration.warnings += found.warnings
+    declaration.doubts += map(str, unknown)
     if module.is_generated and may_contain_base(module.text.encode()):
-        made.exposures += typescript_exposures(made, module_of(bundle)[1])
-    made.zones = found.declared.zones = zones
-    found.declared.access_exports = frozenset(access_exports(made))
-    made.engine = guest.engine
-    made.fingerprints = manifest_fingerprints(bundle)
-    return made
+        declaration.exposures += typescript_exposures(declaration, module_of(bundle)[1])
+    declaration.zones = found.declared.zones = zones
+    found.declared.access_exports = frozenset(access_exports(declaration))
+    declaration.engine = guest.engine
+    declaration.fingerprints = manifest_fingerprints(bundle)
+    return declaration
 
 
 def _manifest_path_of(where: object, found: DocumentClasses) -> ManifestPath:

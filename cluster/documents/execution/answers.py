@@ -114,12 +114,14 @@ def answer_redactor(declaration: Declaration, classes: Callable[[], Iterable[typ
     hidden = [spec.type for spec in specs if not is_for_everyone(spec)]
     stored = [spec.type for spec in specs]
     hidden += [kind.fields[name] for kind, names in _hiding_records(stored) for name in names]
+
     records: dict[frozenset[str], frozenset[str]] = {}
     if declaration.semantics < REDACTION_BY_TYPE:
         declared = [record_type_of(cls) for cls in classes() if issubclass(cls, Record)]
         for kind, names in _hiding_records([*stored, *declared]):
             members = frozenset(kind.fields)
             records[members] = records.get(members, frozenset()) | names
+
     return AnswerRedactor(
         hides_text=any(isinstance(kind, TextType) for kind in _reachable(hidden)),
         tallies=frozenset(name for name, channel in declaration.channels.items() if isinstance(channel, HiddenTally)),

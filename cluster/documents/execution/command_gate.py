@@ -80,10 +80,12 @@ class CommandGate:
         """
         if channel.name == MISSING_CHANNEL and is_webhook(self._program.declaration, who):
             return None
+
         journal = self._journal
         journal.read_only = True
         denied = DENIED
         error: BaseException | None = None
+
         try:
             gate = self.policy
             admitted = gate is None or verdict_of(gate(self._document, who))

@@ -59,15 +59,18 @@ def _check_pending(fields: dict[str, Any], zones: Zones) -> None:
                 raise ValueError(f"the code has no rules for the time zone of alarm {id}")
         elif alarm["every"] and not EVERY_MIN.total_seconds() * 1000 <= alarm["every"] <= EPOCH_MS_MAX:
             raise ValueError(f"the interval of alarm {id} is out of range")
+
     for id, ask in fields.get(ASKS_FIELD, {}).items():
         msgspec.json.decode(ask["request"])
         _check_time(id, ask["due"])
+
     for id, message in fields.get(OUTBOX_FIELD, {}).items():
         DocumentId.parse(message["to"])
         msgspec.json.decode(message["payload"], type=dict)
         _check_time(id, message["until"])
         if min(position := (message["index"], message["number"])) < 0 or id != made_id(*position):
             raise ValueError(f"the ID of message {id} does not match its position")
+
     for received in fields.get(LINKS_FIELD, {}).values():
         msgspec.json.decode(received["value"] or b"null")
 

@@ -74,12 +74,15 @@ def for_alarm_or_answer(
         postpone = None if alarm.every else partial(armed.postpone, id, invocation.now_ms)
         trigger = Trigger(id, partial(armed.ring, id, invocation.now_ms), postpone=postpone)
         return declaration.alarms.get(alarm.handler), run, trigger
+
     id, ask = armed.open_ask(invocation.payload, invocation.sender, invocation.now_ms)
     if not ask.handler:
         run = msgspec.structs.replace(invocation, payload=b"{}")
         return _ENDS_UNDO, run, Trigger(id, partial(armed.conclude, id))
+
     if armed.flows is not None and armed.flows.answers is not None:
         armed.flows.answers.arrive(id, ask, invocation.payload)
+
     run = msgspec.structs.replace(invocation, channel=ask.handler)
     given = canonical_json.decode(invocation.payload)
     gated = ("value" in given or "refused" in given) and armed.is_gated(id)  # a timeout has neither

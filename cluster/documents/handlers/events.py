@@ -64,6 +64,7 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
     charge(EMIT_STEPS)
     if not isinstance(event, Event) or type(event) is Event:
         raise TypeError(f"an event must be an instance of a subclass of Event, not {type(event).__name__}")
+
     policy = None if to is None else getattr(to, "__func__", to)
     if policy is not None and not (is_policy(policy) and callable(policy)):
         raise TypeError("the `to` of an event must be a @read.policy, such as self.may_hear")
@@ -77,12 +78,14 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
         if METER.semantics >= EVENT_POLICIES:
             raise TypeError("; ".join(misuse))
         policy, is_bound = NOBODY, True  # older formats must replay unchanged, so withhold the event instead of failing
+
     charge_traversal(event)
     body, size = encode_event(event)
     charge_items(size)
     emitted = METER.emitted
     if len(emitted) >= EVENTS_MAX or sum(one.size for one in emitted) + size > EVENTS_BYTES_MAX:
         METER.exhaust("events")
+
     shown = None
     if policy is not None and policy is not NOBODY and takes_subject(policy):
         with uncounted():  # already charged with the body

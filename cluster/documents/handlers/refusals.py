@@ -79,12 +79,14 @@ def _read(refusal: type, function: Callable[..., None]) -> Constructor:
         hints = get_type_hints(function)
     except (NameError, TypeError, AttributeError):
         hints = {}
+
     named = [one for one in parameters if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD)]
     found = []
     for one in named:
         annotation = TYPES_BY_GUARD.get(hints.get(one.name), hints.get(one.name))
         kind = _type_of(annotation, refusal)
         found.append(RefusalParameter(one.name, annotation, kind, one.default is one.empty, one.kind is one.KEYWORD_ONLY))
+
     more, loose = (
         next((one.name for one in parameters if one.kind is kind), "")
         for kind in (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)

@@ -94,12 +94,14 @@ def _split(body: bytes) -> list[bytes]:
     lines = _DASHED_LINE.finditer(body)
     opening = next(lines, None)
     boundary = opening[1].rstrip() if opening else b""
+
     if boundary.endswith(b"--") and body.strip() == boundary:
         return []  # browsers send only the closing line for a form without fields
     if opening is None or len(boundary) > BOUNDARY_BYTES_MAX:
         raise ValueError("a form with files begins with its boundary")
     if body.startswith(b"\n", opening.end()):
         raise ValueError("the lines of a multipart form must end with CRLF")
+
     parts, start, closing = [], opening.end(), boundary + b"--"
     for line in lines:
         text = line[1].rstrip()
@@ -159,14 +161,17 @@ def _name(disposition: dict[str, str], key: str, codec: str) -> str | None:
     if extended := _EXTENDED.fullmatch(disposition.get(key + "*", "")):
         with suppress(ValueError):
             return _text(_PERCENT_ENCODED.sub(_octet, extended[2].encode("latin-1")), _codec(extended[1]))
+
     if key not in disposition:
         if any(other.startswith(key + "*") for other in disposition):
             raise ValueError(f"a part of the form has a {key}* that cannot be decoded")
         return None
+
     raw = disposition[key].encode("latin-1")
     if word := _ENCODED_WORD.fullmatch(raw):
         with suppress(ValueError):
             return _text(_from_base64(word[1]), "utf-8")
+
     name = _text(raw, codec)
     for escape, character in NAME_ESCAPES:
         name = name.replace(escape, character)

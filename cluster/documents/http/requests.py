@@ -274,10 +274,12 @@ def _misfit(kind: StateType, value: Any) -> str:
     kind = kind.without_none
     if not isinstance(kind, MembersType | DictType) or not isinstance(value, dict):
         return ""
+
     if isinstance(kind, MembersType):
         missing = next((name for name in kind.fields if name not in value and name not in kind.defaults), "")
         if missing:
             return f"{missing} is missing"
+
     for name in value:
         field_type = kind.fields[name] if isinstance(kind, MembersType) else kind.value
         try:
@@ -446,9 +448,11 @@ def _check(request: Request, body_bytes_max: int) -> None:
         raise TooLarge(f"the path must be at most {REQUEST_PATH_BYTES_MAX} bytes", limit="request_path_bytes_max")
     if not isinstance(media_type, str) or not _is_media_type(media_type):
         raise InvalidPayload("the body has an invalid media type")
+
     query = request.query
     if query and sum(len(name.encode()) + len(value.encode()) for name, value in query.items()) > REQUEST_QUERY_BYTES_MAX:
         raise TooLarge(f"the query must be at most {REQUEST_QUERY_BYTES_MAX} bytes", limit="request_query_bytes_max")
+
     for name, value in request.headers.items():
         if name not in REQUEST_HEADERS:
             raise InvalidPayload(f"documents see no header {name!r}")
@@ -456,6 +460,7 @@ def _check(request: Request, body_bytes_max: int) -> None:
             raise TooLarge(f"{name} must be at most {REQUEST_HEADER_BYTES_MAX} bytes", limit="request_header_bytes_max")
         if not _is_header(value):
             raise InvalidPayload(f"the header {name} is not printable ASCII")
+
     if len(request.body) > body_bytes_max:
         raise TooLarge(f"the body must be at most {body_bytes_max} bytes", limit="request_body_bytes_max")
 

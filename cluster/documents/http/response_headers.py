@@ -25,6 +25,7 @@ def response_of(plain: Mapping[str, Any], if_none_match: str, *, reads: bool) ->
     status: int = plain["status"]
     headers: dict[str, str] = dict(plain.get("headers", {}))
     body = body_of(plain)
+
     headers.setdefault("cache-control", REVALIDATE if reads else "no-store")
     if reads and status == 200:
         if not headers.get("etag"):
@@ -33,6 +34,7 @@ def response_of(plain: Mapping[str, Any], if_none_match: str, *, reads: bool) ->
             return 304, headers, b""
     if status in (204, 304):
         return status, headers, b""
+
     if media_type := plain.get("media_type", ""):
         says_more = "text" not in plain or "charset" in media_type.lower() or not media_type.startswith("text/")
         headers["content-type"] = media_type if says_more else f"{media_type}; charset=utf-8"

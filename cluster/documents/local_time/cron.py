@@ -37,11 +37,13 @@ class _Field(NamedTuple):
             match = _ITEM.fullmatch(item)
             if match is None:
                 raise ValueError(f"cron: the {self.title} {item!r} must look like *, 5, 1-5 or */5")
+
             first, last, step = match.groups()
             low = self._number(first) if first else self.low
             high = self._number(last) if last else low if first and not step else self.high
             if last == "sun" and low:
                 high = 7
+
             if low > high or not 1 <= int(step or 1) <= self.high:
                 raise ValueError(f"cron: the {self.title} {item!r} must ascend, with a step from 1 to {self.high}")
             found.update(range(low, high + 1, int(step or 1)))

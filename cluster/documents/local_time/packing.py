@@ -45,17 +45,20 @@ def rules_of(names: tuple[str, ...], tzif: bytes) -> Rules:
     read = BytesIO(tzif).read
     universal, standard, leaps, count, kinds, characters = _HEADER.unpack(read(_HEADER.size))
     read(5 * count + _TYPE.size * kinds + characters + 8 * leaps + standard + universal)  # the data for version 1
+
     universal, standard, leaps, count, kinds, characters = _HEADER.unpack(read(_HEADER.size))
     transitions = struct.unpack(f">{count}q", read(8 * count))
     indexes = b"\0" + read(count)
     records = list(_TYPE.iter_unpack(read(_TYPE.size * kinds)))
     abbreviations = read(characters).decode()
     read(12 * leaps + standard + universal)
+
     savings = _savings(records, indexes)
     types = [
         TimeType(offset, savings.get(index, _HOUR_S) if is_dst else 0, abbreviations[start:].partition("\0")[0])
         for index, (offset, is_dst, start) in enumerate(records)
     ]
+
     yearly = _yearly(read().decode().strip())
     for each in yearly or ():
         if each.to.offset == types[indexes[-1]].offset:  # the footer has the exact saving

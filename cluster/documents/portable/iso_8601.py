@@ -92,13 +92,16 @@ def _day(written: bytes) -> tuple[int, int, int]:
     found = _DAY.match(written)
     if found is None:
         raise _Malformed
+
     year, _, month, day, week, weekday = found.groups()
     if week is None:
         return int(year), int(month), int(day)
+
     try:
         monday = date.fromisocalendar(int(year), int(week), 1)
     except ValueError:
         raise _Malformed from None
+
     later = int(weekday or 1) - 1
     if not 0 <= later < 7:
         raise _Malformed

@@ -81,6 +81,7 @@ def guarded_method(value: Any, name: str) -> Any:
     guards = _GUARDS.get(kind)
     if guards is not None and (guard := guards.get(name)) is not None:
         return MethodType(guard, value)
+
     if kind in _KEYED_TYPES and name in _LOOKUP_METHODS and METER.semantics >= FULL_METERING:
         return _of_keyed(getattr(value, name), name, 0)
     if isinstance(value, _DECLARED) and name != "__name__" and not callable(value):  # for example, a field named `count`
@@ -88,6 +89,7 @@ def guarded_method(value: Any, name: str) -> Any:
         return (
             _hashing(found) if found.__class__ is MethodType and name in _HASHING_METHODS and isinstance(value, Node) else found
         )
+
     if (name in _NAMES_SINCE_4 or type(value) in _TYPES_SINCE_4) and METER.semantics >= FULL_METERING:
         found = _guarded_since_4(value, name)
         if found is not None:
@@ -96,6 +98,7 @@ def guarded_method(value: Any, name: str) -> Any:
         if name == "fromhex" and kind is bytes and METER.semantics >= PORTABLE_SINCE:
             return _uncharged_fromhex
         return getattr(value, name)
+
     if name in _LOOKUP_METHODS and (value is Table or value is OrderedSet) and METER.semantics >= FULL_METERING:
         return _of_keyed(getattr(value, name), name, 1)
     if kind is range and name == "index" and METER.semantics >= PORTABLE_SINCE:
@@ -106,6 +109,7 @@ def guarded_method(value: Any, name: str) -> Any:
         return _of_moment(value, name)
     if name in IMPORTING_METHODS and kind in _DATES and METER.semantics >= PYTHON_LIBRARY:
         return lambda: getattr(value, name)()
+
     if kind is type:
         return _of_type(value, name)
     if isinstance(value, type) and _inherits_guard(value, name):
@@ -118,6 +122,7 @@ def guarded_method(value: Any, name: str) -> Any:
         return _hashing(found) if isinstance(found, MethodType) else found
     if isinstance(value, BaseException):
         return arguments_of(value) if name == "args" else getattr(value, name)
+
     if isinstance(value, _WITH_GUARDS):
         for base in kind.__mro__:
             guard = _GUARDS.get(base, {}).get(name)
@@ -182,6 +187,7 @@ def _guarded_since_4(value: Any, name: str) -> Any:
         return lambda numbers, item, /: _searched_range(getattr(range, name).__get__(numbers), item)
     if name == "move_to_end" and isinstance(value, OrderedDict):
         return lambda key, last=True: value.move_to_end(charge_hash(key), last)
+
     if (
         name == "move_to_end"
         and METER.semantics >= STEP_ALLOWANCE
@@ -189,11 +195,13 @@ def _guarded_since_4(value: Any, name: str) -> Any:
         and issubclass(value, OrderedDict)
     ):
         return lambda items, /, key, last=True: value.move_to_end(items, with_allowance(charge_hash, key), last)
+
     if name == "_make" and issubclass(value if isinstance(value, type) else value.__class__, tuple):
         make = value._make
         return lambda iterable: make(list_of(iterable))
     if name == "_replace" and (value is Text or isinstance(value, Text)):
         raise AttributeError(name)  # an internal method that bypasses the journal
+
     if name == "register" and isinstance(value, ABCMeta) and isinstance(value.register, MethodType):
         check_loading("register")
     if type(value) in _ALIAS_TYPES and name != "__name__":

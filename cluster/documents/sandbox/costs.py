@@ -113,6 +113,7 @@ def charge_traversal(value: object, time_steps: int = TIME_STEPS) -> int:
     """Charge for a full traversal of `value`, and return the steps. Exhausts the budget if it is nested too deeply."""
     before = METER.steps_left
     level: list[object] = [value]
+
     for _ in range(NESTING_MAX):
         below: list[object] = []
         for item in level:
@@ -126,10 +127,12 @@ def charge_traversal(value: object, time_steps: int = TIME_STEPS) -> int:
                 if METER.zoned:
                     charge(time_steps)
                 continue
+
             children = _parts(item)
             if children:
                 charge(1 + len(children) // 2)
                 below.extend(children)
+
         if not below:
             return before - METER.steps_left
         level = below
@@ -155,6 +158,7 @@ def _parts(value: object) -> list[object]:
         return list(value)
     if isinstance(value, _WRAPPERS) and METER.semantics >= FULL_METERING:
         return [*value.keys(), *value.values()] if isinstance(value, MappingProxyType) else list(get_args(value))
+
     names = getattr(kind, "__dataclass_fields__", None) or getattr(kind, "__struct_fields__", None)
     if names is None or isinstance(value, type):
         return []

@@ -76,17 +76,20 @@ def strptime(date_string: str, format: str, /) -> datetime:
     if kept is None:
         charge(_FORMAT_STEPS + len(format))
         kept = METER.kept[id(strptime), format] = (strptime, _pattern(format))
+
     charge(_TEXT_STEPS + len(date_string) // 8)
     found = kept[1].match(date_string)
     if found is None:
         raise ValueError(f"time data {date_string!r} does not match format {format!r}")
     if found.end() != len(date_string):
         raise ValueError(f"unconverted data remains: {date_string[found.end() :]}")
+
     parts: dict[str, Any] = {"year": 1900, "month": 1, "day": 1}
     written = found.groupdict()
     for directive, text in written.items():
         part, _, meaning = _DIRECTIVES[directive]
         parts[part] = meaning(text)
+
     parts.pop("day of the week", None)
     if parts.pop("half of the day", "AM") == "PM" and "I" in written:
         parts["hour"] += 12

@@ -122,12 +122,14 @@ def format_value(value: object, conversion: str = "", spec: str = "") -> str:
             value = (
                 ascii(value) if METER.semantics < VALUE_FORMATTING else str(value).encode("ascii", "backslashreplace").decode()
             )
+
     if (
         METER.semantics >= VALUE_FORMATTING
         and value.__class__ not in _PLAIN
         and (own := own_method(value, "__format__")) is not None
     ):
         return _own_text(own(spec), "__format__")
+
     if not spec:
         if value.__class__ is int:
             charge(1)
@@ -135,6 +137,7 @@ def format_value(value: object, conversion: str = "", spec: str = "") -> str:
         shown = text_of(value)
         charge_items(len(shown))
         return shown
+
     if isinstance(value, Enum):
         shown_by_value = isinstance(value, IntEnum | StrEnum) and (
             METER.semantics < VALUE_FORMATTING or own_method(value, "__str__") is None
@@ -147,11 +150,13 @@ def format_value(value: object, conversion: str = "", spec: str = "") -> str:
             value = value.value
         elif isinstance(value, Principal | Text):
             value = _text_of(value)
+
     if not isinstance(value, str | int | float | Decimal):
         own = own_method(value, "__format__")
         if own is None:
             raise TypeError(f"unsupported format string passed to {name_of(type(value))}.__format__")
         return text_of(own(spec))
+
     _charge_for_spec(value, spec)
     if isinstance(value, Decimal) and METER.semantics >= PORTABLE_SINCE:
         return format_decimal(value, spec)
@@ -216,16 +221,19 @@ def _expand(template: str, arguments: tuple[object, ...], named: dict[str, objec
     if levels == 0:
         raise ValueError("format fields are nested too deeply")
     charge_items(len(template) * 4)
+
     done: list[str] = []
     for literal, field, spec, conversion in _formatter.parse(template):
         done.append(literal)
         if field is None:
             continue
+
         charge(4)
         if not _FIELD.match(_as_read(field)):
             raise ValueError("a format field can only name an argument, not its attributes or items")
         if not field:
             field, auto[0] = str(auto[0]), auto[0] + 1
+
         value = arguments[int(field)] if field.isascii() and field.isdigit() else named[field]
         inner = _expand(spec, arguments, named, auto, levels - 1) if spec else ""
         done.append(format_value(value, conversion or "", inner))
@@ -284,6 +292,7 @@ def _text_of(value: object) -> str:
         own = own_method(value, "__str__")
         if own is not None:
             return _own_text(own(), "__str__")
+
     if isinstance(value, str) and (
         METER.semantics < VALUE_FORMATTING or not isinstance(value, Enum) or isinstance(value, StrEnum)
     ):
@@ -293,12 +302,14 @@ def _text_of(value: object) -> str:
         return str(value)
     if isinstance(value, Tally) and METER.semantics >= VALUE_FORMATTING:
         return str(value.value)
+
     if isinstance(value, Enum):
         if isinstance(value, IntEnum | IntFlag):
             return int.__repr__(value)
         if value.name is None:  # a Flag value without a name
             return f"{type(value).__name__}({value.value})"
         return str(value.value) if isinstance(value, StrEnum) else f"{type(value).__name__}.{value.name}"
+
     if isinstance(value, BaseException):
         if METER.semantics < TEXT_NESTING:
             return _message_of(value)
@@ -306,6 +317,7 @@ def _text_of(value: object) -> str:
         message = _message_of(value)
         leave_call()
         return message
+
     own = own_method(value, "__str__")
     if own is not None:
         return _own_text(own(), "__str__")
@@ -392,6 +404,7 @@ def _repr_of_other(value: Any, levels: int) -> str:
         return "<_SpecialForm>"
     if kind in _SHOWN_BY_PYTHON:
         return portable(repr(value))
+
     if isinstance(value, KeysView | ValuesView | ItemsView):
         name = "keys" if isinstance(value, KeysView) else "values" if isinstance(value, ValuesView) else "items"
         return f"dict_{name}([{_join(value, levels)}])"
@@ -411,6 +424,7 @@ def _repr_of_other(value: Any, levels: int) -> str:
         return _repr_of_items(value, levels)
     if isinstance(value, tuple) and kind is not tuple:
         return f"{kind.__name__}({', '.join(f'{name}={_repr_of(getattr(value, name), levels - 1)}' for name in kind._fields)})"
+
     if isinstance(value, FunctionType | type):
         value = TYPES_BY_GUARD.get(value, value)
     if isinstance(value, EnumType):
@@ -430,12 +444,14 @@ def _repr_of_items(value: Mapping[Any, Any], levels: int) -> str:
 def _repr_of_fields(value: object, levels: int) -> str:
     if isinstance(value, Record):
         return repr_of_record(value, lambda name: _repr_of(getattr(value, name, None), levels - 1))
+
     kind = type(value)
     fields = getattr(kind, "__dataclass_fields__", {})
     if METER.semantics >= VALUE_FORMATTING:
         fields = {name: one for name, one in fields.items() if one.repr and one._field_type is dataclasses._FIELD}  # type: ignore[attr-defined]
     names = list(fields or getattr(kind, "__struct_fields__", ()))
     is_structured = hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__struct_fields__")
+
     if not names and not (is_structured and METER.semantics >= EMPTY_DATACLASS_TEXT):
         if isinstance(value, Tally):
             return f"Tally({value.value})"
@@ -443,6 +459,7 @@ def _repr_of_fields(value: object, levels: int) -> str:
             return f"Text({repr_of(str(value))})"
         shown = f"<{portable_name(type(value))}>"
         return getattr(value, "_moot_shown", shown) if METER.semantics < VALUE_FORMATTING else shown
+
     parts = [f"{name}={_repr_of(getattr(value, name, None), levels - 1)}" for name in names]
     return f"{type(value).__name__}({', '.join(parts)})"
 

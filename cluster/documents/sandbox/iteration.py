@@ -97,12 +97,14 @@ def list_of(items: Iterable[T]) -> list[T]:
     if kind in SIZED_TYPES:
         charge_items(len(items))  # type: ignore[arg-type]
         return list(items)
+
     if kind is Lazy:
         enter_call()
         source: Iterable[T] = Lazy.unwrapped(items)  # type: ignore[arg-type]
         found = list(source)  # the generator's body is already metered
         leave_call()
         return found
+
     found = []
     for item in items:
         METER.steps_left = steps_left = METER.steps_left - 1

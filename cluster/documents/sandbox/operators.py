@@ -145,6 +145,7 @@ def contains(item: Any, container: Any) -> bool:
         return is_among(item, container, steps)
     else:
         charge_compare(item)
+
     return item in container
 
 
@@ -177,12 +178,14 @@ def _is_one_value(left: Any, right: Any) -> bool:
         return bool(left == right)  # `typing` caches unions before Python 3.14
     if kind is right.__class__ and isinstance(left, Flag) and METER.semantics >= PORTABILITY:
         return bool(left.value == right.value)  # which combinations are cached depends on the Python version
+
     if kind is not right.__class__ or isinstance(left, Enum):
         return left is right
     if kind in SCALAR_TYPES or kind is str or kind is bytes or kind is Blob:
         return bool(left == right)
     if isinstance(left, tuple):
         return len(left) == len(right) and all(map(_is_one_value, left, right))
+
     members = _frozen_members(kind)
     if members is not None:
         return all(_is_one_value(getattr(left, name, None), getattr(right, name, None)) for name in members)
@@ -279,8 +282,10 @@ def mul(left: Any, right: Any, /) -> Any:
             return result
         charge(left.bit_length() * right.bit_length() >> 16)
         return bounded(result)
+
     if kind is float or other is float:
         return left * right
+
     if isinstance(left, _SEQUENCES) and isinstance(right, int):
         charge_items(len(left) * max(right, 0))
     elif isinstance(right, _SEQUENCES) and isinstance(left, int):
@@ -304,6 +309,7 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
     """base ** exp, optionally modulo `mod`."""
     if METER.semantics < POWERS and (isinstance(base, float) or isinstance(exp, float)):
         return power_of_format_1(base, exp)
+
     if isinstance(base, int) and isinstance(exp, int):
         if mod is not None:
             charge(1 + (abs(exp).bit_length() * bounded(mod).bit_length() >> 5))
@@ -317,8 +323,10 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
             raise OverflowError(f"integers in a document are limited to {NUMBER_BITS_MAX} bits")
         charge(size * exp >> 6)
         return bounded(base**exp)
+
     if isinstance(base, int | float) and isinstance(exp, int | float) and mod is None:
         return power(base, exp)
+
     if isinstance(base, Decimal):
         charge(64)
         _charge_decimals(base, exp)
@@ -330,6 +338,7 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
         charge_since(
             FULL_METERING, sum(abs(each.adjusted()) for each in (base, exp, mod) if isinstance(each, Decimal)) // ITEMS_PER_STEP
         )
+
     if isinstance(mod, Decimal) and METER.semantics >= POWERS and not hasattr(base, "__pow__") and not isinstance(exp, Decimal):
         raise TypeError("unsupported operand types for pow()")  # Python 3.13.0 crashes on it
     return base**exp if mod is None or METER.semantics < POWERS else pow(base, exp, mod)

@@ -53,6 +53,7 @@ def power(base: float, exponent: float) -> float:
     """base ** exponent. Raises ValueError if the result would be complex."""
     if exponent == 0.5 and base > 0:
         return math.sqrt(base)
+
     charge(8)
     base, exponent = float(base), float(exponent)
     if _is_special(base, exponent):
@@ -61,10 +62,12 @@ def power(base: float, exponent: float) -> float:
         return _whole_power(base, int(exponent))
     if base < 0:
         raise ValueError("a fractional power of a negative number is complex, and documents do not support complex numbers")
+
     root = math.sqrt(base)
     numerator, denominator = root.as_integer_ratio()
     if (numerator**2, denominator**2) == base.as_integer_ratio():  # the result may be an exact midpoint
         return power(root, 2 * exponent)
+
     charge(2 * FUNCTION_STEPS)
     return nearest(lambda digits: digits.exp(digits.multiply(Decimal(exponent), digits.ln(Decimal(base)))))
 

@@ -537,16 +537,21 @@ def dataclass(cls: type[Any] | None = None, /, **options: Any) -> Any:
         own = plain.__dict__.get("__hash__")
         compares = "__eq__" in plain.__dict__
         documented = plain.__doc__ is not None
+
         made: type[Any] = dataclasses.dataclass(plain, **options)
         if made is not plain and METER.semantics >= PORTABLE_CLASSES:
             rebind_methods(plain, made)
         if issubclass(made, Refused) and not documented:
             made.__doc__ = None  # the generated docstring would become the refusal's message
-        found = made.__dict__.get("__hash__")
-        if found is not None and found is not own:
+
+        current_hash = made.__dict__.get("__hash__")
+        if current_hash is not None and current_hash is not own:
             names = {"__builtins__": {"hash": hash}}
-            hashing = FunctionType(found.__code__, names, found.__name__, found.__defaults__, found.__closure__)
+            hashing = FunctionType(
+                current_hash.__code__, names, current_hash.__name__, current_hash.__defaults__, current_hash.__closure__
+            )
             made.__hash__ = hashing
+
         if METER.semantics >= PYTHON_LIBRARY and "__eq__" in made.__dict__ and not compares:
             made.__eq__ = _equality([field.name for field in dataclasses.fields(made) if field.compare])  # type: ignore[assignment]
         return made

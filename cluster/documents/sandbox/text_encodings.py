@@ -50,11 +50,13 @@ def decode(value: bytes, encoding: str = "utf-8", errors: str = "strict") -> str
     charge_items(len(value))
     if name == "utf-16" and not value.startswith(_BYTE_ORDER_MARKS):
         encoding = "utf-16-le"  # Python would use the host's byte order
+
     try:
         return value.decode(encoding)
     except UnicodeError:
         if errors == "strict":
             raise
+
     charge(len(value))
     if name == "cp1252":
         charge(_SLOW_ERROR_STEPS * (len(value) - len(value.translate(None, _CP1252_LACKS))))

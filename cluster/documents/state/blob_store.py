@@ -126,6 +126,7 @@ def _to_sent_form(kind: StateType, value: Any) -> Any:
         return None
     if isinstance(kind, OptionalType):
         return _to_sent_form(kind.inner, value)
+
     if isinstance(kind, MembersType):
         return {name: _to_sent_form(each, _member(kind, value, name)) for name, each in kind.fields.items()}
     if isinstance(kind, ListType | OrderedSetType):
@@ -234,11 +235,13 @@ class DocumentBlobs:
             if not isinstance(content, int):
                 provide(blob, content)
             named.add(blob.hash)
+
         unnamed = [hash for hash in stored if hash not in named]
         if unnamed and not sweep:
             raise ValueError(f"blob {unnamed[0]} is stored but not referenced")
         for hash in unnamed:
             self._journal.size -= stored_size((stored.pop(hash),))
+
         self._new_files = dict(self.files) or NO_ENTRIES
 
     def settle(self) -> None:
@@ -256,6 +259,7 @@ class DocumentBlobs:
                     self._new_files = {**self._new_files, blob.hash: content}
             elif not isinstance(content, int) and content is not blob.data:
                 provide(blob, content)  # share one copy of identical contents
+
         if any(_mentions(entry[1:]) and not _is_of_index(entry) for entry in journal.undo):
             named = {blob.hash for blob in self._fields.all(self._root)}
             for hash in [hash for hash in stored if hash not in named]:

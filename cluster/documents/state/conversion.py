@@ -147,6 +147,7 @@ class Conversions:
         if isinstance(new, OptionalType):
             inner = self.find(old.without_none, new.inner)
             return Conversion(lambda value: None if value is None else inner(value), readable=True, parts=(inner,))
+
         if isinstance(old, MembersType) and isinstance(new, MembersType):
             return self._members(old, new)
         if isinstance(new, TableType) and isinstance(old, TableType):
@@ -282,6 +283,7 @@ def _plain(old: StateType, new: StateType) -> Conversion:
     """Return the conversion of a type that has no components."""
     if old is new:
         return READABLE
+
     before, after = members(old), members(new)
     if before is not None and after is not None:
         gone = before.keys() - after.keys()
@@ -290,6 +292,7 @@ def _plain(old: StateType, new: StateType) -> Conversion:
         if why := describe_renumbering(old, new):
             raise Unconvertible(why, "add new members at the end, or give each member an explicit value")
         return Conversion(lambda value: after[_key(old, value)], readable=True)
+
     if before is not None and isinstance(new, StrType | IntType):
         if all(kind is (str if isinstance(new, StrType) else int) for kind, _ in before):
             return Conversion(lambda value: _key(old, value)[1], readable=True)

@@ -48,6 +48,7 @@ def overhead(value: Any, samples: int = SAMPLES) -> int:
         return getsizeof(value) + _estimate_overhead(value, samples) + _estimate_overhead(value.values(), samples)
     if kind is list or kind is tuple or kind is deque:
         return getsizeof(value) + _estimate_overhead(value, samples)
+
     if isinstance(value, Record):  # the field names are shared
         parts, own = list(value.__dict__.values()), getsizeof(value.__dict__)
     elif isinstance(value, Node):
@@ -58,6 +59,7 @@ def overhead(value: Any, samples: int = SAMPLES) -> int:
             own += value._length
     else:
         parts, own = gc.get_referents(value), 0
+
     return getsizeof(value) + own + sum([overhead(part, samples) for part in parts])
 
 

@@ -174,10 +174,12 @@ class Journal:
         self.reads: set[str] | None = None
         self.index = 0
         self.size = 0
+
         self.splices_retained_max = SPLICES_RETAINED_MAX
         self.charge: Callable[[int], None] | None = None
         self.new_id: Callable[[], int] | None = None
         self.lifetime: Lifetime | None = None
+
         self.log: list[Write] = []
         self.unlogged: list[tuple[int, Write]] | None = None
         self.undo: list[tuple[Any, ...]] = []

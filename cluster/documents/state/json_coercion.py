@@ -154,6 +154,7 @@ def _inside(where: str, kind: StateType | None, value: Any) -> Any:
 def _number(kind: StateType | None, value: float) -> int | float | str:
     if not math.isfinite(value):
         raise ValueError("expected a finite number of at most 1.8e308")
+
     if isinstance(kind, IntType | TallyType):
         if abs(value) > JSON_INT_MAX:
             raise ValueError(
@@ -161,6 +162,7 @@ def _number(kind: StateType | None, value: float) -> int | float | str:
             )
         if value.is_integer():
             return int(value)
+
     if isinstance(kind, DecimalType):
         number = Decimal(repr(value))
         if len(number.as_tuple().digits) > FLOAT_DIGITS:

@@ -89,6 +89,7 @@ def place(value: Any, parent: Node, slot: Any, journal: Journal | None = None) -
     """
     if not isinstance(value, Node):
         return
+
     home, before = value._parent, value._slot
     is_new = home is None and (journal is None or value._moot_is_new())
     if home is not None:
@@ -97,6 +98,7 @@ def place(value: Any, parent: Node, slot: Any, journal: Journal | None = None) -
         if journal.shared or _top(home)._moot_is_root:
             journal.share(value, home, before)
         journal.undo.append((partial(_return, value, home, before),))
+
     set_parent(value, parent)
     set_slot(value, slot)
     if journal is not None:

@@ -113,6 +113,7 @@ class Node:
         lifetime = self._lifetime
         if lifetime is not None and (journal := lifetime.journal) is not None and journal.active and not journal.read_only:
             return journal
+
         lifetime = self._moot_reached()
         if lifetime is None:
             if self._lifetime is not None:
@@ -120,6 +121,7 @@ class Node:
             return None
         if lifetime is STORED:
             _refuse_stored(self)
+
         journal = lifetime.journal
         assert journal is not None, "the lifetime is valid"
         if journal.read_only or not journal.active:

@@ -129,11 +129,13 @@ class OldStateTypes:
         if (id(old), id(new)) in compared:
             return True
         compared.add((id(old), id(new)))
+
         if type(old) is not type(new) or (isinstance(new, RecordType) and new.record in self._hooked):
             return False
         before, after = members(old), members(new)
         if before is not None and after is not None:
             return before.keys() <= after.keys() and not describe_renumbering(old, new)
+
         if isinstance(old, MembersType) and isinstance(new, MembersType):
             added = new.fields.keys() - old.fields.keys()
             pairs = [(kind, new.fields.get(name)) for name, kind in old.fields.items()]
@@ -144,6 +146,7 @@ class OldStateTypes:
             return old.names == new.names and all(
                 self._takes_all(one, other, compared) for one, other in zip(old.items, new.items, strict=True)
             )
+
         parts = [(getattr(old, part), getattr(new, part)) for part in PARTS if isinstance(getattr(old, part, None), StateType)]
         return all(self._takes_all(one, other, compared) for one, other in parts) if parts else old.name == new.name
 
@@ -157,6 +160,7 @@ class OldStateTypes:
             copied.fields = {name: self._renew_type(each) for name, each in kind.fields.items()}
         if isinstance(kind, RecordType):
             copied.sort_fields()
+
         if isinstance(kind, TableType) and kind.key_field is not None:
             if self._loses_keys(kind.name_type):
                 copied.row = copy.copy(copied.row)

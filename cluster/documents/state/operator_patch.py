@@ -120,9 +120,11 @@ def _write(root: StateRoot, steps: list[str], operation: dict[str, Any]) -> None
     field = steps[0]
     if field.startswith("-") or field not in root.names():
         raise ValueError(f"the document has no field {field!r}")
+
     holder: Any = root
     for step in steps[:-1]:
         holder = _inside(holder, step)
+
     name, step = operation["op"], steps[-1]
     if name == "test":
         _test(holder, step, operation["value"])
@@ -257,6 +259,7 @@ def _put(holder: Any, step: str, value: Any, *, new: bool | None) -> None:
         return
     if isinstance(holder, OrderedSet):
         raise TypeError("cannot replace a value of an OrderedSet: remove it and add the new one")
+
     wanted = _type_at(holder, step)
     present = None if new is not False and isinstance(holder, Dict) else _present(holder, step)
     if isinstance(present, Table):
@@ -287,6 +290,7 @@ def _put_row(table: Table[Any], step: str, value: Any, *, new: bool | None) -> N
     if step == END and table._key_field is None:
         table.put(row)
         return
+
     name = _row_name(table, step)
     if table._key_field is not None and row.__dict__[table._key_field] != name:
         raise ValueError(f"the row's key field {table._key_field!r} does not match the key in the path")
@@ -294,6 +298,7 @@ def _put_row(table: Table[Any], step: str, value: Any, *, new: bool | None) -> N
         new = name not in table
     elif new is (name in table):
         raise ValueError("the row already exists" if new else "the row does not exist")
+
     if table._key_field is not None:
         table.put(row)
     elif new:

@@ -64,6 +64,7 @@ def _parts(value: Any) -> Iterable[object]:
         return (*value.args, *vars(value).values())
     if isinstance(value, partial):
         return value.func, value.args, value.keywords
+
     kind = type(value)
     for attribute in ("__dataclass_fields__", "__struct_fields__", "__match_args__"):
         if names := getattr(kind, attribute, None):

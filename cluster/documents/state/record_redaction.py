@@ -87,6 +87,7 @@ def public_part(kind: StateType, value: Any, *, viewing: bool = False) -> Any:
         kind = kind.inner
     if value is None:
         return None
+
     if isinstance(value, dict):
         if isinstance(kind, MembersType):
             public = {name: of for name, of in kind.fields.items() if name in value and is_public(kind, name, viewing=viewing)}
@@ -148,9 +149,11 @@ def _hides(kind: StateType, seen: set[RecordType], viewing: bool, *, per_viewer:
     if not isinstance(kind, RecordType):
         inner = _inner(kind)
         return inner is not None and _hides(inner, seen, viewing, per_viewer=per_viewer)
+
     if kind in seen:
         return False
     seen.add(kind)
+
     for name, field_type in kind.fields.items():
         visibility = kind.visibility_of(name, viewing=viewing)
         if visibility == "private" and not per_viewer:

@@ -57,19 +57,20 @@ def field_spec(name: str, annotation: Any, value: Any = ABSENT, *, owner: type) 
     """
     options = value if isinstance(value, FieldOptions) else FieldOptions(default=value)
     try:
-        found = state_type(annotation, owner=owner, key=options.key, index=options.index)
+        field_type = state_type(annotation, owner=owner, key=options.key, index=options.index)
         if options.default is not ABSENT:
-            found.check(options.default)
-        if options.window is not None and not isinstance(found, TableType):
+            field_type.check(options.default)
+        if options.window is not None and not isinstance(field_type, TableType):
             raise TypeError("only a Table can have a window")
-        if options.add is not None and found is not TALLY:
+        if options.add is not None and field_type is not TALLY:
             raise TypeError("only a Tally can have an `add` policy")
     except (TypeError, ValueError) as error:
         raise prefix_error(error, name) from None
-    starts_empty = options.default is ABSENT and hasattr(found, "empty")
+
+    starts_empty = options.default is ABSENT and hasattr(field_type, "empty")
     return FieldSpec(
         name=name,
-        type=found,
+        type=field_type,
         default=None if options.default is ABSENT else options.default,
         has_default=starts_empty or options.default is not ABSENT,
         visibility=options.visibility,
@@ -149,24 +150,29 @@ class StateRoot(Node):
             field_type = self._specs[name].type
         except KeyError:
             raise AttributeError(f"field {name!r} is not declared") from None
+
         journal = self._journal
         if journal.read_only or not journal.active:
             journal.check_writable()
+
         values, leaf = self._values, field_type.leaf
         old = values.get(name, ABSENT)
         if old is value and not leaf:
             return  # the second half of an augmented assignment
+
         try:
             new = field_type.admit(value) if leaf else admit_under(field_type, value, self)
         except (TypeError, ValueError) as error:
             raise prefix_error(error, name) from None
         if field_type.exact and old is not ABSENT and old == new:
             return
+
         if not leaf:
             release(old, self, name, journal)
             place(new, self, name, journal)
             if isinstance(old, Node) and old._indexes is not None:
                 old._indexes.forget()  # they would go stale, and replicas differ in which ones they have built
+
         size = 0
         if not field_type.fixed_size:
             size = field_type.size(new)
@@ -181,6 +187,7 @@ class StateRoot(Node):
                 journal.size += size - field_type.size(old)
             journal.undo.append((values.__setitem__, name, old))
             journal.log.append((REPLACE, (name,), field_type, plain, old if leaf else snapshot(old)))
+
         values[name] = new
 
     def take(self, name: str, value: Any) -> None:
@@ -243,12 +250,14 @@ class StateRoot(Node):
             plains = _decode(data)
         except (msgspec.DecodeError, RecursionError) as error:
             raise ValueError(f"invalid serialized state: {error}") from None
+
         if type(plains) is not dict:
             raise ValueError("invalid serialized state: expected a map of fields")
         if sources is None:
             unknown = [name for name in plains if name not in self._specs]
             if unknown:
                 raise ValueError(f"not a dump of this schema: {unknown[0]!r} is not declared")
+
         carried = sources if sources is not None else {name: name for name in self._specs}
         values: dict[str, Any] = {}
         for name, spec in self._specs.items():
@@ -259,6 +268,7 @@ class StateRoot(Node):
                     values[name] = self._default(spec)
             except (TypeError, ValueError, RecursionError) as error:
                 raise ValueError(f"not a dump of this schema: {name}: {error}") from None
+
         self._replace_all(values)
 
     def _locate(self, child: Node, slot: Any) -> str | None:

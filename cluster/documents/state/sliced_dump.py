@@ -368,6 +368,7 @@ def _weight(kind: StateType, value: Any, limit: int) -> int:
         return 1 if kind.plain_is_value else OBJECT_WEIGHT
     if isinstance(kind, OptionalType):
         return _weight(kind.inner, value, limit)
+
     weight = OBJECT_WEIGHT
     if isinstance(kind, RecordType):
         weight += len(kind.fields)

@@ -50,10 +50,12 @@ def check_arguments(declaration: Declaration, raw: bytes) -> Arguments:
     """Validate arguments against a class. Raises InvalidArguments, which names the view and the parameter."""
     if raw in (b"", b"{}"):
         return NO_ARGUMENTS
+
     try:
         asked = canonical_json.parse(raw, bytes_max=ARGUMENTS_BYTES_MAX, depth_max=_DEPTH_MAX, large_floats=True)
     except InvalidPayload as error:
         raise InvalidArguments(f"the arguments are not valid JSON: {error}") from None
+
     views = {view.name: view for view in declaration.views}
     given: dict[str, dict[str, Any]] = {}
     for name in sorted(asked):
@@ -72,6 +74,7 @@ def check_arguments(declaration: Declaration, raw: bytes) -> Arguments:
             raise InvalidArguments(f"{declaration.cls.__name__} has no view or window {name!r}", view=name)
         if members:
             given[name] = members
+
     return Arguments(canonical_json.encode(given), given) if given else NO_ARGUMENTS
 
 

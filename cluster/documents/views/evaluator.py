@@ -147,15 +147,18 @@ class Evaluator:
         self._files = files
         self._public = declaration.public
         self._sources = declaration.sources
+
         self._shared: SizedCache[tuple[str, bytes], ViewPart] | None = None
         self._policy_results: dict[tuple[Policy, Principal], tuple[bool, Reads]] = {}
         self._policy_reads: dict[Policy, Reads] = {}
         """The fields that each gate or policy has read for any viewer, including for results that are no longer cached."""
         self._remembered: dict[str, tuple[Any, Reads]] = {}
         self._last_texts: dict[str, str] = {}
+
         self.computed = bool(self._sources)
         self.per_viewer = any(source.per_viewer for source in self._sources)
         self.policies = declaration.class_policies
+
         self._failures: list[CodeFailure] = []
         self._unformatted: dict[Policy, Exception] = NO_ENTRIES
         """The errors of policies that ran inside other document code."""
@@ -165,6 +168,7 @@ class Evaluator:
         """The member of the view that is being computed."""
         self._budget: FieldBudget | None = None
         """The budget for the record policies in that member. None until the first one runs."""
+
         self.revision = 0
         self.rights_revision = 0
         self._viewers: VisibleRowsCache | None = None
@@ -212,18 +216,22 @@ class Evaluator:
         self._interval = None
         if self._viewers is not None:
             self._viewers.add(changes)
+
         if not (self._policy_reads or self._shared or self._remembered) and self._written_at is None:
             return
+
         fields = changes.fields
         if self._written_at is not None:
             self._written_at.update(dict.fromkeys(fields, self.revision))
             if self._blobs is not None:
                 self._blobs.invalidate(changes)
+
         if any(not reads.isdisjoint(fields) for reads in self._policy_reads.values()):
             self.rights_revision += 1
             results = self._policy_results
             for asked in [asked for asked, (_, reads) in results.items() if not reads.isdisjoint(fields)]:
                 del results[asked]
+
         shared = self._shared
         if shared:
             for name in [name for name, part in shared.items() if not part.reads.isdisjoint(fields)]:
@@ -399,6 +407,7 @@ class Evaluator:
         """Whether a gate or policy admits a viewer. An error counts as a denial."""
         if policy is anyone:
             return True
+
         key = (policy, who)
         result = self._policy_results.get(key)
         if result is None:
@@ -601,6 +610,7 @@ class Evaluator:
         recording = ReadTrackingRoot(self._root)
         document._moot_root = recording
         journal.read_only = True
+
         result: Any = None
         failed: BaseException | None = None
         try:  # the guard may raise anywhere between `begin` and `end`
@@ -623,6 +633,7 @@ class Evaluator:
             METER.end()
             journal.read_only = False
             document._moot_root = outer
+
         return result, frozenset(recording.fields), failed
 
     def record_failure(

@@ -33,6 +33,7 @@ def sources_of(declaration: Declaration) -> tuple[tuple[str, ...], tuple[Source,
     public: list[str] = []
     sources: list[Source] = []
     by_row = {guarded.name for guarded in declaration.guarded if guarded.by_row}
+
     for name, spec in declaration.fields.items():
         if spec.visibility == "private":
             continue
@@ -45,6 +46,7 @@ def sources_of(declaration: Declaration) -> tuple[tuple[str, ...], tuple[Source,
             sources.append(FieldSource(name, policy, redactor))
         else:
             public.append(name)
+
     sources += [ViewSource(view, redactor_of(view.type, viewing=True)) for view in declaration.views]
     return tuple(public), tuple(sources)
 
@@ -68,6 +70,7 @@ class DocumentProjection:
         evaluator, parts = self._evaluator, self._parts
         interval = evaluator.interval(changes)
         patch = evaluator.public_patch(interval)
+
         if parts:
             before = errors(parts)
             who = self._who = who or self._who
@@ -80,6 +83,7 @@ class DocumentProjection:
             if before or any(part.failed for part in parts.values()):
                 patch += diff(before, errors(parts))
             self._keep_order(patch)
+
         encoded = encode(patch)
         if parts and patch:
             self._size_bound += len(encoded)

@@ -210,6 +210,7 @@ class TablePart:
         again = bool(self.asked & interval.fields) or evaluator.may_differ(source.guard, interval.fields)
         if name not in interval.fields and not again:
             return self, []
+
         touched = source.writes(interval.changes)
         if again or touched.everything or not self.present:
             now = source.make(evaluator, who, self._arguments)
@@ -217,10 +218,12 @@ class TablePart:
             return self, self._follow_written_rows(touched, evaluator, interval, who)
         else:
             now = self._moved_window(self._wanted, touched, evaluator, who)
+
         if not now.present:
             return now, [{"op": "remove", "path": f"/{name}"}] if self.present else []
         if not self.present:
             return now, [{"op": "add", "path": f"/{name}", "value": now.value(evaluator)}]
+
         compared = now.shown if again or touched.everything else touched.names
         change = now._change(self.shown, evaluator, interval)
         change.before, change.after = list(self.shown), list(now.shown)
@@ -250,21 +253,25 @@ class TablePart:
         before = {name: shown[name] for name in touched.names if name in shown}
         left = {name for name in before if name in touched.put or name not in visible}
         placed = [name for name in touched.names if name in visible and (name in left or name not in shown)]
+
         values = {
             name: None if source.redactor is None else source.json(evaluator, rows[name], who)
             for name in touched.names
             if name in visible
         }
+
         order = evaluator.order(source.name) if placed else {}
         first = min(map(order.__getitem__, placed), default=math.inf)
         tail = list(takewhile(lambda name: name in left or order[name] > first, reversed(shown)))[::-1] if placed else []
         after = sorted([*placed, *(name for name in tail if name not in left)], key=order.__getitem__)
         kept = {name: shown[name] for name in tail if name not in left}
         before |= kept
+
         for name in left.union(tail):
             del shown[name]
         shown |= {name: kept.get(name) for name in after}
         shown |= values
+
         change = self._change(before, evaluator, interval)
         change.before, change.after, change.left = tail, after, left
         return change.patch((source.name,), touched.names)
@@ -335,6 +342,7 @@ class TableWrites:
         self.everything = False
         self.names: Rows = {}
         self.put: set[Any] = set()
+
         for change in changes:
             for write in change.operations:
                 path = write[1]

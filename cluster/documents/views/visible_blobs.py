@@ -84,6 +84,7 @@ class VisibleBlobs:
     def _find_in_table(self, evaluator: Evaluator, source: TableSource, who: Principal, hash: str) -> Reference | None:
         if not evaluator.is_set(source.name):
             return None
+
         visible = rows = evaluator.rows(source.name)
         if source.policy is not None:
             try:
@@ -93,10 +94,12 @@ class VisibleBlobs:
                 return None
             evaluator.viewers.keep(source, who, seen)  # for the next chunk, however small the table is
             visible = seen.rows
+
         table = self._tables.get(source.name)
         if table is None:
             table = self._tables[source.name] = _TableIndex(source, dict.fromkeys(rows))
         table.update(evaluator, who)
+
         holders = table.holders.get(hash, {})
         names = [name for name in holders if name in visible]
         if len(names) > 1:  # their media types may differ

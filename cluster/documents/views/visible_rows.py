@@ -75,10 +75,12 @@ class VisibleRows:
         self._unasked: list[Any] = []
         """The rows that still have to be evaluated, as a stack."""
         self._disordered = False
+
         self.rows: Rows = {}
         self.asked: frozenset[str] = frozenset()
         self.counted = 0
         self.was_costly = False
+
         self._pass: RowPass | None = None
         """The cost of the pass in progress."""
         self._slice_left = 0
@@ -171,6 +173,7 @@ class VisibleRows:
         """Re-evaluate rows that were written. put: the rows that were added or removed, and so may have moved."""
         rows, seen = evaluator.rows(self._source.name), self.rows
         admitted, unasked = [], len(self._unasked)
+
         for name in names:
             row = rows.get(name)
             if row is not None and self._slice_left <= 0:  # defer to a later slice
@@ -184,10 +187,12 @@ class VisibleRows:
             if is_seen:
                 admitted.append(name)
         self._restarts += len(self._unasked) > unasked  # otherwise a writer could outpace the slices indefinitely
+
         new = [name for name in admitted if name not in seen]
         if not new or self._source.window is None:
             seen.update(dict.fromkeys(new))
             return
+
         order = evaluator.order(self._source.name)
         for name in new:
             last = next(reversed(seen), None)

@@ -51,6 +51,7 @@ def parse_condition(
         tree = _parse_expression(text.strip())
     except (SyntaxError, ValueError):
         raise ValueError(f"{text!r} is not a valid condition") from None
+
     known = {"self": fields, "row": row_fields}
     pending: list[ast.AST] = [tree]
     while pending:
@@ -113,9 +114,11 @@ def policies_of(conditions: Mapping[str, ast.expr], filename: str, lines: Mappin
                 node.lineno = node.end_lineno = lines[name]  # type: ignore[attr-defined]
                 node.col_offset = node.end_col_offset = 0  # type: ignore[attr-defined]
         tree.body.append(function)
+
     code: CodeType = compile(instrument(tree), filename, "exec", dont_inherit=True, optimize=0)
     names: dict[str, Any] = {"__builtins__": author_builtins.table(_imports_nothing, semantics), "__name__": filename}
     exec(code, names)
+
     for name in conditions:
         names[name].__annotations__ = {"who": Principal}  # the class reader requires this annotation on a gate
     return {name: names[name] for name in conditions}

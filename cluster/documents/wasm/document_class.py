@@ -101,9 +101,11 @@ class DocumentClasses:
         """Where each attribute of the class is declared."""
         self.warnings: list[tuple[str, str]] = []
         """Additions to `Declaration.warnings` that cannot be derived from the class."""
+
         self._manifest = manifest
         self._module = module
         self._semantics = semantics
+
         self._records: dict[str, type[Record]] = {}
         self._types: dict[str, StateType] = {}
         """The fields of the document."""
@@ -114,6 +116,7 @@ class DocumentClasses:
         self._others: dict[str, type[Document]] = {}
         """The classes that hold those stubs, under names that authors cannot use."""
         self.declared = SharedDeclarations(guest, self._types)
+
         self._refuse_newer()
         self._make_records()
         self._read_fields()
@@ -125,6 +128,7 @@ class DocumentClasses:
         self._make_links()
         self._make_aggregates(filename, line_of)
         self._make_others()
+
         if not self.findings:
             self.document = self._make_document()
 
@@ -199,6 +203,7 @@ class DocumentClasses:
         for name, refusal in manifest.refusals.items():
             with self._at("refusals", name):
                 self.declared.refusals[name] = self._make_refusal(name, refusal)
+
         with self._at("document"):
             check_name(manifest.document)
         if manifest.space:
@@ -325,6 +330,7 @@ class DocumentClasses:
             self._body[GATE] = anyone
         elif isinstance(manifest.gate, declared.Function):
             self._add_read(GATE, manifest.gate, read.gate, "bool", {}, who=True)
+
         if manifest.construct is not None:
             self._add_write("construct", "", manifest.construct, on.construct, manifest.construct.args)
         marks: tuple[tuple[str, Callable[..., Any]], ...] = (
@@ -340,6 +346,7 @@ class DocumentClasses:
             self._add_write("adopt", "", manifest.adopt, on.adopt, {"guest": "Principal"})
         if manifest.identify is not None:
             self._add_write("identify", "", manifest.identify, self._on_identify, _CLAIMS)
+
         for name, message in manifest.messages.items():
             with self._at("messages", name):
                 allowed = on.message if message.allow is None else on.message(allow=self._policy(message.allow))
@@ -348,6 +355,7 @@ class DocumentClasses:
             self._add_write("alarm", name, alarm, on.alarm, alarm.args)
         for name, answer in manifest.answers.items():
             self._add_write("answer", name, answer, on.answer, {"value": answer.value}, answer.result)
+
         for since, upgrade in manifest.upgrades.items():
             with self._at("upgrades", since):
                 if not since.isdecimal():
@@ -356,6 +364,7 @@ class DocumentClasses:
         for name, upgrade in manifest.record_upgrades.items():
             with self._at("record_upgrades", name):
                 self._add_record_upgrade(name, upgrade)
+
         for name, view in manifest.views.items():
             self._add_read("view", view, read.view, view.result, view.args, name=name, who=view.who)
         for name, export in manifest.exports.items():
@@ -568,6 +577,7 @@ class DocumentClasses:
             raise ValueError("a JavaScript program reads the state on demand: omit `reads`")
         if entry.safe_integers and self._semantics < SAFE_INTEGERS:
             raise ValueError("`safe_integers` requires a newer bundle format")
+
         reads = tuple(map(Read.parse, entry.reads))
         for asked in reads:
             if asked.field not in self._types:
@@ -577,6 +587,7 @@ class DocumentClasses:
                 entry_types(self._types[asked.field])
             if asked.row not in ("", "who", *(f"args.{name}" for name in args)):
                 raise ValueError(f"cannot select a row by {asked.row}: expected `who`, or `args.NAME` with a declared argument")
+
         answers: Any
         answered: StateType | None
         if do == "route" and not result:
@@ -585,16 +596,17 @@ class DocumentClasses:
             answers = self._type(result)
             sent = do == "message" or self._semantics >= TABLE_RESULTS
             answered = None if answers is None else state_type(answers, owner=Document, sent=sent)
-        made = (ProgramFunction if is_program else GuestFunction)(self.declared, do, name, reads, parameters, answered)
+
+        function = (ProgramFunction if is_program else GuestFunction)(self.declared, do, name, reads, parameters, answered)
         if isinstance(entry, declared.Route):
             typed = self._type(entry.body) if entry.body not in ("", FORM) else None
             kind = None if typed is None else state_type(typed, owner=Document)
-            made.safe_integers = entry.safe_integers
-            made.body_of = body_reader(entry.body, typed, kind)
+            function.safe_integers = entry.safe_integers
+            function.body_of = body_reader(entry.body, typed, kind)
             if kind is not None and (why := table_warning(kind)):
                 self.warnings.append(("-".join(_manifest_path_of(do, name)), f"body: {why}"))
             taken.append(Taken("request", Taken.KEYWORD_ONLY, annotation=Request))
-        return made, taken, answers
+        return function, taken, answers
 
     def _parameters(self, do: str, args: Mapping[str, str | declared.Argument]) -> tuple[tuple[Parameter, ...], list[Taken]]:
         """Return the parameters, both for guest calls and for the Python signature. Raises TypeError or ValueError."""

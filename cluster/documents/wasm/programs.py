@@ -74,14 +74,17 @@ class ProgramFunction(GuestFunction):
         """Return the JSON of a field, one of its rows or entries, or a link's value. Raises Unreadable or Exhausted."""
         if name == SIZE and METER.semantics >= TABLE_SIZE_READS and isinstance(self.declared.fields.get(key), TableType):
             return _size(document, key)
+
         kind = self.declared.fields.get(name)
         if kind is None:
             zones = self.declared.zones
             return _offsets(zones, key) if name == ZONE and zones.rules else self._read_link(document, name, key)
+
         try:
             value = document._moot_root.get(name)
         except AttributeError:  # unset during creation or an upgrade
             return b""
+
         if key:
             try:
                 named, kind = entry_types(kind)
@@ -90,6 +93,7 @@ class ProgramFunction(GuestFunction):
                 raise Unreadable(f"{name}[{key!r}]: {error}") from None
             if value is None:
                 return b""
+
         size = kind.size(value)
         if size > READ_BYTES_MAX:
             METER.exhaust("read")

@@ -108,6 +108,7 @@ def _with_called(nodes: list[ast.AST], methods: Mapping[str, ast.FunctionDef]) -
             return None
         if isinstance(node, ast.Call) and is_of_self(node.func) and node.func.attr not in methods:
             return None
+
         if is_of_self(node) and node.attr in methods and node.attr not in called:
             called.add(node.attr)
             more = [inner for statement in methods[node.attr].body for inner in walk(statement)]

@@ -75,6 +75,7 @@ def known_of(nodes: Iterable[ast.AST]) -> BundleFacts:
             functions.add(node.name)
         elif isinstance(node, ast.ClassDef):
             classes[node.name] = node
+
     telling, makers, enums = set(), set(_COPYING), set()
     bases = {name: set(map(class_name, node.bases)) for name, node in classes.items()}
     for name in classes:
@@ -88,6 +89,7 @@ def known_of(nodes: Iterable[ast.AST]) -> BundleFacts:
             telling |= {each.name for each in methods if not each.decorator_list or _tells_self(each)}
         if not any(each.name in ("__init__", "__new__") for each in methods):
             makers.add(name)
+
     return BundleFacts(*map(frozenset, (functions, telling, mentioned, makers - assigned - functions, enums - assigned)))
 
 
@@ -213,6 +215,7 @@ class _EscapeAnalysis:
             else:
                 break
             node = above
+
         if isinstance(node, ast.Attribute | ast.Subscript) and not isinstance(node.ctx, ast.Load):
             self._put(node, name, part, path)
         elif isinstance(above, ast.For | ast.comprehension) and above.iter is node:

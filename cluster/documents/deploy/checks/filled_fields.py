@@ -51,6 +51,7 @@ def strip_class_name(name: str) -> str:
 def _fields(declaration: Declaration) -> Iterator[tuple[str, str | None]]:
     """Yield the fields of a document and of its records, each with its `was` option."""
     yield from [(name, spec.was) for name, spec in declaration.fields.items()]
+
     pending: list[object] = [spec.type for spec in declaration.fields.values()]
     seen: set[int] = set()
     while pending:
@@ -58,6 +59,7 @@ def _fields(declaration: Declaration) -> Iterator[tuple[str, str | None]]:
         if not isinstance(kind, StateType) or id(kind) in seen:
             continue
         seen.add(id(kind))
+
         if isinstance(kind, MembersType):
             pending += kind.fields.values()
             for name in kind.fields:

@@ -110,23 +110,27 @@ class Linter(Visitor):
         if any(alias.name == "*" for alias in node.names):
             self.refuse(node, "import", "star imports are not allowed", "import each name explicitly")
             return
+
         for alias in node.names:
             renamed = alias.asname not in (None, alias.name)
             if alias.name not in GUARDED_TYPES or (renamed and self._new):
                 self._check_bound(node, alias.asname or alias.name)
             elif renamed:
                 self.refuse(node, "shadowing", f"{alias.name} is metered by its name", "import it under its own name")
+
         if node.level:
             return
         module = node.module or ""
         if not self._check_module(node, module) or module in self._modules:
             return
+
         if module == "typing":
             self._foreign.update(
                 alias.asname or alias.name for alias in node.names if alias.name in allowed_modules.CONTAINERS.split()
             )
         if module not in ("moot", "cluster", "enum", "msgspec", "typing") and not (self._new and module in lint_rules.BASES):
             self._foreign.update(alias.asname or alias.name for alias in node.names)
+
         allowed = allowed_modules.names(module, self._semantics) or frozenset()
         for alias in node.names:
             if alias.name not in allowed:
@@ -181,6 +185,7 @@ class Linter(Visitor):
         refused = lint_rules.BUILTINS.get(node.id)
         if node.id == "hash" and self._hashing:
             return
+
         if refused is not None and node.id not in self._bound and isinstance(node.ctx, ast.Load):
             if self._new and node.id == "type":
                 self.refuse(node, "reflection", "type cannot be used as a value", "call it with one argument: type(value)")
@@ -237,10 +242,12 @@ class Linter(Visitor):
             self._check_bound(node, node.name)
             if node.name in lint_rules.FRAMEWORK_PRIVATE - self._private and self._scopes[-1:] == ["class"]:
                 self.refuse(node, "private-name", f"{node.name} is reserved by the runtime", "choose another name")
+
         self._check_parameters(node)
         for part in (*node.decorator_list, *(each.annotation for each in parameters_of(node)), node.returns):
             if part is not None:
                 self.visit(part)
+
         self._check_generator(node)
         if not self._scopes or self._scopes == ["class"]:
             self._check_constants(node)
@@ -248,6 +255,7 @@ class Linter(Visitor):
             for inner in walk(node):
                 if _is_written(inner) and root_of(inner) == "self":
                     self.refuse(inner, "write-in-read", f"{node.name} is read-only", "move the write to an @on handler")
+
         outer, self._hashing = self._hashing, self._new and _only_hashes(node)
         self._within("function", node.body)
         self._hashing = outer
@@ -277,6 +285,7 @@ class Linter(Visitor):
         local = frozenset(_bound_names(node)) - {node.name}
         levels = self._decorators.get(node.name, 0) if self._new and not self._scopes else 0
         filling = frozenset(run_when_loading(node, levels))
+
         for inner in walk(node):
             name = _mutated_name(inner)
             if name in self._constants and name not in local and inner not in filling:
@@ -303,6 +312,7 @@ class Linter(Visitor):
         if self._scopes:
             self.refuse(node, "nested-class", "nested classes are not allowed", "define it at module level")
         self._check_bound(node, node.name)
+
         enumeration = any("Enum" in ast.unparse(base) for base in node.bases)
         for base in node.bases:
             root = base.value if isinstance(base, ast.Subscript) else base
@@ -311,14 +321,17 @@ class Linter(Visitor):
             name = root.id if isinstance(root, ast.Name) else ""
             if not enumeration and (name in GUARDED_TYPES or name == "property" or name in self._foreign or not name):
                 self.refuse(base, "base-class", f"a subclass of {ast.unparse(base)} would bypass metering", "use composition")
+
         for option in node.keywords:
             newer = ("space", "source", "page", "guests", "delete_after")[
                 : {FIRST_FORMAT: 0, EXTENDED_SYNTAX: 2, PUBLIC_PAGES: 3}.get(self._semantics)
             ]
             if option.arg not in ("version", "on_missing", "total", "frozen", "kw_only", *newer):
                 self.refuse(node, "base-class", f"class option {option.arg} is not available", "remove it")
+
         for part in [*node.decorator_list, *node.bases, *node.keywords]:
             self.visit(part)
+
         self._check_members(node)
         self._check_handlers(node)
         self._check_presence(node)
@@ -387,6 +400,7 @@ class Linter(Visitor):
             refused = type(node).__name__ in lint_rules.STATEMENTS
             if not refused:
                 self.refuse(node, "top-level", "a module or class body may contain only declarations", instead)
+
         if value is not None and (isinstance(value, ast.GeneratorExp) if self._new else self._is_mutable(value)):
             self.refuse(node, "module-mutable", "this mutable value would be shared by all documents", "use a tuple or a field")
 
@@ -482,6 +496,7 @@ class Linter(Visitor):
             if isinstance(node.func.value, ast.Name) and node.func.value.id == "ctx" and node.func.attr == "now":
                 reason, replacement = "is not a method of ctx", "write ctx.now without parentheses"
             self.refuse(node, code, f".{node.func.attr}() {reason}", replacement)
+
         if (
             self._new
             and isinstance(node.func, ast.Attribute)
@@ -490,9 +505,11 @@ class Linter(Visitor):
         ):
             reason = "a format field cannot access attributes or items"
             self.refuse(node, "reflection", reason, "use an f-string")
+
         if self._new:
             self._check_encoding(node)
             self._check_date_format(node)
+
         if isinstance(node.func, ast.Name):
             if node.func.id == "super" and (node.args or node.keywords):
                 self.refuse(node, "super", "super takes no arguments here", "write super()")
@@ -512,6 +529,7 @@ class Linter(Visitor):
                 given = node.args[:2]
             case _:
                 return
+
         named = dict(zip(("encoding", "errors"), given, strict=False)) | {str(each.arg): each.value for each in node.keywords}
         for what, value in named.items():
             if not (isinstance(value, ast.Constant) and isinstance(value.value, str)):
@@ -595,6 +613,7 @@ def private_names(trees: Iterable[ast.Module], semantics: int = SEMANTICS) -> fr
                 fields.update(name for part in node.body if (name := assigned_name(part)))
         if semantics >= EXTENDED_SYNTAX:
             found |= set_on_self(tree)
+
     names = frozenset(name for name in found if name.startswith("_") and not name.startswith("_moot") and not is_special(name))
     if semantics < EXTENDED_SYNTAX:
         return names - lint_rules.FRAMEWORK_PRIVATE

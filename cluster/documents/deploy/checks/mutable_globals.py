@@ -124,6 +124,7 @@ def _changeable_attributes(cls: type) -> Iterator[str]:
         for member in cls:
             if not all(is_constant(value) for name, value in vars(member).items() if name != "__objclass__"):
                 yield member.name
+
     copied = has_state_fields(cls)
     declared = {*inspect.get_annotations(cls), "_declared", "_record_type"} if copied else frozenset[str]()
     for name, value in vars(cls).items():
@@ -135,6 +136,7 @@ def _changeable_attributes(cls: type) -> Iterator[str]:
             continue
         if name in declared:
             continue
+
         kept = issubclass(cls, Document | Record | Refused) and (METER.semantics < FROZEN_CONSTANTS or is_authored(value))
         generated = is_special(name) and not kept  # by @dataclass
         if not generated and not is_constant(value):

@@ -30,6 +30,7 @@ def newer_f_string(source: bytes) -> int:
     """Return the line of an f-string that needs Python 3.12 (PEP 701), or 0. Older versions reject it while parsing."""
     if sys.version_info < (3, 12):
         return 0
+
     enclosing: list[str] = []
     for token in tokenize.tokenize(io.BytesIO(source).readline):
         kind = tokenize.tok_name[token.type]

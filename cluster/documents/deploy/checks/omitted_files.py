@@ -35,11 +35,13 @@ def omission_warnings(path: Path, bundle: Bundle, *, edition_only: bool = False)
         folder = document / STATIC
     else:
         return []  # a single Python file has no static files
+
     files = {folder / name.split("/", 2)[2] for name, _ in bundle.files if is_static(name)}
     folders = {parent for file in files for parent in file.parents}
     is_whole = bundle.is_pinned and bundle.format >= ALL_SERVABLE_FILES
     may_add = not is_whole and bool(files or not bundle.manifest)  # a manifest without a page has no static files
     advice = f". To deploy it, {how_to_pin(ALL_SERVABLE_FILES, is_typescript=is_built)}"
+
     return [
         f'{omitted} is not deployed (see "Static files" in docs/authoring/web.md)' + advice * (may_add and _needs_pin(omitted))
         for omitted in _find_omitted(folder, files, folders, is_built=is_built)

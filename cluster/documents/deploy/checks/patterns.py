@@ -21,6 +21,7 @@ def refused_patterns(trees: Mapping[str, ast.Module]) -> list[Finding]:
     patterns = [(path, node) for path, tree in trees.items() for node in walk(tree) if isinstance(node, ast.MatchClass)]
     if not patterns:
         return []
+
     members = _members(classes_in(trees.values()))
     return [
         Finding(

@@ -646,6 +646,7 @@ class DocumentFlows:
         flow = self._flows.get(id)
         if flow is None:
             return False
+
         retry = retry_of(id)
         if not flow.came or (flow.how in _ALL and cause != retry):
             flow.came += (cause, run.channel, run.payload.decode(), refused)
@@ -653,6 +654,7 @@ class DocumentFlows:
             return False  # another branch won the race
         if self.answers is not None:
             self.answers.hold(cause)
+
         pause_ms = min(FAILED_MS << min(flow.failures, 20), FAILED_MS_MAX)
         flow.failures += 1
         flow.error = error_id_of(run)

@@ -154,6 +154,7 @@ class VariableEncoder:
                     found[name] = self._of(marked, 0)
         finally:
             METER.sends = before
+
         return _encode(found)
 
     def _of(self, value: Any, depth: int) -> Any:
@@ -217,6 +218,7 @@ class VariableEncoder:
         if id(value) in self._parts:
             number, path, _ = self._parts[id(value)]
             return [_PART, number, [self._of(step, depth) for step in path]]
+
         self._shared[id(value)] = len(self._shared), value
         if isinstance(value, dict | Dict):
             tag = next((tag for tag, made in _MAPPINGS.items() if isinstance(value, made)), "dict")
@@ -224,6 +226,7 @@ class VariableEncoder:
         tag = next((tag for tag, kinds in _CONTAINERS.items() if isinstance(value, kinds)), "")
         if tag:
             return self._with_type(value, [tag, [self._of(each, depth) for each in value]])
+
         packed = [_RECORD, self._author_class(value, kind), _json_of(value)]
         if METER.semantics >= FLOW_VARIABLES:
             elsewhere = self._register_parts(value, len(self._shared) - 1, ())
@@ -477,6 +480,7 @@ def rewrite_paths(data: bytes, moved: Callable[[list[Any]], list[Any]]) -> bytes
     def walk(packed: Any) -> Any:
         if not isinstance(packed, list):
             return packed
+
         tag, *parts = packed
         if tag == _PLACE:
             return [tag, moved(parts[0])]

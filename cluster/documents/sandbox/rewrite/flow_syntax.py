@@ -110,13 +110,16 @@ class FlowSyntax:
         self.steps: list[Step] = []
         self.sites: list[Site] = []
         self.body: list[ast.stmt] = []
+
         self._name = function.name
         self._flows = flows
         self._refuse = refuse
         self.owner, self.ctx = [each.arg for each in (*function.args.posonlyargs, *function.args.args)][:2]
+
         awaits = [each for part in function.body for each in own(part) if isinstance(each, ast.Await)]
         self.awaited = {each.id for wait in awaits for each in own(wait) if isinstance(each, ast.Name)} - {self.owner, self.ctx}
         """The variables whose values are awaited."""
+
         self._named: set[str] = set()
         """The step names that are in use."""
         self._said: dict[int, str] = {}
@@ -126,6 +129,7 @@ class FlowSyntax:
                 if name in self._named:
                     self._refuse(wait, f"two steps are named {name}", "give them different names")
                 self._named.add(name)
+
         self._temporaries = 0
         self._loops: list[str] = []
 
@@ -176,6 +180,7 @@ class FlowSyntax:
             case ast.AugAssign():
                 self._refuse(node, "another part of this statement is evaluated before the await", _OWN_LINE)
                 return [node]
+
         kind = type(node).__name__.removeprefix("Async").lower()
         self._refuse(node, f"await is not allowed inside this {kind} statement", "await before it, and keep the result")
         return [node]
@@ -253,6 +258,7 @@ class FlowSyntax:
         if node.finalbody and any(_waits(each) for each in node.handlers):
             inner = ast.copy_location(ast.Try(node.body, node.handlers, node.orelse, []), node)
             return ast.copy_location(ast.Try([self._try(inner)], [], [], self._block(node.finalbody)), node)
+
         node.body = self._block(node.body)
         caught = self._temporary("c")
         cases: list[ast.If] = []
@@ -264,12 +270,14 @@ class FlowSyntax:
                 self._refuse(
                     handler, "an except block that awaits cannot re-raise the caught exception", "raise a new exception"
                 )
+
             body = self._block(handler.body)
             chosen: list[ast.stmt] = []
             if handler.name:
                 chosen.append(assign(f"{caught}e", load(handler.name)))
                 body.insert(0, assign(handler.name, load(f"{caught}e")))
             handler.body, cases = _move_branch(chosen, body, caught, cases, handler)
+
         node.orelse, node.finalbody = self._block(node.orelse), self._block(node.finalbody)
         return ast.copy_location(Choice(caught, node, cases), node) if cases else node
 
@@ -406,6 +414,7 @@ class _Calls(ast.NodeTransformer):
             return node
         if function.value.id != self._flow.ctx:
             return node
+
         name = self._flow.said_name(node) or self._name or function.attr
         if function.attr in PAUSES:
             node.keywords.append(ast.keyword("handler", self._flow.site(name, "pause", None, node)))
@@ -425,6 +434,7 @@ class _Calls(ast.NodeTransformer):
             node.keywords.append(ast.keyword("then", self._flow.site(name, "send", node.args[0], node)))
         else:
             return node
+
         return ast.copy_location(call("sent" if function.attr == "send" else "wait", node), node)
 
 
@@ -463,6 +473,7 @@ def _runs_first(value: ast.expr) -> ast.expr | None:
     """
     sets = any(isinstance(each, ast.NamedExpr) for each in own(value))
     passed = ast.Constant if sets else (ast.Name, ast.Constant)
+
     while not isinstance(value, ast.Await):
         match value:
             case ast.BinOp(left=left, right=right):
@@ -483,6 +494,7 @@ def _runs_first(value: ast.expr) -> ast.expr | None:
                 parts = [first]
             case _:
                 return None
+
         found = next((each for each in parts if not isinstance(each, passed)), None)
         if found is None:
             return None

@@ -249,9 +249,11 @@ def _refuse_unstorable(
                 held[id(node)] = "a function"
             case ast.alias():
                 held[id(node)] = "imported in the flow: import it at the top of the module"
+
     found: dict[str, set[str]] = {}
     for name, at in bindings:
         found.setdefault(name, set()).add(held.get(id(at), ""))
+
     for step in steps:
         for name in step.kept:
             if "" not in found.get(name, {""}):

@@ -149,11 +149,13 @@ class _Flow:
         if len([*function.args.posonlyargs, *function.args.args]) < 2:
             refuse(function, "a flow must take (self, ctx: Command, ...)", "add the parameter")
             return False
+
         if function.decorator_list:
             reason = f"{name} is a flow, so it cannot be a handler or have a decorator"
             refuse(function, reason, f"start it in a handler: `ctx.start(self.{name}, ...)`")
         if any(yields(function)):
             refuse(function, f"{name} is a flow, so it cannot use yield", "return a list")
+
         for node in own(ast.Module(function.body, [])):
             match node:
                 case ast.Attribute(value=ast.Call(func=ast.Name(id="super")), attr=attribute) if attribute in self._flows:

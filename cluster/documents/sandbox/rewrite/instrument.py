@@ -202,12 +202,14 @@ def weight(nodes: Sequence[ast.AST]) -> int:
     pending = list(nodes)
     while pending:
         node = pending.pop()
+
         if isinstance(node, _COUNTED):
             total += 1
         if isinstance(node, ast.List | ast.Tuple | ast.Set):
             total += len(node.elts)
         elif isinstance(node, ast.Dict):
             total += len(node.values)
+
         if isinstance(node, ast.For):
             pending += [node.target, node.iter, *node.orelse]
         elif isinstance(node, ast.While):
@@ -337,11 +339,13 @@ class _Instrumentation(ast.NodeTransformer):
 
     def visit_ClassDef(self, node: ast.ClassDef) -> ast.AST:
         self._normalize_docstring(node)
+
         outer = self._in_document
         self._in_document = any(isinstance(base, ast.Name) and base.id == "Document" for base in node.bases)
         self._in_class = True
         node.body = self._block(node.body)
         self._in_class = False
+
         if node.name in self._mixins:  # otherwise a document could have undeclared attributes
             node.body.append(assign("__slots__", ast.Tuple([], ast.Load())))
         node.decorator_list = [self._expression(item) for item in node.decorator_list]
@@ -349,6 +353,7 @@ class _Instrumentation(ast.NodeTransformer):
             node.decorator_list.append(ast.copy_location(load("@defined_class"), node))
         for option in node.keywords:
             option.value = self._expression(option.value)
+
         self._in_document = outer
         return node
 
@@ -356,17 +361,20 @@ class _Instrumentation(ast.NodeTransformer):
         self._normalize_docstring(node)
         steps = 1 + weight(node.body)
         generates = any(yields(node))
+
         if self._in_class and not self._in_method:
             node.name = self._attribute(node.name)
         plain = not any(
             isinstance(item, ast.Name) and item.id in ("staticmethod", "classmethod") for item in node.decorator_list
         )
+
         node.decorator_list = [self._expression(item) for item in node.decorator_list]
         self._defaults(node.args)
         if self._in_method:  # a command evaluates the annotations of a nested function
             node.returns = node.returns and self._type(node.returns)
             for parameter in parameters_of(node):
                 parameter.annotation = parameter.annotation and self._type(parameter.annotation)
+
         outer = self._in_document, self._in_method, self._locals
         self._in_document, self._in_method = self._in_document and plain and not self._in_method, True
         self._locals = local_names(node)
@@ -376,10 +384,12 @@ class _Instrumentation(ast.NodeTransformer):
         for statement in body:
             place_below(statement, node.lineno, node.col_offset)
         self._in_document, self._in_method, self._locals = outer
+
         if generates:  # the wrapping iterator counts each resumption as a call (see iteration.py)
             node.body = [*head, *place_at(node, [*_tick(steps), assign("@d", _meter("calls_left"))]), *body]
             node.decorator_list.append(load("@generator"))
             return node
+
         used_up = ast.BoolOp(op=ast.Or(), values=[_negative("@n"), _negative("@d")])
         entry = [_minus("@n", "steps_left", steps), _minus("@d", "calls_left", 1), _give_up(used_up)]
         leave = _calls_left(ast.BinOp(left=load("@d"), op=ast.Add(), right=ast.Constant(1)))
@@ -509,11 +519,13 @@ class _Instrumentation(ast.NodeTransformer):
         patterns = [inner for case in node.cases for inner in walk(case.pattern)]
         stars = [inner.name for inner in patterns if isinstance(inner, ast.MatchStar)]
         rests = any(isinstance(inner, ast.MatchMapping) and inner.rest for inner in patterns)
+
         node.subject = self._expression(node.subject)
         if stars or rests:
             node.subject = call("charge_copy", node.subject)
         if (any(stars) or rests) and self._semantics >= FULL_METERING:
             node.subject = call("charge_rest", node.subject)
+
         for case in node.cases:
             for inner in walk(case.pattern):
                 if isinstance(inner, ast.MatchClass) and isinstance(inner.cls, ast.Name) and inner.cls.id in PATTERN_TYPES:
@@ -598,10 +610,12 @@ class _Instrumentation(ast.NodeTransformer):
             ]
         else:
             node.args = [self._expression(item) for item in node.args]
+
         for option in node.keywords:
             option.value = self._expression(option.value)
             if option.arg is None:
                 option.value = call("unpacked_mapping", option.value)
+
         if isinstance(function, ast.Attribute) and function.attr in KEYED_METHODS and self._is_plain(node, function):
             function.value = self._expression(function.value)
             if function.attr == "pop" and len(node.args) == 1:
@@ -613,6 +627,7 @@ class _Instrumentation(ast.NodeTransformer):
             if node.args:
                 node.func = self._mutator(function.attr, node.func)
             return node
+
         name = function.id if isinstance(function, ast.Name) else getattr(function, "attr", "")
         node.func = self._expression(function)
         if name in TYPE_MAKERS and self._semantics >= FULL_METERING:
@@ -728,6 +743,7 @@ class _Instrumentation(ast.NodeTransformer):
         if _is_type(node):
             is_value = isinstance(node.ctx, ast.Load) and self._semantics >= INSTRUMENTED_TYPES
             return ast.copy_location(call("generic", self._type(node)), node) if is_value else self._type(node)
+
         value = self._expression(node.value)
         if isinstance(node.slice, ast.Slice):
             given = node.slice.lower, node.slice.upper, node.slice.step
@@ -739,6 +755,7 @@ class _Instrumentation(ast.NodeTransformer):
                 node.value = call("spliced", node.value)
             self.generic_visit(node.slice)
             return node
+
         node.value = call("charge_shift", value) if isinstance(node.ctx, ast.Del) else value
         node.slice = self._key(node.slice)
         return node

@@ -44,25 +44,27 @@ def deepcopy(x: Any) -> Any:
     known: dict[int, tuple[Any, Any]] = {}  # also holds the original, so that its id is not reused
     costs: dict[int, int] = {}
     unfinished: list[tuple[Any, _Copying]] = [(x, _copying(x, known, costs))]
-    made = None
+    copied = None
+
     while unfinished:
         value, copying = unfinished[-1]
         try:
-            part = copying.send(made)
+            part = copying.send(copied)
         except StopIteration as ended:
-            made = ended.value
-            known[id(value)] = (value, made)
+            copied = ended.value
+            known[id(value)] = (value, copied)
             unfinished.pop()
             continue
+
         if part.__class__ in SCALAR_TYPES or part.__class__ is str:
-            made = part
+            copied = part
         elif id(part) in known:
             with_allowance(charge, costs.get(id(part), 0))  # after a load, it would be a separate object that is copied again
-            made = known[id(part)][1]
+            copied = known[id(part)][1]
         else:
-            made = None
+            copied = None
             unfinished.append((part, _copying(part, known, costs)))
-    return made
+    return copied
 
 
 class CopiedVariable:

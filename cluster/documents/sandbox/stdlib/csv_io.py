@@ -43,9 +43,11 @@ def _options(dialect: Any, given: dict[str, Any]) -> dict[str, Any]:
         )
     if dialect not in _DIALECTS:
         raise csv.Error("unknown dialect")
+
     options = _DIALECTS[dialect] | given
     if options.get("quoting", csv.QUOTE_MINIMAL) not in _QUOTING:
         raise ValueError("quoting must be QUOTE_MINIMAL, QUOTE_ALL or QUOTE_NONE")
+
     special = [options.get("delimiter", ","), options.get("quotechar", '"'), options.get("escapechar")]
     marks = [mark for mark in special if mark is not None]
     if len(set(marks)) < len(marks) or not {"\r", "\n"}.isdisjoint(marks):

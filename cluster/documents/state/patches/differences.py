@@ -107,6 +107,7 @@ def array_patch(
     """
     patch: Patch = []
     changed, changed_max = 0, max(ELEMENTS_CHANGED_MAX, length // 2)
+
     for old_start, old_stop, start, stop in hunks:
         paired = min(old_stop - old_start, stop - start)
         changed += abs(old_stop - old_start - (stop - start))
@@ -118,6 +119,7 @@ def array_patch(
             patch += more
         if changed > changed_max:
             return replacement(path, values(0, length))
+
         start += paired
         patch += [{"op": "remove", "path": pointer((*path, start))} for _ in range(old_start + paired, old_stop)]
         patch += [
@@ -152,13 +154,16 @@ class ObjectChange:
         known = {*self.before, *self.left}
         removed, added = known.difference(self.after), self._behind_kept()
         moved = known.intersection(added)
+
         lists_order = MEMBERS_PER_MOVE * len(moved) > len(keys)
         if lists_order:
             added = [key for key in added if key not in moved] or added[-1:]
         else:
             removed |= moved
+
         if path and len(removed) > 1 and len(added) == len(keys):
             return self.replacement(path)
+
         patch: Patch = [{"op": "remove", "path": pointer((*path, step))} for step in sorted(map(name, removed))]
         sent = set(added)
         for step, key in sorted({name(key): key for key in written if key in keys and key not in sent}.items()):

@@ -62,10 +62,12 @@ def _apply(holder: Any, steps: list[str], operation: dict[str, Any], owned: dict
             owned[id(child)] = child
             parent[key] = child
         parent = child
+
     name = operation["op"]
     last: Any = _index(parent, steps[-1], name == "add") if isinstance(parent, list) else steps[-1]
     if not isinstance(parent, list | dict):
         raise TypeError("the path points inside a scalar value")
+
     if name == "splice":
         text, at, delete = parent[last], operation["at"], operation["delete"]
         if not isinstance(text, str) or not 0 <= at <= at + delete <= len(text):

@@ -136,11 +136,13 @@ class Trace:
             return [{"op": "add", "path": pointer(path), "value": kind.to_json(value)}]
         if self.old is not _KEPT:
             return diff_at(path, self._before(kind, None), kind.to_json(value), kind)
+
         kind = kind.without_none
         if self.splices:
             return self._patch_text(path, value._moot_between, value._length, edits)
         if not self.parts and self.pieces is None:
             return []
+
         if isinstance(kind, RecordType):
             parts, values = self.parts, value.__dict__
             return [
@@ -232,6 +234,7 @@ class Trace:
     def _restore(self, kind: StateType, later: Any) -> Any:
         if kind.leaf or later is None:
             return kind.to_json(later)
+
         kind = kind.without_none
         if kind is TALLY:
             return kind.plain_to_json(later)
@@ -241,6 +244,7 @@ class Trace:
             return texts.old(0, texts.old_length)
         if isinstance(kind, RecordType):
             return {name: self._part_before(name, kind.fields[name], part) for name, part in later.items()}
+
         item = part_type(kind, "")
         if isinstance(kind, DictType | TableType):
             (items, order), name = later, _key_type(kind).step_of
@@ -250,6 +254,7 @@ class Trace:
                 sequences = {name(key): order[key] for key in items} | self.removed
                 names = sorted({*names, *self.removed}, key=sequences.__getitem__)
             return {step: self._part_before(step, item, entries.get(step)) for step in names}
+
         runs, old_length = (self.pieces or PieceTable()).runs(len(later))
         elements = [None] * old_length
         for origin, at, length in runs:

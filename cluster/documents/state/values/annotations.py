@@ -122,6 +122,7 @@ def _of(annotation: Any, owner: type, sent: bool = False) -> StateType:
         simple = None
     if simple is not None and (resolved not in SCALARS or METER.semantics >= SCALARS[resolved].since):
         return simple
+
     if isinstance(resolved, type) and typing.get_origin(resolved) is None:
         if issubclass(resolved, Record) and resolved is not Record:
             return record_type_of(resolved)
@@ -131,6 +132,7 @@ def _of(annotation: Any, owner: type, sent: bool = False) -> StateType:
             return named_tuple_type(resolved, _of)
         if is_frozen(resolved):
             return frozen_type(resolved, _of)
+
     return _generic(resolved, owner, sent and METER.semantics >= EXTENDED_FIELD_TYPES)
 
 

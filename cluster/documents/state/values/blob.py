@@ -267,6 +267,7 @@ class BlobType(StateType):
         """Decode a blob that a client sent. Raises TooLarge if it exceeds BLOB_BYTES_MAX."""
         if type(value) is not dict:
             raise expected('an object {"data": base64, "media_type": text}', value)
+
         if METER.uploads and "upload" in value:
             return self._from_upload(value)
         if METER.lent_blobs is not None and "hash" in value:
@@ -275,6 +276,7 @@ class BlobType(StateType):
             if lent is None or lent.size != named.size:
                 raise ValueError("a blob must be an unmodified value from the arguments or the state")
             return lent
+
         if not {"data"} <= value.keys() <= {"data", "media_type"}:
             raise ValueError('a blob must be {"data": base64, "media_type": string}, or the object that its upload returned')
         text = value["data"]

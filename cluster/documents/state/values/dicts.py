@@ -135,10 +135,12 @@ class Keyed(Node):
             is_only_here = journal is not None and not journal.shared and value._parent is self and value._slot is key
             if not is_only_here:
                 release(value, self, key, journal)
+
         if journal is None:
             del self._items[key]
             self._order = None
             return
+
         order = self._order or self._sequences()
         if type(key) is not str and type(key) is not int:
             key = self._moot_present(key)  # an undo must restore the stored key: 1.0, not 1.00
@@ -274,6 +276,7 @@ class Dict(Keyed, MutableMapping[K, V]):
         admitted = self._moot_admitted(key_type, key)
         present = admitted in items
         old = items[admitted] if present else None
+
         if value_type.leaf:
             new = value_type.admit(value)
             if present and value_type.exact and old == new:
@@ -284,6 +287,7 @@ class Dict(Keyed, MutableMapping[K, V]):
             new = admit_under(value_type, value, self)
             release(old, self, admitted, journal)
             place(new, self, admitted, journal)
+
         if journal is not None:
             step, plain = key_type.step_of(admitted), new if value_type.plain_is_value else value_type.to_plain(new)
             if present:
@@ -302,6 +306,7 @@ class Dict(Keyed, MutableMapping[K, V]):
                 journal.undo.append((items.__setitem__, admitted, old))
             else:
                 log(journal, self, value_type.size(new) + key_type.size(admitted), 0, ADD, (step,), value_type, plain, None)
+
         if present:
             items[admitted] = new
         else:

@@ -133,9 +133,11 @@ def frozen_type(cls: type, resolve: Callable[[Any, type], StateType]) -> FrozenT
     found: FrozenType | None = vars(cls).get(_TYPE)
     if found is not None:
         return found
+
     _check_class(cls)
     found = FrozenType(cls)
     setattr(cls, _TYPE, found)  # set before the fields are resolved: a class may contain itself
+
     annotations = {
         name: (annotation, base) for base in reversed(cls.__mro__) for name, annotation in inspect.get_annotations(base).items()
     }
@@ -146,6 +148,7 @@ def frozen_type(cls: type, resolve: Callable[[Any, type], StateType]) -> FrozenT
     except BaseException:
         delattr(cls, _TYPE)
         raise
+
     if METER.semantics >= EXACT_ASSIGNMENT:
         compared = not dataclasses.is_dataclass(cls) or all(field.compare for field in dataclasses.fields(cls))
         found.exact = compared and all(kind.exact for kind in found.fields.values())
@@ -176,10 +179,12 @@ def _check_class(cls: type) -> None:
     else:
         options = cls.__dataclass_params__  # type: ignore[attr-defined]
         frozen, compared = bool(options.frozen), bool(options.eq)
+
     if not frozen:
         raise TypeError(f"{cls.__name__} is mutable: declare it frozen=True, or derive it from Record")
     if not compared and METER.semantics >= DECLARATION_CHECKS:  # object identity differs between replicas
         raise TypeError(f"{cls.__name__} has eq=False: remove it, so that values are compared by their fields")
+
     for base in cls.__mro__[:-1]:
         if base.__module__ == msgspec.Struct.__module__:
             continue

@@ -252,6 +252,7 @@ class List(Node, MutableSequence[T]):
         journal = self._writing()
         item_type, items = self._type.item, self._items
         old = items[at]
+
         if item_type.leaf:
             new = item_type.admit(value)
             if item_type.exact and new == old:
@@ -262,6 +263,7 @@ class List(Node, MutableSequence[T]):
             new = admit_under(item_type, value, self)
             release(old, self, at, journal)
             place(new, self, at, journal)
+
         if journal is not None:
             plain, was = item_type.to_plain(new), old if item_type.leaf else snapshot(old)
             log(journal, self, item_type.size(new), item_type.size(old), REPLACE, (at,), item_type, plain, was)
@@ -294,14 +296,17 @@ class List(Node, MutableSequence[T]):
         else:
             check_affordable(len(values))
             charge_visited(stop - start - len(values))
+
         new = (
             list(map(item_type.admit, values)) if item_type.leaf else [admit_under(item_type, value, self) for value in values]
         )
         old = items[start:stop]
+
         if journal is not None:
             journal.charge_for(len(new) + ((len(items) - start) >> MOVE_SHIFT))
         if not item_type.leaf:
             self._moot_exchange(start, old, new, journal)
+
         if journal is not None:
             writes: list[Any] = []
             at, stop = start, start + len(old)
@@ -316,6 +321,7 @@ class List(Node, MutableSequence[T]):
                 writes += [(REMOVE, path, None, None, snapshot(item)) for item in items[at:stop]]
             log_all(journal, self, item_type.sizes(new), item_type.sizes(old) if old else 0, writes)
             journal.undo.append((self._undo_splice, start, len(new), old))
+
         items[start:stop] = new
         return new
 
@@ -335,6 +341,7 @@ class List(Node, MutableSequence[T]):
         item_type, old = self._type.item, self._items
         if journal is None:
             charge_visited(len(values) + len(old))
+
         new = values
         dropped: dict[int, Any] = {}
         added: list[tuple[int, Any]] = []
@@ -350,18 +357,21 @@ class List(Node, MutableSequence[T]):
                 new.append(value)
         else:
             new = [item_type.admit(value) for value in values]
+
         if journal is not None:
             journal.charge_for(len(new) + len(old))
         for value in dropped.values():
             release(value, self, None, journal)
         for index, value in added:
             place(value, self, index, journal)
+
         if journal is not None:
             plain = [item_type.to_plain(value) for value in new]
             log(
                 journal, self, item_type.sizes(new), item_type.sizes(old), REPLACE, (), self._type, plain, self._moot_snapshot()
             )
             journal.undo.append((self._undo_assign, old, old.copy()))
+
         if METER.semantics >= LIVE_LIST_LOOPS:
             old[:] = new  # a running loop sees the change, as in CPython
         else:

@@ -81,11 +81,13 @@ class Record(Node):
         set_lifetime(self, None)
         set_parent(self, None)
         set_slot(self, None)
+
         fields = record_type.fields
         values = self.__dict__
         if kwargs or len(args) != len(fields):
             rest = None if kwargs else record_type.last_defaults.get(len(args))
             args = record_type.bind(args, kwargs) if rest is None else args + rest
+
         if record_type.is_simple:
             at = 0
             try:
@@ -99,6 +101,7 @@ class Record(Node):
                 values[name] = admit_field(record_type, name, field_type, value, self)
             for name in record_type.parts:
                 place(values[name], self, name)
+
         if record_type.finishes:
             self.__post_init__()  # type: ignore[attr-defined]
 
@@ -121,12 +124,14 @@ class Record(Node):
                 own.__set__(self, value)
                 return
             raise AttributeError(f"{record_type.name} declares no field {name!r}")
+
         try:
             journal = self._writing()
         except AttributeError:
             if METER.semantics < DETAILED_ERRORS:
                 raise
             raise AttributeError(f"{record_type.name}: call super().__init__() before you set {name!r}") from None
+
         if field_type.leaf:
             try:
                 new = field_type.admit(value)
@@ -136,6 +141,7 @@ class Record(Node):
             return
         else:
             new = admit_field(record_type, name, field_type, value, self)
+
         if journal is None:
             values = self.__dict__
             release(values[name], self, name, None)
@@ -249,21 +255,25 @@ def write_field(record: Record, name: str, field_type: StateType, new: Any, jour
     old = values[name]
     if field_type.exact and old == new:
         return
+
     tables = tables_of(record, journal)
     for table, _ in tables:
         if table._key_field == name:
             if old == new:  # for example, 1.50 for 1.5: the row keeps its key
                 return
             raise ValueError(f"{name!r} is the key of this row: remove the row and put another")
+
     if not field_type.leaf:
         release(old, record, name, journal)
         place(new, record, name, journal)
+
     size = field_type.size(new)
     plain = new if field_type.plain_is_value else field_type.to_plain(new)
     removed = size if field_type.fixed_size else field_type.size(old)
     log(journal, record, size, removed, REPLACE, (name,), field_type, plain, old if field_type.leaf else snapshot(old))
     journal.undo.append((values.__setitem__, name, old))
     values[name] = new
+
     for table, slot in tables:
         if table._indexes is not None and name in table._indexes.by_field:
             table._indexes.replace(name, slot, old, new, journal)
@@ -368,6 +378,7 @@ class RecordType(MembersType):
         self.parts = tuple(name for name, field_type in self.fields.items() if not field_type.leaf)
         self.flat_parts = all(self.fields[name].flat for name in self.parts)
         self.is_simple = not self.parts
+
         self.last_defaults = {}
         rest: tuple[Any, ...] = ()
         for name, field_type in reversed(self.fields.items()):
@@ -375,6 +386,7 @@ class RecordType(MembersType):
                 break
             rest = (self.defaults[name], *rest)
             self.last_defaults[len(self.fields) - len(rest)] = rest
+
         self.sized = [each for each in self.fields.items() if not each[1].fixed_size]
         fixed = [each for each in self.fields.values() if each.fixed_size]
         self.size_of_rest = 5 + sum(map(len, self.fields)) + sum(each.size(None) for each in fixed)
@@ -383,6 +395,7 @@ class RecordType(MembersType):
         """Return the constructor arguments in declaration order, with defaults applied. Raises TypeError as a call would."""
         if len(args) > len(self.fields):
             raise TypeError(f"{self.name} has {len(self.fields)} fields, but {len(args)} arguments were given")
+
         given = dict(zip(self.fields, args, strict=False)) if args else {}
         for name, value in kwargs.items():
             if name not in self.fields:
@@ -392,6 +405,7 @@ class RecordType(MembersType):
             given[name] = value
         if len(given) == len(self.fields):
             return tuple(map(given.__getitem__, self.fields))
+
         for name, field_type in self.fields.items():
             if (
                 name not in given

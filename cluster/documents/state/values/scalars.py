@@ -300,10 +300,12 @@ class DecimalType(ScalarType, KeyType):
             if isinstance(value, int) and not -(10**DECIMAL_DIGITS_MAX) < value < 10**DECIMAL_DIGITS_MAX:
                 raise ValueError(f"a decimal must have at most {DECIMAL_DIGITS_MAX} digits")
             value = decimal.Decimal(value)
+
         if not value.is_finite():
             raise ValueError("decimals must be finite")
         if -DECIMAL_EXPONENT_MAX <= value.adjusted() <= DECIMAL_EXPONENT_MAX and len(str(value)) <= DECIMAL_DIGITS_MAX:
             return value  # type: ignore[no-any-return]  # much faster than `as_tuple`
+
         _, digits, exponent = value.as_tuple()
         if len(digits) > DECIMAL_DIGITS_MAX:
             raise ValueError(f"a decimal must have at most {DECIMAL_DIGITS_MAX} digits")
@@ -464,8 +466,10 @@ class DatetimeType(ScalarType, KeyType):
             raise ValueError(
                 "expected an RFC 3339 timestamp with at most millisecond precision, such as 2026-01-31T12:00:00.000Z"
             )
+
         *parts, fraction, zone = match.groups()
         moment = datetime(*map(int, parts), int((fraction or "0").ljust(3, "0")) * 1000, tzinfo=UTC)  # type: ignore[misc,arg-type]
+
         if zone != "Z":
             hours, minutes = int(zone[1:3]), int(zone[4:6])
             if hours > 23 or minutes > 59:
@@ -687,6 +691,7 @@ class EnumType(KeyType):
         super().__init__(of.__name__)
         self.of = of
         self.names_by_value: dict[bytes, str | int | None] | None = None
+
         values = [member.value for member in of]
         if not values:
             raise TypeError(f"{of.__name__} has no members")
@@ -694,11 +699,13 @@ class EnumType(KeyType):
             raise TypeError(
                 f"{of.__name__} is a Flag, whose values can be combined: store an OrderedSet of an Enum, or its value"
             )
+
         plain_types = {str if isinstance(value, str) else int if type(value) is int else object for value in values}
         self.by_name = len(plain_types) != 1 or object in plain_types
         if self.by_name and METER.semantics < ENUM_VALUES:
             raise TypeError(f"the values of {of.__name__} must all be str or all be int")
         self._text = self.by_name or plain_types == {str}
+
         self.members = {self.to_plain(member): member for member in of}
         for value in self.members:
             if isinstance(value, str):

@@ -325,6 +325,7 @@ class Table(Keyed, Generic[R]):
         indexes, lifetime = self._indexes, self._lifetime
         if indexes is None or lifetime is None:  # indexes do not track writes to a detached table
             return None
+
         fewest: list[Any] | None = None
         for field in indexes.fields:
             if field not in equals:
@@ -336,6 +337,7 @@ class Table(Keyed, Generic[R]):
             names = list(found)
             if fewest is None or len(names) < len(fewest):
                 fewest = names
+
         if fewest is not None:
             fewest.sort(key=self._sequences().__getitem__)
         return fewest
@@ -360,6 +362,7 @@ class Table(Keyed, Generic[R]):
         row_type = table_type.row
         if type(row) is not row_type.record:
             raise expected(row_type.name, row)
+
         name = self._draw_id(journal) if table_type.key_field is None else row.__dict__[table_type.key_field]
         present = self._items.get(name)
         if present is row:
@@ -370,6 +373,7 @@ class Table(Keyed, Generic[R]):
                 stored(row)
                 return present  # type: ignore[no-any-return]
             self.remove(present)  # the row comes from elsewhere in the state and must keep its identity
+
         is_loose = row_type.is_simple and row._parent is None and METER.semantics >= STORED_OBJECTS
         if is_loose and journal is not None and ((lifetime := row._lifetime) is None or lifetime is journal.lifetime):
             new: Any = row  # `admit_under` and `place`, inlined for this case
@@ -381,9 +385,11 @@ class Table(Keyed, Generic[R]):
         else:
             new = admit_under(row_type, row, self)
             place(new, self, name, journal)
+
         if journal is not None:
             step, plain = table_type.name_type.step_of(name), row_type.to_plain(new)
             log(journal, self, row_type.size(new) + 9, 0, ADD, (step,), row_type, plain, None)
+
         self._insert(name, new, journal)
         if self._indexes is not None and self._indexes.by_field:
             self._indexes.insert(name, new, journal)
@@ -406,10 +412,12 @@ class Table(Keyed, Generic[R]):
         hand_out(present, self._lifetime)
         row_type, olds = self._type.row, present.__dict__
         charge_checked(row_type.size(row))  # the row is compared even if nothing is written
+
         news = row.__dict__
         if not row_type.is_simple:
             depth = depth_of(self) + 2
             news = {name: clone(value, depth) for name, value in news.items()}
+
         for name, field_type in row_type.fields.items():
             new, old = news[name], olds[name]
             if new == old if field_type.plain_is_value and field_type.exact else field_type.same(new, old):
@@ -437,6 +445,7 @@ class Table(Keyed, Generic[R]):
             name, present = self._moot_name_of(row), row
         else:
             name, present = self._moot_named(row)
+
         if name is None:
             if not isinstance(row, Record):
                 raise KeyError(row)
@@ -444,10 +453,12 @@ class Table(Keyed, Generic[R]):
             if slot is None and METER.semantics >= DETAILED_ERRORS:
                 raise KeyError(f"this {type(row).__name__} is in no table: name the row")
             raise KeyError(slot)
+
         if journal is not None:
             step = self._type.name_type.step_of(name)
             was = present._moot_snapshot(), (self._order or self._sequences())[name]
             log(journal, self, 0, self._type.row.size(present) + 9, REMOVE, (step,), None, None, was)
+
         self._delete(name, journal)
         if self._indexes is not None and self._indexes.by_field:
             self._indexes.delete(name, present, journal)
@@ -592,18 +603,20 @@ class TableType(StateType):
         self.row = row
         self.key_field = key_field
         self.index = index
+
         for field in index:
             indexed = row.fields.get(field)
             if indexed is None:
                 raise TypeError(f"{self.name}: the index {field!r} is not declared")
             if not (indexed.leaf and (indexed.exact or METER.semantics >= EXTENDED_FIELD_TYPES)):
                 raise TypeError(f"{self.name}: the index {field!r} is {indexed.name}, not {INDEXED}")
+
         self.name_type: KeyType = RowIdType("row id")
         if key_field is not None:
-            found = row.fields.get(key_field)
-            if found is None:
+            key_type = row.fields.get(key_field)
+            if key_type is None:
                 raise TypeError(f"{self.name}: the key {key_field!r} is not declared")
-            self.name_type = as_key(found, f"{self.name}: the key {key_field!r} must be one of")
+            self.name_type = as_key(key_type, f"{self.name}: the key {key_field!r} must be one of")
 
     def admit(self, value: Any, depth: int = 0) -> Table[Any]:
         """Accept an empty table, or the rows of a keyed table. Only `put` assigns row ids."""

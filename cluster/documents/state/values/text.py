@@ -129,16 +129,19 @@ class Text(Node):
             _check_offsets(at, delete)
         if type(insert) is not str or len(insert) >= CHECKED_PER_STEP or not insert.isascii():
             _check(insert)
+
         if base is None or journal is None:
             if at < 0 or delete < 0 or at + delete > self._length:
                 self._check_range(at, delete, self._length)
             self._write(at, delete, insert, journal)
             return at
+
         later, length = self._later(base, journal)
         self._check_range(at, delete, length)
         edit = edit_of((at, delete, len(insert)))
         for earlier in later:
             edit.over(earlier)
+
         first = len(journal.log)
         for start, count, inserts in edit.splices():
             self._write(start, count, insert if inserts else "", journal, first)
@@ -154,14 +157,17 @@ class Text(Node):
         own = [(at, delete, insert) for at, delete, insert in affordable_list(splices)]
         if journal is None:
             raise StaleHandle("edit requires a Text that is stored in a document")
+
         later, length = self._later(base, journal)
         if not later:  # otherwise the charge per pair covers the splices
             charge_since(FULL_METERING, PAIR_CHARGE * len(own))
+
         for at, delete, insert in own:
             _check_offsets(at, delete)
             _check(insert)
             self._check_range(at, delete, length)
             length += len(insert) - delete
+
         journal.charge_for(PAIR_CHARGE * len(own) * len(later))
         carried, _ = rebase([(at, delete, len(insert)) for at, delete, insert in own], later)
         first = len(journal.log)
@@ -192,6 +198,7 @@ class Text(Node):
             raise ValueError(f"the edit's base {base} is ahead of the document's index {journal.index}")
         if base < self._floor:
             raise StaleEdit(self._content(), journal.index)
+
         later: list[Splice] = []
         length = self._length
         for index, at, deleted, inserted in reversed(self._retained):
@@ -199,6 +206,7 @@ class Text(Node):
                 break
             later.append((at, deleted, inserted))
             length += deleted - inserted
+
         journal.charge_for(len(later))
         later.reverse()
         return later, length
@@ -215,15 +223,18 @@ class Text(Node):
             self._charge((delete + len(insert)) >> CHARGE_SHIFT)
             self._replace(at, delete, insert)
             return
+
         inserted = len(insert)
         if steps := (delete + inserted) >> CHARGE_SHIFT:
             journal.charge_for(steps)
+
         retained, floor = self._retained, self._floor
         capacity = journal.splices_retained_max - len(retained)
         grown = inserted - delete + SPLICE_SIZE * (1 if capacity > 0 else capacity)
         deleted = self._moot_between(at, at + delete) if delete else ""
         log(journal, self, grown, 0, SPLICE, (), None, (at, delete, insert), (deleted, edit))  # first, because it may raise
         is_saved = id(self) in journal.saved or (len(journal.undo) >= SAVED_AFTER and self._moot_save(journal))
+
         self._replace(at, delete, insert)
         retained.append((journal.index, at, delete, inserted))
         evicted: list[Retained] | None = None
@@ -273,6 +284,7 @@ class Text(Node):
         """Replace characters in the chunks, without journaling or retaining the splice."""
         self._joined = None
         self._length += len(insert) - delete
+
         chunks = self._chunks
         first, offset = self._cursor, at - self._cursor_start
         chunk = chunks[first]
@@ -281,6 +293,7 @@ class Text(Node):
             first, start = self._seek(at)
             chunk, offset = chunks[first], at - start
             size = len(chunk)
+
         stop = offset + delete
         if stop <= size:
             chunk = f"{chunk[:offset]}{insert}{chunk[stop:]}"
@@ -289,6 +302,7 @@ class Text(Node):
                 return
             self._place(first, first + 1, chunk)
             return
+
         last = first
         rest = stop - size
         while rest:

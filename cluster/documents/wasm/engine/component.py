@@ -73,10 +73,12 @@ class Component:
             compiled = _components.Component(_engine(), module)
         except wasmtime.WasmtimeError as error:
             raise UnfitModule(" ".join(str(error).split())) from None
+
         if imported := list(compiled.type.imports(_engine())):
             raise UnfitModule(
                 f"the component imports {', '.join(imported[:3])}, but imports are not allowed: build it without WASI"
             )
+
         handle = getattr(compiled.type.exports(_engine()).get(HANDLE), "ty", None)
         text = _components.String()
         if (
@@ -109,6 +111,7 @@ class Component:
                     answer, limit = b"", "answer"
             except Trapped as error:
                 trap, limit = "" if error.limit else str(error), error.limit
+
             left = ctypes.c_uint64(0)
             c.wasmtime_context_get_fuel(context, byref(left))
             return CallOutcome(answer, trap, limit, fuel - left.value)
@@ -118,18 +121,23 @@ class Component:
     def _answer(self, context: Any, request: bytes) -> bytes:
         """Instantiate the component, call it, and copy its response. Raises Trapped or Fault."""
         instance = c.wasmtime_component_instance_t()
-        made = c.wasmtime_component_linker_instantiate(_linker().ptr(), context, self._component.ptr(), byref(instance))
-        if made:
-            _raise(made, begins=True)
+        instantiate_error = c.wasmtime_component_linker_instantiate(
+            _linker().ptr(), context, self._component.ptr(), byref(instance)
+        )
+        if instantiate_error:
+            _raise(instantiate_error, begins=True)
+
         handle = c.wasmtime_component_func_t()
         c.wasmtime_component_instance_get_func(byref(instance), context, self._handle.ptr(), byref(handle))
+
         given, answer = c.wasmtime_component_val_t(), c.wasmtime_component_val_t()
         given.kind = c.WASMTIME_COMPONENT_STRING
         given.of.string.size = len(request)
         given.of.string.data = ctypes.cast(ctypes.c_char_p(request), ctypes.POINTER(ctypes.c_uint8))
-        called = c.wasmtime_component_func_call(byref(handle), context, byref(given), 1, byref(answer), 1)
-        if called:
-            _raise(called, begins=False)
+
+        call_error = c.wasmtime_component_func_call(byref(handle), context, byref(given), 1, byref(answer), 1)
+        if call_error:
+            _raise(call_error, begins=False)
         try:
             return ctypes.string_at(answer.of.string.data, min(answer.of.string.size, ANSWER_BYTES_MAX + 1))
         finally:

@@ -194,13 +194,16 @@ class Instance:
         values[8], values[12] = 1, size
         if (error := self._allocate()) or scratch.trap:
             self._fail(error)
+
         start = values[0]
         if start + size > len(memory):
             memory = self._refresh_memory(start, size, "cabi_realloc")
+
         memory[start : start + size] = request
         values[4] = size
         if (error := self._handle()) or scratch.trap:
             self._fail(error)
+
         result_address = values[0]
         if result_address + _PAIR.size > len(memory):
             memory = self._refresh_memory(result_address, _PAIR.size, "handle")

@@ -76,6 +76,7 @@ class InstanceCache:
         kept = self._kept.pop() if self._kept else self._new(fuel) if self._fits and self._used >= self._waits else None
         if kept is None or fuel <= kept.begun:
             return self._call_fresh(request, fuel)
+
         ended, self._fits = kept.call(request, fuel)
         if kept.calls == COMPARED_EVERY and not ended.limit:
             kept.calls = 0
@@ -87,6 +88,7 @@ class InstanceCache:
                 )
                 self._globals, self._fits = None, False
                 return fresh
+
         if self._fits and (kept.pages.count == self._pages or self._has_room(kept.pages.count)):
             self._kept.append(kept)
         return ended

@@ -45,13 +45,16 @@ class JavaScript(Program):
             text.decode()
         except UnicodeDecodeError:
             raise UnfitModule("the file is neither WebAssembly nor UTF-8 JavaScript source") from None
+
         self.engine = f"{CoreModule.engine} {interpreter}"
         self._module = module
         self._reads = Reads()
+
         globals = open_globals(module)
         assert globals is not None, "the interpreter was built so that it can be kept"
         new = partial(ProgramInstance, reads=self._reads, on_read=OnRead(self._reads.on_read))
         first = new(address_of(core_engine()), address_of(module))
+
         try:
             left = first.run(text, globals, START_STEPS_MAX * PROGRAM_FUEL_PER_STEP)
         except Trapped as error:
@@ -59,6 +62,7 @@ class JavaScript(Program):
             raise UnfitModule(f"the program failed to start: {cause}") from None
         finally:
             first.close()  # the traceback of an error would keep its engine slot
+
         self._instances = InstanceCache(core_engine(), module, globals, partial(new, left=left))
 
     @staticmethod

@@ -49,9 +49,11 @@ def new_engine(memory_bytes_max: int, resident_bytes: int, slots: dict[str, int]
         config.target = _LINUX
     for name in ("simd", "relaxed_simd", "threads", "memory64", "exceptions", "gc", "function_references", *forbidden):
         getattr(c, f"wasmtime_config_wasm_{name}_set")(config.ptr(), False)
+
     if caches:
         with suppress(wasmtime.WasmtimeError):  # there is no cache directory
             config.cache = True
+
     pool = c.wasmtime_pooling_allocation_config_new()
     sizes = {
         "max_memory_size": memory_bytes_max,
@@ -63,6 +65,7 @@ def new_engine(memory_bytes_max: int, resident_bytes: int, slots: dict[str, int]
         getattr(c, f"wasmtime_pooling_allocation_config_{name}_set")(pool, value)
     c.wasmtime_pooling_allocation_strategy_set(config.ptr(), pool)
     c.wasmtime_pooling_allocation_config_delete(pool)
+
     return wasmtime.Engine(config)
 
 
