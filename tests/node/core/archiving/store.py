@@ -61,12 +61,12 @@ class Store:
     def _serve(self, uploads, answers) -> None:  # type: ignore[no-untyped-def]
         for upload in uploads:
             if self.away or self.refuses(upload.name):
-                answers.failed(upload.name, "away", self.world.now_ms)
+                answers.on_failed(upload.name, "away", self.world.now_ms)
             else:
                 assert upload.name not in self.objects or upload.name.startswith(self.repeated), "no name is used twice"
                 body = upload.encode()
                 if self.objects.setdefault(upload.name, body) == body:
-                    answers.stored(upload.name, self.world.now_ms)
+                    answers.on_stored(upload.name, self.world.now_ms)
                 else:
                     answers.taken_by_another(upload.name)
 
