@@ -167,6 +167,6 @@ def test_random_frames_cost_a_bounded_amount_however_they_are_split(sent: list[b
     assert [(type(event), event.stream.id) for event in told] == [(type(event), event.stream.id) for event in events]
     assert (pieces.over, pieces.reason, pieces.take()) == (client.over, client.reason, client.take())
     ended = [id(event.stream) for event in events if isinstance(event, ResponseEnded | StreamReset)]
-    left = [id(stream) for stream in client.lost()]
+    left = [id(stream) for stream in client.on_connection_lost()]
     assert len(set(ended + left)) == len(ended + left) <= 5
     assert (client.unsent_bytes, client.streams) == (0, {})
