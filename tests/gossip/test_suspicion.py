@@ -121,3 +121,12 @@ def test_without_agreement_there_is_no_verdict() -> None:
 def test_impossible_settings_are_refused(settings: dict[str, int]) -> None:
     with pytest.raises(ConfigurationInvalid):
         GossipConfig(**settings)
+
+
+@pytest.mark.parametrize(("agreement", "wait_ms"), [(1, 150), (2, 170)])
+def test_a_stall_stays_discounted_when_the_deadline_is_recomputed(agreement: int, wait_ms: int) -> None:
+    one = suspicion(1)
+    one.confirm(zoned(2), 1020)
+    one.confirm(zoned(3), 1030)
+    one.postpone(50)
+    assert weigh(one, agreement=agreement) == wait_ms
