@@ -6,6 +6,7 @@ from cluster.documents.views.indexes import EVERYWHERE, AffectedRange
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import NodeId
 from cluster.shard.reads.live_queries import LiveQueryRegistry
+from tests.seeds import chance
 
 STREAM = (NodeId("n1"), 7)
 
@@ -39,3 +40,21 @@ def test_a_superseded_query_does_not_replace_the_newer_one() -> None:
     newest = question(64)
     standing.add(STREAM, newest, EVERYWHERE)
     assert standing.take_all() == [(STREAM, newest)]
+
+
+def test_queries_with_prefixes_of_any_length_are_found_until_they_are_dropped() -> None:
+    source, standing, model = chance(), LiveQueryRegistry(), {}
+    for number in range(400):
+        stream, row = (NodeId("n1"), source.randrange(6)), tuple(source.choices((b"a", b"b"), k=2))
+        match source.randrange(4):
+            case 0:
+                standing.drop(stream)
+                model.pop(stream, None)
+            case 1:
+                met = {each for each, first in model.items() if row[: len(first)] == first}
+                assert {each for each, _ in standing.take_met("Market.listed", row)} == met
+                model = {each: first for each, first in model.items() if each not in met}
+            case _:
+                first = model[stream] = row[: source.randrange(3)]
+                standing.add(stream, question(number), AffectedRange(first, first, (*first, b"z")))
+        assert (len(standing), set(standing.streams)) == (len(model), set(model))

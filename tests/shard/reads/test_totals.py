@@ -1,0 +1,193 @@
+"""Tests for a leader's part of an aggregate: when it answers, wakes live queries, upgrades documents and forgets a space."""
+
+import json
+import math
+
+import pytest
+
+from cluster.errors import InvalidRequest, Overloaded, StaleRoute, Unavailable
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.model.cluster_metadata import ClusterMetadata
+from cluster.shard.reads import outdated, totals
+from cluster.shard.reads.outdated import OutdatedDocuments
+from cluster.shard.reads.totals import LOOK_EVERY_MS, Totals, mark_of
+from tests.seeds import chance
+from tests.shard.parts import STREAM
+from tests.shard.persistence.disk import name
+from tests.shard.reads.authored import COUNTER, Authored
+
+DOUBLED = COUNTER.replace("Line(self.number)", "Line(2 * self.number)").replace("version=1", "version=2")
+
+
+class Leader(Authored):
+    """A shard that serves aggregates. `due` lists the live queries that have woken."""
+
+    def __init__(self, keys="abc"):
+        super().__init__(COUNTER, keys)
+        self.watched, self.due = set(), []
+        self.totals = self.cache.totals = Totals(self.cache, self.metadata, self.programs, lambda: self.now_ms, self.watched)
+
+    def make_query(self, aggregate="Lines", end=HASH_SPACE):
+        return Operation(1, Kind.QUERY, "tally", "", "alice@acme", aggregate, b"", self.code_hash, index=end)
+
+    def settle(self):
+        """Take turns until no work is due, and return whether waiting queries were told to retry."""
+        retries = False
+        for _ in range(50):
+            with self.turn() as turn:
+                if self.cache.indexer.is_busy:
+                    self.cache.indexer.build(turn.batch)
+                elif self.reads.runnable:
+                    self.reads.run(turn, caught_up=True)
+                elif self.totals.busy or self.totals.deadline_ms <= self.now_ms:
+                    retries |= self.totals.advance(self.now_ms, turn.batch)
+                    self.due, self.totals.due = self.due + self.totals.due, []
+                else:
+                    return retries
+        raise AssertionError("the leader never rests")
+
+    def ask(self, query):
+        while (part := self.totals.answer(query)) is None:
+            assert self.settle(), "a query that must wait is retried"
+        return part
+
+    def count(self):
+        total = self.programs.get(self.code_hash).aggregates["Lines"].total()
+        total.absorb(json.dumps(json.loads(self.ask(self.make_query()))["merged"]).encode())
+        return total.result()["value"]["total"]
+
+    def stand(self, stream):
+        query = self.make_query()
+        part = self.ask(query)
+        query.waits = 1
+        assert not self.totals.keep(stream, query, part), "the sender does not have this result"
+        query.known = mark_of(part)
+        assert self.totals.keep(stream, query, part)
+        return stream, query
+
+
+def test_a_query_reflects_all_earlier_changes_whenever_they_are_saved_and_exported(monkeypatch):
+    monkeypatch.setattr(totals, "CHANGED_AT_ONCE", 2)
+    source, leader, numbers = chance(), Leader(), {}
+    for _ in range(60):
+        for key in source.choices("abc", k=source.randrange(4)):
+            numbers[key] = source.randrange(9)
+            leader.put(key, numbers[key])
+        leader.reads.saturated = source.random() < 0.4
+        with leader.batch() as batch:
+            leader.cache.save_older_than(leader.index - source.randrange(9), batch)
+
+        assert leader.count() == sum(numbers.values())
+        leader.settle()
+
+
+def test_a_checkpoint_waits_until_the_scheduler_runs_its_exports():
+    leader = Leader()
+    leader.put("a", 1)
+    leader.reads.saturated = True
+    with leader.batch() as batch:
+        assert not leader.cache.save_soon(leader.live("a"), batch)
+    assert leader.list_unsaved() == ["a"]
+
+    leader.settle()
+    assert leader.list_unsaved() == []
+
+
+def test_a_query_for_other_code_another_range_or_an_unknown_aggregate_is_rejected():
+    leader = Leader()
+    old = leader.make_query()
+    leader.deploy(DOUBLED)
+    for query, error in (old, Unavailable), (leader.make_query(end=9), StaleRoute), (leader.make_query("No"), InvalidRequest):
+        with pytest.raises(error):
+            leader.ask(query)
+
+
+def test_live_queries_wake_after_a_change_but_not_more_often_than_the_interval():
+    leader = Leader()
+    first = leader.stand(STREAM)
+    leader.put("a", 0)
+    leader.settle()
+    assert (leader.due, leader.totals.deadline_ms) == ([], math.inf), "the export is the same"
+
+    leader.put("a", 5)
+    leader.settle()
+    assert (leader.due, leader.totals.deadline_ms) == ([], leader.now_ms + LOOK_EVERY_MS)
+    leader.now_ms += int(LOOK_EVERY_MS)
+    leader.settle()
+    assert (leader.due, leader.totals.stands, leader.watched) == ([first], False, {leader.totals})
+
+    leader.totals.housekeep()
+    assert not leader.watched
+
+
+@pytest.mark.parametrize("cause", ["end", "deployment", "deletion", "corruption"])
+def test_live_queries_are_bounded_and_returned_when_their_basis_is_gone(cause, monkeypatch):
+    monkeypatch.setattr(totals, "STANDING_MAX", 2)
+    leader = Leader()
+    kept, closed = leader.stand(STREAM), leader.stand(("n2", 1))
+    with pytest.raises(Overloaded):
+        leader.stand(("n3", 1))
+    leader.totals.close_stream(closed[0])
+    assert leader.totals.standing == [STREAM]
+
+    if cause == "end":
+        assert (leader.totals.end(), leader.totals.due, leader.watched) == ([kept], [], set())
+        return
+    if cause == "deployment":
+        leader.deploy(DOUBLED)
+    elif cause == "deletion":
+        leader.metadata.absorb(ClusterMetadata(99))
+    else:
+        leader.cache.indexer.note_damage()
+        leader.totals.rebuilding()
+    leader.totals.housekeep()
+    assert (leader.totals.due, leader.totals.standing, leader.totals.busy) == ([kept], [], True)
+
+
+def test_a_space_is_forgotten_after_enough_rounds_without_any_query(monkeypatch):
+    monkeypatch.setattr(totals, "FORGOTTEN_AFTER", 2)
+    leader, is_known = Leader(), []
+    for action in [lambda: leader.stand(STREAM), lambda: leader.totals.close_stream(STREAM), leader.count, leader.settle]:
+        action()
+        for _ in range(2):
+            leader.totals.housekeep()
+            is_known.append(leader.totals.counted_links("tally") is not None)
+    assert is_known == [True] * 6 + [False] * 2
+
+
+def test_a_result_is_complete_once_the_idle_documents_are_upgraded():
+    leader = Leader("a")
+    leader.put("a", 4)
+    leader.deploy(DOUBLED)
+    assert (json.loads(leader.ask(leader.make_query()))["upgraded"], leader.totals.outdated) == (False, True)
+    assert not leader.cache.touched
+
+    leader.totals.housekeep()
+    leader.settle()
+    assert leader.cache.next_touched == [name("a")]
+
+    leader.upgrade("a", leader.bundle)
+    assert (leader.count(), json.loads(leader.ask(leader.make_query()))["upgraded"], leader.totals.outdated) == (8, True, False)
+
+
+def test_upgrades_are_requested_in_batches_with_pauses_up_to_an_allowance(monkeypatch):
+    monkeypatch.setattr(outdated, "BATCH_WEIGHT", 2)
+    monkeypatch.setattr(outdated, "UPGRADED_AT_ONCE", 5)
+    leader = Leader("abcdefgh")
+    leader.deploy(DOUBLED)
+    documents = OutdatedDocuments(leader.space, leader.cache, leader.metadata.unlisted, leader.programs)
+    assert (bool(documents), documents.is_searching, documents.deadline_ms) == (True, False, math.inf)
+
+    documents.begin_round()
+    for now_ms, took_ms, pause_ms in (100, 10, 60), (200, 900, 1_500):
+        documents.upgrade(now_ms)
+        assert (len(leader.cache.touched), documents.deadline_ms) == (2, now_ms + outdated.BATCH_TIMEOUT_MS)
+        while leader.cache.touched:
+            leader.upgrade(key := leader.cache.touched.popitem()[0][1], leader.bundle)
+            assert not documents.examine(key)
+            documents.note_upgrade(now_ms + took_ms + 1 - len(leader.cache.touched))
+        assert documents.deadline_ms == now_ms + took_ms + pause_ms, "the first upgrade ends the batch"
+
+    documents.upgrade(3_000)
+    assert (len(leader.cache.touched), documents.deadline_ms) == (1, math.inf)

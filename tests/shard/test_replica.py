@@ -1,0 +1,267 @@
+"""Tests for one replica that is driven directly: its queues, its reactions to faults, its log and its readiness to split."""
+
+import math
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, StorageDamaged
+from cluster.foundation.session.operations import Consistency, Kind, Operation
+from cluster.raft.core import Raft
+from cluster.raft.events import Deadline, Receive
+from cluster.shard import read_server, split
+from cluster.shard.archive_progress import ArchiveProgress, Backlog, LogHold
+from cluster.shard.health import WELL, HealthEvent
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.cluster_metadata import IsolatedCommand
+from cluster.shard.model.purge_summary import PurgeRecord
+from cluster.shard.persistence import cache, holds
+from cluster.shard.persistence.snapshot import MissingHistory
+from cluster.shard.proposals.proposer import Proposer
+from cluster.shard.reads import reader
+from cluster.shard.reads.reader import Reader
+from tests.node.core.world import tallies
+from tests.shard.parts import SHARD
+from tests.shard.persistence.disk import HASHES, KEYS, name
+from tests.shard.reads.authored import ManualScheduler
+
+NEAR, FAR, LATER = ("n8", 1), ("n9", 1), ("n9", 2)
+LOW, HIGH = KEYS[0], KEYS[-1]
+
+
+@pytest.fixture
+def replica():
+    """The only replica of a shard with two tallies. From here on, the test takes its turns."""
+    _, client = tallies(LOW, HIGH, nodes=1, shards=1)
+    for key in LOW, HIGH:
+        client.result(Kind.SEND, key, "add", {"amount": 1})
+    return client.node.core.replicas[SHARD]
+
+
+def make(number, kind, key=LOW, **more):
+    return Operation(number, kind, "tally", key, "alice@acme", "add" if kind == Kind.SEND else "", b"{}", **more)
+
+
+def take_turn(replica, turn=None):
+    turn = turn or ReadyBuilder()
+    replica.step(0.0, 0, turn)
+    replica.apply(0.0, turn, lambda: False, lambda: 0.0)
+    return turn
+
+
+def list_outcomes(turn):
+    """Return the ID of each reply with the reason of its failure, if any."""
+    return sorted((reply.id, reply.failure.reason if reply.failure else "") for each in turn.replies.values() for reply in each)
+
+
+def raising(error):
+    def fail(*_):
+        raise error
+
+    return fail
+
+
+@pytest.mark.parametrize("is_taken", [False, True], ids=["queued", "waiting for confirmation"])
+@pytest.mark.parametrize("event", ["silent", "restarted", "closed"])
+def test_the_pending_watches_of_a_departed_gateway_never_open(replica, event, is_taken):
+    tracker, turn = replica.request_tracker, ReadyBuilder()
+    for number, stream in enumerate((NEAR, FAR, LATER)):
+        replica.submit(stream, [make(number, Kind.WATCH), make(10 + number, Kind.READ)])
+    if is_taken:
+        tracker.take(0.0, 0, turn)
+    assert (tracker.watched, tracker.needs_step, replica.at_rest) == (True, True, False)
+
+    if event == "silent":
+        tracker.node_silent("n9", turn)
+    elif event == "restarted":
+        tracker.close_node("n9", before=2)
+    else:
+        tracker.close_stream(FAR)
+    others = [(1, "UNAVAILABLE"), (2, "UNAVAILABLE")] if event == "silent" else [(2, "")]
+    assert list_outcomes(take_turn(replica, turn)) == [(0, ""), *others, (10, ""), (11, ""), (12, "")]
+    assert set(replica.fanout.streams) == ({NEAR} if event == "silent" else {NEAR, LATER})
+
+
+@pytest.mark.parametrize(
+    ("event", "outcomes"),
+    [
+        (HealthEvent.ROOM_GONE, ["", "", "UNKNOWN_DOCUMENT"]),
+        (HealthEvent.APPLY_FAILED, ["UNAVAILABLE", "", "UNAVAILABLE"]),
+        (HealthEvent.DIVERGENCE_FOUND, ["NOT_LEADER", "UNAVAILABLE", "UNAVAILABLE"]),
+    ],
+)
+def test_health_decides_which_reads_are_served(replica, event, outcomes):
+    replica.health = WELL.after(event, "a fault")
+    stale, missing = make(1, Kind.READ, consistency=Consistency.ANY), make(2, Kind.READ, "x", consistency=Consistency.AT_LEAST)
+    missing.epoch = missing.index = 1
+    replica.submit(NEAR, [make(0, Kind.READ), stale, missing, make(3, 99), make(4, Kind.READ, consistency=9)])
+    assert list_outcomes(take_turn(replica)) == [*enumerate([*outcomes, "INVALID_REQUEST", "INVALID_REQUEST"])]
+
+
+def test_reads_are_bounded_answered_in_slices_and_never_reach_the_proposer(replica, monkeypatch):
+    monkeypatch.setattr(Proposer, "propose", raising(AssertionError("there is no command")))
+    monkeypatch.setattr(reader, "READS_WAITING_MAX", 5)
+    for module in reader, read_server:
+        monkeypatch.setattr(module, "READS_AT_ONCE", 2)
+    kinds = [Kind.WATCH, Kind.WATCH, Kind.EXPORT, Kind.WATCH, Kind.WATCH, Kind.WATCH]
+    replica.submit(NEAR, [make(number, kind) for number, kind in enumerate(kinds)])
+    monkeypatch.setattr(Raft, "lease_holds", lambda *_: False)
+    replica.step(0.0, 0, turn := ReadyBuilder())
+    assert list_outcomes(turn) == [(5, "OVERLOADED")]
+
+    for answered in [0, 1], [2], [3, 4]:
+        assert replica.answers_wait
+        replica.apply(0.0, turn := ReadyBuilder(), lambda: True, lambda: 0.0)
+        assert list_outcomes(turn) == [(number, "") for number in answered]
+    assert (replica.answers_wait, len(replica.read_server.waiting)) == (False, 0)
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_rejections_that_wait_for_the_scheduler_are_bounded_per_document(replica, is_damaged, monkeypatch):
+    monkeypatch.setattr(read_server, "READS_WAITING_MAX", 4)
+    reads = replica.fanout.reads = ManualScheduler()
+    reads.saturated = True
+    replica.submit(NEAR, [Operation(number, Kind.SEND, "tally", LOW, "alice@acme", "no", b"{}") for number in range(3)])
+    replica.step(0.0, 0, turn := ReadyBuilder())
+    replica.read_server.answer_reads(replica.applied, 0.0, turn, lambda: False, lambda: 0.0)
+    assert (list_outcomes(turn), replica.answers_wait) == ([(2, "OVERLOADED")], True)
+
+    replica.health = WELL.after(HealthEvent.STATE_WRONG, "wrong") if is_damaged else WELL
+    replica.read_server.run_deferred(turn := ReadyBuilder())
+    assert list_outcomes(turn) == [(number, "NOT_LEADER" if is_damaged else "UNKNOWN_CHANNEL") for number in range(2)]
+
+
+def test_after_a_split_only_operations_on_remaining_documents_stay_queued(replica):
+    term, turn = replica.request_tracker.led_term, ReadyBuilder()
+    replica.submit(NEAR, [make(1, Kind.READ)])
+    replica.request_tracker.take(0.0, 0, turn)
+    replica.submit(NEAR, [make(2, Kind.READ), make(3, Kind.SEND, HIGH), Operation(4, Kind.LIST, "tally", "", "alice@acme")])
+    replica.cache.narrow((0, HASHES[1]))
+
+    replica.request_tracker.split_applied(99, turn, moved=False)
+    assert not turn.replies
+    replica.request_tracker.split_applied(99, turn, moved=True)
+    assert list_outcomes(take_turn(replica, turn)) == [(1, "NOT_LEADER"), (2, ""), (3, "STALE_ROUTE"), (4, "")]
+    assert replica.request_tracker.led_term == term
+
+
+@pytest.mark.parametrize("consistency", [Consistency.ANY, Consistency.LINEARIZABLE])
+def test_operations_that_an_exception_interrupts_get_exactly_one_reply(replica, consistency, monkeypatch):
+    monkeypatch.setattr(Reader, "run", raising(KeyError()))
+    replica.submit(NEAR, [make(1, 99), make(2, Kind.READ, consistency=consistency), make(3, Kind.READ), make(4, Kind.UNWATCH)])
+    with pytest.raises(KeyError):
+        take_turn(replica, turn := ReadyBuilder())
+
+    replica.request_tracker.abandon(turn)
+    assert list_outcomes(turn) == [(1, "INVALID_REQUEST"), (2, "NOT_LEADER"), (3, "NOT_LEADER")]
+    assert (replica.request_tracker.led_term, replica.read_server.reader.term) == (None, 0)
+
+
+def test_a_malformed_message_is_counted_and_a_contradicted_log_silences_the_replica(replica, monkeypatch):
+    monkeypatch.setattr(Raft, "step", raising(InvalidRequest("malformed")))
+    replica.handle(Receive(2, None), 0.0, turn := ReadyBuilder())
+    assert (replica.malformed_messages, replica.health) == (1, WELL)
+    with pytest.raises(InvalidRequest):
+        replica.handle(Deadline(), 0.0, turn)
+
+    for details in {}, {"shard": 1}:
+        replica.health = WELL
+        replica.submit(NEAR, [make(1, Kind.SEND)])
+        monkeypatch.setattr(Raft, "step", raising(StorageDamaged("bad", **details)))
+        replica.handle(Deadline(), 0.0, turn := ReadyBuilder())
+        assert (replica.health.may_vote, bool(replica.health.log_lost), replica.deadline_ms) == (False, bool(details), math.inf)
+        assert list_outcomes(turn) == [(1, "UNAVAILABLE")]
+
+
+@pytest.mark.parametrize("in_housekeeping", [False, True])
+def test_faults_of_background_work_stop_the_replica_unless_they_are_transient(replica, in_housekeeping):
+    for error, faults in (CodeMissing, ("", "")), (StorageDamaged, ("bad", "")), (ApplyHalted, ("", "bad")):
+        replica.health, fail = WELL, raising(error("bad"))
+        replica.cache.totals = SimpleNamespace(busy=True, due=[], advance=fail, housekeep=fail, end=list)
+        if in_housekeeping:
+            assert replica.housekeep(0.0, ReadyBuilder(), lambda: False)
+        else:
+            replica.step(0.0, 0, ReadyBuilder())
+        assert (replica.health.damaged, replica.health.halted) == faults
+
+
+def test_only_an_applied_isolation_of_this_shard_invalidates_the_state(replica):
+    def isolate(shard, index):
+        return replica.metadata_changed([IsolatedCommand(shard, index, 0, "", "")])
+
+    assert (isolate(SHARD + 1, 1), isolate(SHARD, replica.applied + 1), replica.health) == (False, False, WELL)
+    replica.health = WELL.after(HealthEvent.APPLY_FAILED, "bad", 0)
+    assert (replica.wants_snapshot, replica.snapshot_index_min, replica.may_campaign) == (True, replica.applied + 1, False)
+    assert (replica.metadata_changed([]), replica.health) == (True, WELL)
+
+    assert isolate(SHARD, replica.applied)
+    assert (replica.wants_snapshot, replica.snapshot_index_min) == (True, replica.applied)
+    replica.checkpoint(turn := ReadyBuilder())
+    replica.save_all(turn)
+    assert (replica.save_some(replica.applied, turn), turn.empty) == (True, True), "a wrong state is never written"
+
+
+def test_any_unfinished_work_keeps_a_replica_from_resting(replica, monkeypatch):
+    replica.checkpoint(ReadyBuilder())
+    documents, stored, some = replica.cache, replica.stored, {name("x"): None}
+    for owner, field, value, rests, needs_housekeeping in [
+        (replica, "resting", True, True, False),
+        (replica, "health", WELL.after(HealthEvent.CODE_MISSING, "code"), False, True),
+        (replica, "split_staging", some, False, False),
+        (replica, "snapshots_wanted", [2], False, False),
+        (replica, "interval_changed", True, False, False),
+        (documents, "totals", SimpleNamespace(outdated=True), False, True),
+        (documents, "totals", SimpleNamespace(outdated=False), False, False),
+        (documents, "purged", PurgeRecord(unswept=("tally",)), True, True),
+        (documents.indexer, "is_busy", True, False, True),
+        *[(documents, field, some, True, True) for field in ("unsaved", "ended", "moved")],
+        *[(documents, field, some, False, field == "parked") for field in ("parked", "slicing", "touched")],
+        *[(stored, field, some, False, field != "leaving") for field in ("partial", "lacking", "leaving")],
+    ]:
+        with monkeypatch.context() as patch:
+            patch.setattr(owner, field, value)
+            assert (replica.at_rest, replica.needs_housekeeping) == (rests, needs_housekeeping), field
+
+
+def test_the_log_shrinks_only_as_far_as_checkpoints_archive_and_doubts_allow(replica, monkeypatch):
+    monkeypatch.setattr(cache, "SAVED_AT_ONCE", 1)
+
+    def shrink():
+        is_done = replica.shrink_log(999, 0.0, ReadyBuilder())
+        return is_done, replica.log.snapshot.index
+
+    holds.hold(replica.cache, name(LOW), doubted=True)
+    assert shrink() == (True, 0)
+    holds.release_all(replica.cache)
+    replica.health = WELL.after(HealthEvent.CODE_MISSING, "code")
+    assert (shrink(), replica.retry_apply(), replica.retry_apply()) == ((True, 0), True, False)
+
+    replica.archive = LogHold(ArchiveProgress(through=2), Backlog())
+    assert shrink() == (True, 2)
+    replica.archive = None
+    assert [shrink(), shrink(), replica.log_size.bytes] == [(False, 2), (True, replica.applied), 0]
+
+
+def test_entries_are_truncated_by_age_in_the_second_round_after_them(replica):
+    replica.retention = replica.retention.keep(2, 1).end(2, interrupted=True)
+    rounds = [(replica.cut_old_log(0.0, ReadyBuilder()), replica.log.snapshot.index) for _ in range(3)]
+    assert rounds == [(False, 0), (True, replica.applied), (False, replica.applied)]
+    assert not any([replica.cache.unsaved, replica.retention.interrupted])
+
+
+def test_a_leader_splits_only_when_nothing_is_in_the_way(replica, monkeypatch):
+    assert "copied" in split.obstacle(replica)
+    replica.split_staging = SimpleNamespace(ready=True)
+    for owner, field, value, word in [
+        (replica, "health", WELL.after(HealthEvent.ROOM_GONE, "full"), "catching up"),
+        (replica.request_tracker, "led_term", None, "catching up"),
+        (replica.split_staging, "ready", False, "copied"),
+        (Raft, "configured_index", 99, "changing"),
+        (Raft, "transferring_to", 2, "transfer"),
+        (replica.stored, "lacking", MissingHistory(0, 1, b""), "history"),
+        (replica.cache, "held", {name(LOW): None}, "parked"),
+    ]:
+        with monkeypatch.context() as patch:
+            patch.setattr(owner, field, value)
+            assert word in split.obstacle(replica)
+    assert split.obstacle(replica) == ""
