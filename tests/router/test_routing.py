@@ -61,3 +61,40 @@ def test_a_refusal_names_a_split_that_no_map_shows_yet() -> None:
         assert [(each.shard, each.start) for each in here.map.shards] == [(each.shard, each.start) for each in there.map.shards]
     here.adopt(bootstrap([A, B, C, D, E], 5, 3))
     assert here.shard_of("text", "a") == 6, "an older map does not undo the split"
+
+
+def test_a_hint_counts_only_while_its_node_is_connected_and_still_leads() -> None:
+    here, shard = routing(), ShardId(1)
+    here.hint(shard, C)
+    here.forget_node(B)
+    assert [here.any_replica_for(shard, connected) for connected in ({A, C}, {A}, {D})] == [C, A, None]
+    assert [here.node_for(shard, leader, {B, C}) for leader in (E, B, A)] == [E, B, C]
+    assert here.any_replica_for(ShardId(99), {A}) is None
+
+    for unknown in (None, NodeId(""), E):
+        here.hint(shard, C)
+        here.hint(shard, unknown)
+        assert here.hint_for(shard) is None
+
+
+def test_a_local_split_lasts_until_a_map_reflects_it_or_a_recovery_drops_it() -> None:
+    here = routing()
+    original = here.map
+    shard = original.shard(here.shard_of("text", "a"))
+    split = Split(shard.shard, key_hash("text", "a"), ShardId(6))
+    here.apply_split(split, shard.end - 1, LogIndex(9))
+    here.apply_split(Split(shard.shard, shard.end + 1, ShardId(6)), shard.end, LogIndex(9))
+    here.apply_split(Split(ShardId(99), split.at, ShardId(6)), shard.end, LogIndex(9))
+    assert here.map is original
+
+    here.apply_split(split, shard.end, LogIndex(9), shard.replicas[:1])
+    here.adopt(original)
+    assert (here.map.version, here.map.shard(ShardId(6)).replicas) == (original.version, shard.replicas[:1])
+    here.adopt(here.map)
+    assert here.early_split_of(shard.shard) == ""
+
+    here.reset(original)
+    here.apply_split(split, shard.end, LogIndex(9))
+    here.reset(original)
+    here.adopt(original)
+    assert here.shard_of("text", "a") == shard.shard

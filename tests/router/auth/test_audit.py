@@ -7,6 +7,7 @@ import logging
 import pytest
 
 from cluster.router.auth import audit
+from tests.router.scripted import read_audit_log
 
 
 def test_monitoring_a_cluster_does_not_flood_the_log(caplog: pytest.LogCaptureFixture) -> None:
@@ -64,3 +65,40 @@ def test_the_key_of_an_erased_document_is_not_logged(caplog: pytest.LogCaptureFi
     caplog.set_level(logging.INFO, "cluster.audit")
     audit.admin_call("wendy@staff", "10.0.0.7", "EraseDocument", {"document": {"space": "chat", "key": "ann"}}, "ok")
     assert '"target": "chat"' in caplog.text
+
+
+def test_a_target_lists_the_fields_that_are_set() -> None:
+    request = {"document": {"space": "chat", "key": "a"}, "shard_id": 0, "code_hash": b"\xab", "force": True, "dry_run": False}
+
+    assert audit.target_of(request | {"name": "", "spaces": [], "payload": "secret"}) == "chat/a 0 ab force"
+    assert len(audit.target_of({"name": "x" * 999})) == audit.TARGET_CHARACTERS_MAX
+
+
+def test_failed_authentications_of_all_kinds_share_one_rate_limit(caplog, monkeypatch) -> None:
+    caplog.set_level(logging.INFO, "cluster.audit")
+    monkeypatch.setattr(audit.time, "monotonic", lambda: now_s)
+    for now_s, rounds in ((1, 5), (2, 6), (3, 1)):  # noqa: B007 - the clock reads it
+        for _ in range(rounds):
+            audit.failed_proof("here", "Read", "expired")
+            audit.refused_to_act_for("shop@acme", "here", "ann@acme")
+            audit.refused_peer("n3", "here", "UNPROVEN")
+            audit.refused_site("here", "site")
+
+    lines = read_audit_log(caplog)
+    assert lines[:4] == [
+        {"address": "here", "method": "Read", "outcome": "UNAUTHENTICATED expired"},
+        {"who": "shop@acme", "address": "here", "method": "act", "target": "ann@acme", "outcome": "PERMISSION_DENIED"},
+        {"address": "here", "method": "Connect", "target": "n3", "outcome": "UNPROVEN"},
+        {"address": "here", "method": "HTTP", "target": "site", "outcome": "PERMISSION_DENIED site"},
+    ]
+    assert lines[4:] == [*lines[:4] * 9, {"outcome": "4 more failed proofs"}, *lines[:4]]
+
+
+def test_a_denial_is_logged_once_even_if_its_first_occurrence_was_over_the_rate(caplog, monkeypatch) -> None:
+    caplog.set_level(logging.INFO, "cluster.audit")
+    monkeypatch.setattr(audit.time, "monotonic", lambda: now_s)
+    for now_s in (1, 2, 3):  # noqa: B007 - the clock reads it
+        for target in "abcdef":
+            audit.log_denial("ann@acme", "Read", target)
+
+    assert [line.get("target", line["outcome"]) for line in read_audit_log(caplog)] == [*"abcde", "1 more refusals", "f"]

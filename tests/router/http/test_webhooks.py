@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import inspect
+import logging
 import traceback
 from pathlib import Path
 
@@ -16,9 +17,11 @@ from cluster.errors import ConfigurationInvalid, InvalidPayload, Unauthenticated
 from cluster.ids import DocumentId
 from cluster.router.auth.webhook_secrets import WebhookSecrets
 from cluster.router.auth.webhook_signatures import ED25519_SIGNATURES_MAX, SCHEMES
+from cluster.router.http.app import HttpEdge
 from cluster.router.http.webhooks import verified_operation
 from tests.router.http.signatures import BODY, NEW, NOW, OLD, signed, write_secrets
 from tests.router.http_serving import browsing
+from tests.router.scripted import Exchange, attempt, read_audit_log
 
 MAIN = DocumentId("payee", "main")
 
@@ -145,3 +148,34 @@ async def test_only_its_own_table_raises_the_size_limit_of_a_webhook(tmp_path: P
         assert [await deliver(limit + 1), await deliver(limit, name="other"), await deliver(limit, NEW)] == [413, 413, 401]
         assert browser.backend.commands() == 0
         assert await deliver(limit) == 204
+
+
+@pytest.mark.parametrize(
+    ("secrets", "limit", "is_valid"),
+    [
+        (["k" * 16] * 4, REQUEST_BODY_BYTES_MAX, True),
+        (["k" * 16], 1_048_576, True),
+        (["k" * 15], 1_048_576, False),
+        (["k" * 16] * 5, 1_048_576, False),
+        (["k" * 16], REQUEST_BODY_BYTES_MAX - 1, False),
+    ],
+)
+def test_a_table_is_valid_up_to_its_limits(tmp_path: Path, secrets: list[str], limit: int, is_valid: bool) -> None:
+    webhooks = WebhookSecrets(write_secrets(tmp_path, "github", *secrets, more=f"body_bytes_max = {limit}"))
+
+    assert (attempt(webhooks.find, "payee", "payments") != "UNAVAILABLE") == is_valid
+
+
+def test_the_headers_of_svix_are_used_only_without_the_standard_ones(tmp_path: Path) -> None:
+    secrets, standard = WebhookSecrets(write_secrets(tmp_path, "standard", OLD)), signed("standard", OLD)
+    svix = {name.replace("webhook", "svix"): value for name, value in standard.items()}
+
+    assert verdict(secrets, svix) == verdict(secrets, standard | {"svix-id": "other"}) == "evt_1"
+
+
+def test_a_rejected_delivery_is_audited_with_its_address(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO, "cluster.audit")
+    steps = HttpEdge(None, None, None).steps(Exchange("/payee/main/-webhook/payments", "POST").scope, BODY)
+
+    assert attempt(next, steps) == "UNAUTHENTICATED"
+    assert read_audit_log(caplog) == [{"address": "127.0.0.1", "method": "webhook", "outcome": "UNAUTHENTICATED unknown"}]
