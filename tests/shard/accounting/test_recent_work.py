@@ -103,3 +103,23 @@ def test_each_handler_has_its_share_of_a_batch_and_nothing_that_came_after_it() 
         ("burn", "spin"): (pytest.approx(0.9999 + 0.0005), 3),
         ("burn", "look"): (pytest.approx(0.0001), 1),
     }
+
+
+def test_of_many_handlers_those_with_most_work_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.shard.accounting.recent_work.NAMES_MAX", 2)
+    measured, counts = Measured(), []
+    for space in (3, 5, 1, 4, 2):
+        measured.run((str(space), "a"), space / 100, {"ann@acme": 0})
+        counts.append(len(measured.work.summary().handlers))
+    assert (counts, set(measured.work.summary().handlers)) == ([1, 2, 3, 4, 2], {("5", "spin"), ("4", "spin")})
+    assert measured.work.summary().most(lambda part: part[0][0], 1) == [("5", pytest.approx(0.05))]
+
+
+def test_cpu_time_counts_from_the_start_of_the_turn() -> None:
+    readings = iter([2.0, 2.25, 2.25])
+    work = RecentWork(lambda: 100.0, lambda: next(readings))
+    work.begin_turn()
+    assert (work.turn_cpu_ms(), RecentWork().turn_cpu_ms()) == (250, math.inf)
+
+    work.read(90.0, HOT, "ann@acme")
+    assert work.summary().longest == (0.25, (HOT, "ann@acme", True))

@@ -2,26 +2,35 @@
 
 from __future__ import annotations
 
-from collections import Counter
+import math
+import random
+from collections import Counter, defaultdict
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.foundation.session.client_events import OVERLOADED_MS
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.shard.accounting.fair_shares import KNOWN_MIN
+from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.proposals.admission import (
+    ALERT_MS,
+    COMMANDS_KEPT,
     COMMANDS_MAX,
     PATIENCE_MS,
     PAYLOADS_BYTES_MAX,
     RETRY_MS_MAX,
     SLICE_MS,
+    SLOW_MS,
     WAIT_MS_MAX,
     Admission,
     ShedCommand,
 )
 from cluster.shard.proposals.in_flight import BYTES_WAITING_MAX, InflightEntry, InflightProposals
+from cluster.shard.scheduling.permits import NEXT_ENTRY, SLOW_LANE, Job, Wait
 from cluster.shard.scheduling.scheduler import Scheduler
+from tests.seeds import seeds
 
 ROUND_MS = 5.0
 """How long an entry takes to be committed."""
@@ -424,3 +433,135 @@ def test_no_command_bypasses_a_queued_one():
     leader.finish()
     leader.send("ann")
     assert not leader.admission.lets_through([((NodeId("n1"), 1), [command(2, "ann")])], LogIndex(1))
+
+
+def make_job(key: str, number: int = 0) -> Job:
+    return Job(LogCommand(CommandKind.ALARM, "chat", key, "", b"", TIME_PRINCIPAL, b"", 0, 0, b""), number)
+
+
+@pytest.mark.parametrize("seed", seeds(range(4)))
+def test_each_command_leaves_once_and_in_order_whatever_it_has_to_wait_for(seed: int):
+    rng, scheduler, stream = random.Random(seed), Scheduler(), (NodeId("n1"), 1)
+    admission, queued = Admission(scheduler, ShardId(1)), defaultdict(list)
+    cost = scheduler.cost_of(("chat", CommandKind.SEND, ""))
+
+    def name_flow(item):
+        return (item.command.key, "") if isinstance(item, Job) else (item.key, item.principal)
+
+    for now_ms in range(0, 8_000, 20):
+        if now_ms < 3_000:
+            item = Operation(now_ms, Kind.SEND, "chat", rng.choice("ab"), rng.choice(["ann@acme", "bob@acme"]))
+            items = [item, replace(item, id=now_ms + 1, key=rng.choice("ab")), make_job(rng.choice("ab"))]
+            admission.add([(stream, items[:2])], now_ms, items[2:])
+            for item in items:
+                queued[name_flow(item)].append(item)
+        assert admission.commands == sum(len(items) for (_, who), items in queued.items() if who)
+
+        jobs, arrived = admission.take(now_ms)
+        taken, waits, waiting = [*jobs, *[each for _, operations in arrived for each in operations]], {}, []
+        fitting = rng.randrange(len(taken) + 1) if rng.random() < 0.3 else len(taken)
+        for item in taken[:fitting]:
+            if name_flow(item) not in waits and rng.random() < 0.2:
+                reasons = [
+                    Wait(NEXT_ENTRY),
+                    Wait(name_flow(item), now_ms + 50),
+                    Wait(cost, cost=cost),
+                    Wait(SLOW_LANE, cost=cost),
+                ]
+                waits[name_flow(item)] = rng.choice(reasons)
+            if name_flow(item) in waits:
+                waiting.append((stream, item, waits[name_flow(item)]))
+            else:
+                assert queued[name_flow(item)].pop(0) is item
+        left = [(stream, [each]) for each in taken[fitting:] if not isinstance(each, Job)]
+        admission.put_back(left, now_ms, jobs[fitting:])
+        admission.postpone(waiting, now_ms)
+        admission.record_applied(now_ms, 0.0, ["chat"])
+        for each in scheduler.handlers.values():
+            each.finish(now_ms, 4, applied=True)
+
+    assert not any(queued.values())
+    assert (admission.at_rest, admission.deadline_ms) == (True, math.inf)
+    assert not any(each.waiting for each in scheduler.handlers.values())
+
+
+def test_a_suspended_command_is_overtaken_only_by_those_for_other_documents():
+    leader, stream = Leader(), (NodeId("n1"), 1)
+    admission, other = leader.admission, replace(command(3, "ann"), key="hall")
+    admission.postpone([(stream, command(1, "ann"), Wait("backoff", leader.now_ms + 500))], leader.now_ms)
+    admission.add([(stream, [command(2, "ann"), other])], leader.now_ms)
+    assert admission.take(leader.now_ms).arrived == [(stream, [other])]
+    assert (admission.ready(LogIndex(0)), admission.deadline_ms, admission.at_rest) == (False, leader.now_ms + 500, False)
+
+    admission.end_backoffs()
+    assert [each.id for _, operations in admission.take(leader.now_ms).arrived for each in operations] == [1, 2]
+
+
+def test_cheap_background_commands_fill_their_window_and_expensive_ones_are_left_to_the_slow_lane():
+    scheduler = Scheduler()
+    admission, cost = Admission(scheduler, ShardId(1)), scheduler.cost_of(("chat", CommandKind.ALARM, ""))
+    cost.record("slow", TIME_PRINCIPAL, 0.0, SLICE_MS)
+    for _ in range(3):
+        cost.finish(0.0, 1, applied=True)
+    jobs = [make_job(key) for key in ("a", "slow", "slow", "b", "b", "c")]
+    admission.add([], 0.0, jobs)
+    assert (admission.take(0.0).jobs, list(cost.waiting), admission.deadline_ms) == (jobs[:4], [1], cost.reopens_ms)
+    assert (admission.take_all().jobs, cost.waiting, admission.deadline_ms) == (jobs[4:], {}, math.inf)
+
+
+@pytest.mark.parametrize(("took_ms", "alert_ms"), [(SLOW_MS - 1, 0), (SLOW_MS, ALERT_MS)])
+def test_after_a_slow_entry_no_command_bypasses_the_queue_for_a_while(took_ms: float, alert_ms: float):
+    admission = Admission(Scheduler(), ShardId(1))
+    assert admission.calm(0.0)
+    admission.record_applied(100.0, took_ms, [])
+    assert (admission.calm(99.0 + alert_ms), admission.calm(100.0 + alert_ms)) == (not alert_ms, True)
+
+
+@pytest.mark.parametrize(
+    ("entries", "passed_ms", "sheds"), [(8, PATIENCE_MS, True), (7, 9e3, False), (8, PATIENCE_MS - 1, False)]
+)
+def test_a_lasting_overload_sheds_the_newest_commands_of_the_longest_queues(entries: int, passed_ms: float, sheds: bool):
+    """Commands of unknown cost count as 10 ms each, so 200 may wait."""
+    leader = Leader()
+    ann, bob, cleo = leader.send("ann", 70), leader.send("bob", 33), leader.send("cleo", 101, "shop")
+    assert not leader.admission.refuse(leader.now_ms)
+    for _ in range(entries):
+        leader.admission.record_applied(leader.now_ms, 0.0, [])
+
+    refused = leader.admission.refuse(leader.now_ms + passed_ms)
+    assert {one.operation.id for one in refused} == ({*ann[-3:], cleo[-1]} if sheds else set())
+    assert [one.retry_after_ms for one in refused] == ([2_010, 2_020, 2_030, 2_040] if sheds else [])
+    assert leader.admission.commands == len(ann + bob + cleo) - len(refused)
+
+
+def test_a_few_commands_stay_queued_however_expensive_they_are():
+    leader = Leader({"dear": 5_000.0})
+    leader.send("dear")
+    leader.finish()
+    numbers = leader.send("dear", COMMANDS_KEPT + 1)
+    leader.admission.refuse(leader.now_ms)
+    for _ in range(8):
+        leader.admission.record_applied(leader.now_ms, 0.0, [])
+    assert [one.operation.id for one in leader.admission.refuse(leader.now_ms + PATIENCE_MS)] == numbers[-1:]
+
+
+def test_an_overflow_spares_the_commands_of_the_cluster(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("cluster.shard.proposals.admission.COMMANDS_MAX", 1)
+    leader = Leader()
+    operations = [replace(command(9, ""), principal="cluster@moot")] * 2
+    leader.admission.add([((NodeId("n1"), 1), operations)], leader.now_ms)
+    numbers = leader.send("ann") + leader.send("bob", space="shop")
+    assert sorted(one.operation.id for one in leader.admission.refuse(leader.now_ms)) == numbers
+
+
+@pytest.mark.parametrize(("each_ms", "count"), [(10.0, 4), (11.0, 3), (1.0, 40), (0.5, 320)])
+def test_an_entry_holds_one_slice_and_the_log_little_more(each_ms: float, count: int):
+    leader = Leader()
+    leader.shares.charge(leader.now_ms, each_ms, {("chat", "ann@acme"): (1, 0)})
+    leader.send("ann", 1_000)
+    for index in (1, 2):
+        assert leader.admission.ready(LogIndex(0))
+        assert sum(len(operations) for _, operations in leader.admission.take(leader.now_ms).arrived) == count
+        leader.admission.record_proposed(LogIndex(index))
+    leader.admission.record_proposed(LogIndex(3))
+    assert (leader.admission.ready(LogIndex(0)), leader.admission.ready(LogIndex(1))) == (False, True)

@@ -7,25 +7,27 @@ import base64
 import msgspec
 import pytest
 
-from cluster.documents.canonical_json import INTEGER_MAX
+from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES
 from cluster.documents.runtime import Limits
-from cluster.errors import ClusterError, CodeMissing, StorageDamaged
+from cluster.errors import AskClosed, ClusterError, CodeMissing, StorageDamaged, StorageError
 from cluster.foundation.empty import NO_ENTRIES
-from cluster.foundation.session.operations import Kind, Operation
+from cluster.foundation.session.operations import Cause, Kind, Operation
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, NodeId
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.apply.thaws import ThawOrder
 from cluster.shard.map.map import bootstrap
-from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.messages.ready import NOBODY, ReadyBuilder
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.code.deployments import Deployment, Space
 from cluster.shard.model.document import decode_record
-from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, LogCommand
+from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, ExtendedEntry, LogCommand, decode_entry
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
+from cluster.shard.model.link_freshness import Unconfirmed
+from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.persistence import slice_budget
-from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache
+from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, DocumentCold
 from cluster.shard.proposals.batcher import ENTRIES_AT_ONCE
-from cluster.shard.scheduling.permits import Permits
+from cluster.shard.scheduling.permits import Job, Permits
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
 from tests.node.core.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
@@ -435,3 +437,152 @@ def test_operations_that_are_rejected_pay_for_their_reads(monkeypatch: pytest.Mo
     made = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder())
     assert made.refused == [(STREAM, operations[0])], "the document does not exist"
     assert made.left == [(STREAM, operations[1:])]
+
+
+def make_loading_fail(monkeypatch: pytest.MonkeyPatch, method: str, error: Exception) -> None:
+    def load(cache: DocumentCache, space: str, key: str) -> None:
+        raise error.with_traceback(None)
+
+    monkeypatch.setattr(DocumentCache, method, load)
+
+
+@pytest.mark.parametrize("source", ["committed", "proposed", "both"])
+def test_a_creation_is_logged_with_the_floor_of_committed_and_proposed_purges(source: str) -> None:
+    parts = ready()
+    if source != "proposed":
+        floors = {"tally": PurgeBounds(epoch=5), "other": PurgeBounds(epoch=9)}
+        parts.cache.purged = msgspec.structs.replace(parts.cache.purged, floors=floors)
+    if source != "committed":
+        parts.batcher.proposed_floors = {"tally": PurgeBounds(sessions_ms=7), "other": PurgeBounds(epoch=9)}
+
+    creation, message = (decode_entry(parts.batcher.entry_of([each], 1)[0]) for each in (parts.create("b"), parts.add("a", 1)))
+    assert creation.floors == {"tally": PurgeBounds(5 * (source != "proposed"), 7 * (source != "committed"))}
+    assert not isinstance(message, ExtendedEntry)
+
+
+def test_background_commands_go_first_with_their_foreign_causes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.shard.proposals.batcher.ENTRY_BYTES_MAX", 200)
+    parts = ready()
+    own, foreign = Cause(parts.cache.interval[0], 0, 1), Cause(77, 0, 1)
+    jobs = [Job(parts.add("a", 1), -number, [own, foreign]) for number in range(2 * ENTRIES_AT_ONCE + 1)]
+    arrived = [(STREAM, [parts.operation(Kind.SEND, "a", "add")])]
+    made = parts.batcher.make_entries(arrived, parts.now_ms, ReadyBuilder(), jobs)
+    assert [origin for _, origins, _ in made.entries for origin in origins] == [(NOBODY, job.number) for job in jobs[:-1]]
+    assert (made.jobs_left, made.left, decode_entry(made.entries[0][0]).causes) == (jobs[-1:], arrived, [foreign])
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"kind": Kind.READ},
+        {"key": "never"},
+        {"space": "other"},
+        {"channel": "nothing"},
+        {"principal": "nobody"},
+        {"session": b"x"},
+        {"sequence": -1},
+        {"acked_through": -1},
+    ],
+)
+def test_a_message_after_a_similar_one_is_still_validated(change: dict[str, object]) -> None:
+    parts = ready()
+    first = parts.operation(Kind.SEND, "a", "add")
+    refused, (commands,) = parts.make_entries(first, msgspec.structs.replace(first, **change))
+    assert (len(refused), len(commands)) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("error", "outcome"),
+    [(DocumentCold("cold"), "cold"), (Unconfirmed("waits"), "unconfirmed"), (StorageDamaged("damaged"), "replies")],
+)
+def test_an_operation_whose_document_is_not_usable_is_set_aside(error, outcome: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    parts, turn = ready(), ReadyBuilder()
+    make_loading_fail(monkeypatch, "find", error)
+    operations = [parts.operation(Kind.SEND, "a", "add")] * 2
+    made = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, turn)
+
+    found = {"cold": made.cold, "unconfirmed": made.unconfirmed, "replies": turn.replies.get(STREAM), "left": made.left}
+    assert ({name: len(each) for name, each in found.items() if each}, made.entries) == ({outcome: 2}, [])
+    assert bool(parts.cache.get_freshness().queued) == (outcome == "unconfirmed")
+    assert parts.cache.unreadable == ("damaged" if outcome == "replies" else "")
+
+
+@pytest.mark.parametrize("error", [StorageError("the disk has failed"), AssertionError("the state is inconsistent")])
+def test_a_fault_of_the_node_is_not_blamed_on_the_operation(error: Exception, monkeypatch: pytest.MonkeyPatch) -> None:
+    parts = ready()
+    make_loading_fail(monkeypatch, "find", error)
+    operation = parts.operation(Kind.SEND, "a", "add")
+    with pytest.raises(type(error)):
+        parts.batcher.make_entries([(STREAM, [operation])], parts.now_ms, ReadyBuilder())
+    with pytest.raises(type(error)):
+        parts.batcher.refusal_of(operation)
+
+
+@pytest.mark.parametrize("error", [DocumentCold("cold"), CodeMissing("fetching"), StorageDamaged("damaged")])
+def test_a_document_that_cannot_be_loaded_gets_no_upgrade(error: ClusterError, monkeypatch: pytest.MonkeyPatch) -> None:
+    parts, (key,) = with_many(1)
+    make_loading_fail(monkeypatch, "find_or_halt", error)
+    parts.cache.touch(("tally", key))
+    assert (parts.batcher.upgrade_jobs(), parts.batcher.upgrades_pending) == ([], False)
+    assert bool(parts.cache.wanted) == isinstance(error, DocumentCold)
+    assert bool(parts.cache.unreadable) == isinstance(error, StorageDamaged)
+
+
+@pytest.mark.parametrize("ending", ["withdrawn", "rejected", "deposed", "deposed in flight"])
+def test_a_document_has_one_upgrade_at_a_time_and_gets_another_if_that_is_lost(ending: str) -> None:
+    parts, (key,) = with_many(1)
+    batcher, name = parts.batcher, ("tally", key)
+    parts.cache.touch(name)
+    (job,) = batcher.upgrade_jobs()
+    commands, is_proposed = [job.command], ending in ("rejected", "deposed in flight")
+    if is_proposed:
+        ((_, _, commands),) = batcher.make_entries([], parts.now_ms, ReadyBuilder(), [job]).entries
+    parts.cache.touch(name)
+    assert (batcher.upgrade_jobs(), batcher.is_upgrading(name), batcher.upgrades_pending) == ([], True, not is_proposed)
+
+    if ending.startswith("deposed"):
+        batcher.reset()
+        parts.cache.touch(name)
+    else:
+        batcher.handle_refused(commands)
+    assert (batcher.is_upgrading(name), len(batcher.upgrade_jobs())) == (False, 1)
+
+
+def test_upgrade_checks_end_with_their_slice_and_skip_held_documents(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slice_budget, "ROWS_MAX", 2)
+    parts, keys = with_many(3)
+    parts.cache.held = {("tally", keys[0]): None}
+    for key in keys:
+        parts.cache.touch(("tally", key))
+    assert [[job.command.key for job in parts.batcher.upgrade_jobs()] for _ in range(2)] == [keys[1:2], keys[2:]]
+
+
+@pytest.mark.parametrize("ending", ["concluded", "deposed"])
+def test_a_lost_creation_and_deletion_leave_no_trace(ending: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(TallyProgram, "creates_missing", True)
+    parts = ready()
+    for _ in range(2):
+        _, (commands,) = parts.make_entries(parts.operation(Kind.SEND, "b", "add"), parts.operation(Kind.DELETE, "b"))
+        assert [command.kind for command in commands] == [CommandKind.CREATE, CommandKind.SEND, CommandKind.DELETE]
+        if ending == "deposed":
+            parts.batcher.reset()
+        else:
+            parts.batcher.handle_refused(commands)
+        assert failure_of(parts.make_entries(parts.operation(Kind.DELETE, "b"))[0][0]).reason == "UNKNOWN_DOCUMENT"
+
+
+def test_an_invalid_message_does_not_get_the_response_to_another_one_with_its_number() -> None:
+    parts, sent = ready(), {"session": session_id(1), "sequence": 1}
+    parts.apply(parts.add("a", 5, **sent))
+    invalid = parts.operation(Kind.SEND, "a", "nothing", **sent)
+    assert failure_of(parts.make_entries(invalid)[0][0]).reason == "UNKNOWN_CHANNEL"
+
+    parts.apply(parts.command(CommandKind.DELETE, "a"))
+    assert failure_of(parts.make_entries(parts.operation(Kind.SEND, "a", "nothing"))[0][0]).reason == "DOCUMENT_DELETED"
+
+
+def test_a_large_answer_from_a_principal_without_an_ask_is_not_decoded() -> None:
+    parts = ready()
+    parts.batcher.check_asked(parts.operation(Kind.ANSWER, "a", payload=bytes(SMALL_BYTES - 1)))
+    with pytest.raises(AskClosed):
+        parts.batcher.check_asked(parts.operation(Kind.ANSWER, "a", payload=bytes(SMALL_BYTES)))

@@ -1,0 +1,370 @@
+"""Tests for what the scheduler learns from runs, and for the commands and reads that it then lets run."""
+
+from __future__ import annotations
+
+import math
+import random
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.documents.meter import METER
+from cluster.documents.runtime import Code, Outcome
+from cluster.errors import Overloaded
+from cluster.shard.accounting.fair_shares import Account, payer_of
+from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
+from cluster.shard.model.usage import MESSAGE_STEPS
+from cluster.shard.scheduling.fair_queue import FairQueue, Flow
+from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, IDLE_MS, HandlerCost
+from cluster.shard.scheduling.permits import NEXT_ENTRY, PRECEDENCE_MS, SLOW_LANE, MustWait, Permits, Wait
+from cluster.shard.scheduling.read_scheduler import DIRECT_MS, EXPORTS, TURN_MS, VIEWS, ReadScheduler
+from cluster.shard.scheduling.scheduler import NOTABLE_MS, Claimant, Scheduler, handler_of
+from cluster.shard.scheduling.slow_lane import COMMIT_MS, PAUSE, PAUSE_MS_MIN, SHARE
+from tests.seeds import seeds
+
+A, B, ANN = ("shop", "a"), ("shop", "b"), "ann@acme"
+SEND, ALARM = CommandKind.SEND, CommandKind.ALARM
+
+
+class Node:
+    """A scheduler with a clock that only runs advance, and the permits and reads of shard 1."""
+
+    def __init__(self, cpu_ms=math.inf):
+        self.now_ms, self.views, self.served = 1_000.0, {}, []
+        self.scheduler = Scheduler(clock=lambda: self.now_ms, turn_cpu_ms=lambda: cpu_ms)
+        self.permits, self.reads = Permits(self.scheduler, 1, self.views.get), ReadScheduler(self.scheduler, 1)
+
+    def cost(self, kind=SEND, channel="add"):
+        return self.scheduler.cost_of(handler_of("shop", kind, channel, ANN))
+
+    def apply(self, took_ms, *runs, code=Code.OK, leads=True):
+        """Record an entry for one document. Each run is a command, with its weight or with None if it was rejected."""
+        ran = {at: Outcome(code, b"", steps=(weight - 1) * MESSAGE_STEPS) for at, (_, weight) in enumerate(runs) if weight}
+        rows = [(None, SimpleNamespace(offsets=list(ran), outcomes=list(ran.values())))]
+        self.scheduler.record_entry([command for command, _ in runs], rows, {("shop", runs[0][0].key): took_ms}, leads=leads)
+
+    def check(self, name=A, who=ANN, kind=SEND, *, begin=True, **options):
+        """Return what a command must wait for, or None."""
+        if begin:
+            self.grant = self.permits.begin(self.now_ms)
+        try:
+            return self.permits.check(name, who, kind, "add", **options)
+        except MustWait as error:
+            return error.wait
+
+    def read(self, document, took_ms, what=VIEWS):
+        if may_run := self.reads.start(document, what):
+            self.now_ms += took_ms
+            self.reads.stop(document, ANN, what)
+        return may_run
+
+    def defer(self, document, took_ms, runs=1):
+        def serve(document, turn):
+            nonlocal runs
+            assert self.read(document, took_ms)
+            self.served.append(document[1])
+            runs -= 1
+            return runs > 0
+
+        self.reads.defer(document, serve)
+
+    def run(self):
+        self.served = []
+        self.reads.wake()
+        self.reads.run(None, caught_up=True)
+        return self.served
+
+
+def make_command(kind=SEND, key="a", channel="add"):
+    return LogCommand(kind, "shop", key, channel, b"", ANN, b"", 0, 0, b"")
+
+
+# -- learning ----------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("kind", "principal", "background", "bursts"),
+    [
+        (SEND, TIME_PRINCIPAL, False, False),
+        (CommandKind.ANSWER, ANN, False, False),
+        (CommandKind.ANSWER, TIME_PRINCIPAL, True, True),
+        (CommandKind.CREATE, TIME_PRINCIPAL, False, False),
+        (CommandKind.DELIVER, ANN, True, False),
+    ],
+)
+def test_handlers_are_classified_by_what_starts_them(kind, principal, background, bursts):
+    cost = Scheduler().cost_of(handler_of("shop", kind, "timeout", principal))
+    assert (cost.background, cost.bursts) == (background, bursts)
+
+
+@pytest.mark.parametrize(("cpu_ms", "expected_ms"), [(math.inf, 90), (50, 45), (40, 0)])
+def test_the_cpu_time_of_an_entry_is_divided_by_steps(cpu_ms, expected_ms):
+    node = Node(cpu_ms)
+    node.apply(100.0, (make_command(), 9), (make_command(channel="look"), None))
+    assert (node.cost().expected_ms("a", ANN), node.cost(channel="look").known) == (expected_ms, {})
+
+
+def test_only_a_cheap_run_or_new_code_clears_an_expensive_handler():
+    node = Node()
+    cost, other = node.cost(), node.scheduler.cost_of(("other", SEND, "add"))
+    node.apply(EXPENSIVE_MS, (make_command(), 1))
+    assert node.scheduler.lane.opens_ms == node.now_ms + PAUSE_MS_MIN
+
+    node.apply(1.0, (make_command(), None))
+    assert (cost.expected_ms("a"), node.scheduler.lane.opens_ms) == (EXPENSIVE_MS, node.now_ms + PAUSE * EXPENSIVE_MS)
+
+    node.apply(0.0, (make_command(), 1))
+    assert cost.expected_ms("a") == EXPENSIVE_MS / 2
+
+    node.scheduler.forget_costs("shop")
+    assert (cost.expected_ms("a"), list(node.scheduler.handlers.values())) == (0, [other])
+
+
+@pytest.mark.parametrize(
+    ("kind", "code", "leads", "causes"),
+    [
+        (ALARM, Code.BUDGET, True, ["alarm"]),
+        (ALARM, Code.BUDGET, False, []),
+        (ALARM, Code.FAILED, True, []),
+        (SEND, Code.BUDGET, True, []),
+        (CommandKind.UPGRADE, Code.BUDGET, True, []),
+    ],
+)
+def test_background_commands_that_exhaust_their_budget_back_off_until_a_deployment(kind, code, leads, causes):
+    node = Node()
+    for _ in range(3):
+        node.apply(50.0, (make_command(kind), 1), code=code, leads=leads)
+    assert [each.cause for each in node.scheduler.backoffs.current(node.now_ms)] == causes
+    assert (node.check(kind=CommandKind.LINK, job=True) == Wait((A, ANN), node.now_ms + 100)) == bool(causes)
+
+    node.scheduler.forget_costs("shop")
+    assert node.check(job=True) is None
+
+
+def test_an_entry_of_medium_background_commands_limits_their_window():
+    node = Node()
+    node.apply(4 * EXPENSIVE_MS, *[(make_command(ALARM), 1)] * 8)
+    node.cost(ALARM).finish(node.now_ms, 8, applied=True)
+    assert node.cost(ALARM).window == 4
+
+
+@pytest.mark.parametrize("deploys", [False, True])
+def test_inline_gates_are_rejected_while_their_space_exceeds_its_share(deploys):
+    node = Node(cpu_ms=EXPENSIVE_MS)
+    for took_ms in (10 * EXPENSIVE_MS, 1_000):  # a stall is not charged, and an idle time earns nothing
+        with node.scheduler.inline("shop"):
+            node.now_ms += took_ms
+    for took_ms in (20, 20, 20, 10):
+        with node.scheduler.inline("shop"):
+            node.now_ms += took_ms
+    with pytest.raises(Overloaded) as raised, node.scheduler.inline("shop"):
+        pass
+    assert raised.value.retry_after_ms == 70 / SHARE - 70 - EXPENSIVE_MS / SHARE
+
+    if deploys:
+        node.scheduler.forget_costs("shop")
+    else:
+        node.now_ms += raised.value.retry_after_ms
+    with node.scheduler.inline("shop"):
+        pass
+
+
+# -- commands ----------------------------------------------------------------------------------------------------------
+
+
+def test_the_commands_of_clients_wait_behind_background_commands_for_a_limited_time():
+    node, alarm = Node(), make_command(ALARM)
+    for passed_ms in (0, 100):
+        node.permits.note_queued(alarm, node.now_ms + passed_ms)
+    node.permits.note_dequeued(alarm)
+    node.now_ms += PRECEDENCE_MS - 1
+    assert (node.check(), node.check(B), node.check(job=True)) == (Wait(NEXT_ENTRY, node.now_ms + IDLE_MS), None, None)
+
+    node.now_ms += 1
+    assert (node.check(), node.permits.backlog) == (None, {"shop": 1})
+    node.permits.note_dequeued(alarm)
+    assert (node.permits.jobs, dict(node.permits.backlog)) == ({}, {})
+
+
+def test_only_urgent_commands_pass_lagging_viewers_and_none_overtakes_its_sender():
+    node = Node()
+    node.views[A] = Wait(A)
+    assert (node.check(), node.check(urgent=True, begin=False)) == (Wait(A), Wait(A))
+    assert (node.check(who="bob@acme", urgent=True, begin=False), node.check(urgent=True)) == (None, None)
+
+
+@pytest.mark.parametrize(("applied", "window"), [(True, 4), (False, 2)])
+def test_a_full_window_reopens_with_its_entry_and_wakes_the_other_shards(applied, window):
+    node = Node()
+    cost = node.cost()
+    cost.finish(node.now_ms, 1, applied=True)
+    assert (node.check(), node.permits.start(make_command())) == (None, cost)
+    assert (node.permits.repeat(cost), node.permits.repeat(cost)) == (True, False)
+    assert node.check(B, begin=False) == Wait(cost, cost=cost)
+
+    cost.waiting = {1: None, 2: None}
+    node.permits.finish(node.grant, applied=applied)
+    assert (cost.room(node.now_ms), list(node.scheduler.notified)) == (window, [2])
+
+
+@pytest.mark.parametrize("applied", [True, False])
+def test_an_expensive_command_holds_the_slow_lane_until_it_is_concluded(applied):
+    node = Node()
+    lane = node.scheduler.lane
+    node.apply(EXPENSIVE_MS, (make_command(), 1))
+    assert node.check() == Wait(SLOW_LANE, cost=node.cost())
+
+    node.now_ms += PAUSE_MS_MIN
+    assert (node.check(), node.permits.start(make_command())) == (None, None)
+    assert lane.due_ms(Claimant(2, reads=True), node.now_ms) == node.now_ms + EXPENSIVE_MS + COMMIT_MS
+    assert node.check(B, kind=ALARM, begin=False) is None
+    assert node.permits.start(make_command(ALARM, "b")) is node.cost(ALARM)
+
+    node.permits.finish(node.grant, applied=applied)
+    assert (lane.opens_ms, list(node.scheduler.notified)) == (node.now_ms, [2] if applied else [])
+
+
+@pytest.mark.parametrize("activity", ["proposed", "applied", "read"])
+def test_any_cheap_run_makes_expensive_runs_pause(activity):
+    node = Node()
+    if activity == "proposed":
+        node.check()
+        node.permits.start(make_command())
+    elif activity == "applied":
+        node.apply(1.0, (make_command(), 1))
+    else:
+        node.read(A, 1.0)
+    node.read(B, EXPENSIVE_MS)
+    assert node.scheduler.lane.opens_ms == node.now_ms + PAUSE * EXPENSIVE_MS
+
+
+# -- reads -------------------------------------------------------------------------------------------------------------
+
+
+def test_reads_run_directly_for_one_slice_and_then_in_fair_turns():
+    node = Node()
+    assert [node.read(A, took_ms) for took_ms in (DIRECT_MS - 1, 1, 0)] == [True, True, False]
+    node.reads.run(None, caught_up=False)
+    assert (node.reads.saturated, node.reads.at_rest, node.reads.runnable) == (True, True, False)
+
+    node.defer(A, TURN_MS / 2, runs=2)
+    node.defer(B, TURN_MS / 2, runs=3)
+    assert (list(node.scheduler.notified), node.reads.runnable, node.reads.deadline_ms) == ([1], True, math.inf)
+    assert node.run() == ["b", "b"]
+    assert (node.read(A, 0), node.read(A, 0, EXPORTS)) == (False, True), "no read overtakes the queue of its document"
+    assert (node.run(), node.run(), node.reads.at_rest) == (["b", "a"], ["a"], True)
+
+
+@pytest.mark.parametrize("took_ms", [NOTABLE_MS / 2, NOTABLE_MS])
+def test_a_document_pays_for_its_notable_reads(took_ms):
+    node = Node()
+    node.read(A, took_ms)
+    space = node.scheduler.shares.space("shop", 0)
+    assert space.level_ms == space.principal(payer_of("a"), 0).level_ms == (node.now_ms if took_ms == NOTABLE_MS else -math.inf)
+
+
+def test_an_expensive_read_waits_for_the_slow_lane_and_then_wakes_the_next_in_line():
+    node = Node()
+    node.read(A, EXPENSIVE_MS)
+    assert (node.run(), node.read(A, 0)) == ([], False)
+    node.defer(A, 1.0)
+    assert (node.run(), node.reads.runnable, node.reads.deadline_ms) == ([], False, node.now_ms + PAUSE_MS_MIN)
+
+    node.scheduler.lane.due_ms(Claimant(2, reads=False), node.now_ms)
+    node.now_ms += PAUSE_MS_MIN
+    assert (node.run(), list(node.scheduler.notified)) == (["a"], [1, 2])
+    assert node.read(A, 0), "it has become cheap"
+
+
+@pytest.mark.parametrize(
+    ("took_ms", "exhausted", "what", "backoff_ms"),
+    [(EXPENSIVE_MS, 1, VIEWS, 80), (EXPENSIVE_MS - 1, 1, VIEWS, 0), (EXPENSIVE_MS, 0, VIEWS, 0), (EXPENSIVE_MS, 1, EXPORTS, 0)],
+)
+def test_only_expensive_views_that_exhaust_their_budget_back_off(took_ms, exhausted, what, backoff_ms, monkeypatch):
+    node = Node()
+
+    def serve(document, turn):
+        node.reads.start(document, what)
+        node.now_ms += took_ms
+        monkeypatch.setattr(METER, "exhaustions", METER.exhaustions + exhausted)
+        node.reads.stop(document, ANN, what)
+
+    for _ in range(3):
+        node.now_ms += 1_000
+        node.reads.defer(A, serve, what)
+        node.run()
+    assert (node.reads.backoff_ms(A, ANN), node.reads.backoff_ms(A, "bob@acme")) == (backoff_ms, 0)
+
+
+@pytest.mark.parametrize("ending", ["time", "deployment", "stop"])
+def test_a_retry_runs_when_its_backoff_ends(ending):
+    node = Node()
+    assert not node.reads.end_backoffs()
+    node.reads.retry(A, lambda document, turn: node.served.append("retried"), 100)
+    assert (node.run(), node.reads.deadline_ms) == ([], node.now_ms + 100)
+
+    if ending == "deployment":
+        assert node.reads.end_backoffs()
+    else:
+        node.now_ms += 100
+    if ending == "stop":
+        node.reads.clear()
+    assert node.run() == ([] if ending == "stop" else ["retried"])
+
+
+# -- the fair queue ----------------------------------------------------------------------------------------------------
+
+
+class Work(Flow):
+    expected_ms = EXPENSIVE_MS
+
+
+@pytest.mark.parametrize("seed", seeds(range(4)))
+def test_the_first_flow_has_the_least_usage_in_the_runnable_space_with_the_least_usage(seed):
+    rng, scheduler = random.Random(seed), Scheduler()
+    queue, shares, flows, suspended = FairQueue(scheduler, Claimant(1, reads=False)), scheduler.shares, {}, {}
+
+    for now_ms in range(600):
+        space, payer, reason, action = rng.choice("xy"), rng.choice("abc"), rng.choice("rs"), rng.random()
+        flow, waiting = flows.get((space, payer)), suspended.setdefault(reason, [])
+        assert queue.find(space, payer) is flow
+        if flow is None:
+            flows[space, payer] = queue.add(Work(space, payer, shares.space(space, now_ms).principal(payer, now_ms)), now_ms)
+        elif action < 0.3:
+            shares.charge_one(space, payer, now_ms, rng.uniform(1, 1_000))
+        elif action < 0.6:
+            queue.suspend(flow, reason)
+            waiting += [flow] * all(flow not in each for each in suspended.values())
+        elif action < 0.8:
+            queue.resume(reason, most := rng.randrange(3))
+            del waiting[:most]
+            assert queue.waits(reason) or not waiting
+        else:
+            queue.remove(flows.pop((space, payer)))
+            suspended = {reason: [each for each in waiting if each is not flow] for reason, waiting in suspended.items()}
+
+        runnable = [flow for flow in flows.values() if all(flow not in each for each in suspended.values())]
+        first = queue.first()
+        assert first in runnable if runnable else first is None
+        if first is not None:
+            assert shares.space(first.space, 0).level_ms == min(shares.space(flow.space, 0).level_ms for flow in runnable)
+            assert first.account.level_ms == min(flow.account.level_ms for flow in runnable if flow.space == first.space)
+        assert (bool(queue), queue.deadline_ms) == (bool(flows), math.inf)
+
+
+def test_the_slow_lane_serves_the_newest_presumed_documents_first_and_then_the_known_ones_in_order():
+    queue, cost, order = FairQueue(Scheduler(), Claimant(1, reads=False)), HandlerCost(), []
+    for key in ("known 1", "known 2"):
+        cost.record(key, "", 0.0, EXPENSIVE_MS)
+    for key in ("known 1", "old", "known 2", "new"):
+        flow = queue.add(Work("shop", key, Account()), 0.0)
+        queue.await_lane(flow, cost, key)
+        queue.await_lane(flow, cost, key)
+    assert (queue.first(), queue.deadline_ms) == (None, -math.inf)
+
+    for _ in range(4):
+        queue.wake(0.0)
+        order.append(queue.first().name)
+        queue.remove(queue.first())
+        assert queue.first() is None
+    assert (order, queue.deadline_ms) == (["new", "old", "known 1", "known 2"], math.inf)
