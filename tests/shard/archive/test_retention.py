@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import pytest
+from msgspec.structs import replace
+
 from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.shard.archive.bases import BaseEnd
 from cluster.shard.archive.erasure_markers import ErasureMarkerName
@@ -227,3 +230,46 @@ def test_an_erasure_marker_expires_once_nothing_older_can_be_restored() -> None:
     bases.add(1, 30, 20, owns=(0, HALF))
     assert expired() == markers[:1]
     assert expired(LogPart(ShardId(1), (), LogIndex(1), LogIndex(5))) == []
+
+
+@pytest.mark.parametrize(("lower", "upper"), [(1, 2), (2, 1)])
+def test_neither_the_recovery_nor_the_base_of_an_adjacent_shard_affects_a_shard(lower: int, upper: int) -> None:
+    ranges = {lower: (0, HALF), upper: (HALF, HASH_SPACE)}
+    bases = Bases()
+    bases.add(1, 50, 20, timeline=1, owns=ranges[1])
+    bases.add(2, 10, 20, owns=ranges[2])
+    markers = [ErasureMarkerName(*fields, 0) for fields in [(1, 1, 50), (2, 0, 10), (1, 1, 51), (2, 0, 11), (3, 0, 1)]]
+
+    assert outlived_markers(markers, bases.needed(), bases, []) == markers[:2]
+
+
+@pytest.mark.parametrize(
+    ("shard", "first", "last", "outlived"), [(1, 1, 1, 0), (2, 1, 9, 1), (1, 2, 9, 2), (1, 1, 0, 2), (0, 1, 9, 2)]
+)
+def test_a_log_from_its_first_entry_keeps_the_markers_of_later_shards(shard: int, first: int, last: int, outlived: int) -> None:
+    bases = Bases()
+    bases.add(1, 50, 20, owns=(0, HALF))
+    bases.add(2, 50, 20, owns=(HALF, HASH_SPACE))
+    markers = [ErasureMarkerName(each, 0, 1, 0) for each in (1, 2)]
+
+    assert outlived_markers(markers, bases.needed(), bases, [LogPart(shard, (), first, last)]) == markers[:outlived]
+
+
+@pytest.mark.parametrize(("days_ago", "kept"), [(13.99, {10, 20}), (14, {10, 20}), (14.99, {10, 20}), (15, {20})])
+def test_the_previous_base_expires_exactly_a_day_after_the_newest_is_old_enough(days_ago: float, kept: set[int]) -> None:
+    bases = Bases()
+    bases.add(1, 10, 20)
+    bases.add(1, 20, days_ago)
+    assert bases.kept(1) == kept
+
+    bases.add(1, 30, 1)
+    assert bases.kept(1) == ({20, 30} if days_ago >= 14 else {10, 20, 30})
+
+
+def test_nothing_expires_while_a_shard_has_a_base_in_a_later_timeline_than_its_leader_reports() -> None:
+    bases = Bases()
+    bases.add(1, 10, 20)
+    later = bases.add(1, 30, 1, timeline=1)
+    bases[later] = replace(bases[later], recovered=(25,))
+
+    assert needed_for(14, bases, NOW_MS, {0: 0, 1: 0}) is None

@@ -1,5 +1,6 @@
 """Tests for the coordination of archiving on one node: the progress that it records, reports and distrusts."""
 
+import math
 from itertools import count
 from types import SimpleNamespace
 
@@ -458,6 +459,8 @@ def test_a_return_to_an_earlier_archive_has_a_gap_if_the_log_was_truncated_beyon
     replica.commit(ENTRY, ENTRY)
     replica.raft.snapshot.index = cut
     replica.stored.progress = ArchiveProgress(through=5, base=5, archive=b"other", gap=True)
+    replica.archive = None
+    assert not node.archiver.cut, "a replica that was just opened has no progress yet"
     archiver = boot(node, 2)
     assert not archiver.without_base
     assert not archiver.cut
@@ -474,9 +477,12 @@ def test_a_different_history_is_recorded_and_reported_to_the_followers(leads):
     archive, replica.serves = replica.progress.archive, leads
     replica.raft.log[2], replica.stored.progress = (1, make_entry(at_ms=1)), ArchiveProgress()
     node.sent.clear()
-    archiver = boot(node, 2)
+    archiver, replica.applied = boot(node, 2), 2
     node.run()
+    assert not archiver.uploads.ended
 
+    replica.applied = 3
+    archiver.look_at(replica, node.now_ms)
     assert archiver.ended
     assert replica.stored.progress.foreign == archive
     assert [item.shards for _, item in node.sent] == [[(1, replica.progress)]] * leads
@@ -501,3 +507,54 @@ def test_an_unreadable_entry_is_left_to_the_other_voters_if_they_can_have_a_quor
 
     assert len(replica.faults) == len(node.changed) == (outcome == "replaced")
     assert archiver.cut == [1] * (outcome == "released")
+
+
+def test_a_failed_upload_is_reported_and_retried_after_a_second():
+    node, replica, archiver = start()
+    node.store.refuses = lambda name: True
+    commit(node, replica, ENTRY)
+    node.run(1_099)
+    assert archiver.trouble == "away"
+
+    node.store.refuses = lambda name: False
+    node.run(1)
+    assert replica.progress.through == 4
+
+
+def test_commands_that_run_during_a_base_count_toward_the_next():
+    node, replica, _ = start(base_commands=4)
+    node.hang(BASES)
+    commit(node, replica, *[ENTRY] * 4)
+    node.run(100)
+    commit(node, replica, *[ENTRY] * 4)
+    node.run(100)
+    assert not node.archiver.cut
+
+    node.hang()
+    node.run(100)
+    assert replica.progress.base == 11
+
+
+def test_a_base_that_includes_later_entries_hurries_their_upload():
+    node, replica, _ = start(base_commands=1)
+    commit(node, replica, ENTRY)
+    node.tick()
+    commit(node, replica, ENTRY)
+    replica.put("a", applied_through=5)
+    node.hang("000000000005-")
+    node.run()
+
+    assert (replica.progress.base, replica.progress.through, len(replica.progress.logs)) == (4, 5, 1)
+
+
+def test_replicas_are_examined_in_slices_once_the_archive_is_known():
+    node, _, archiver = start(runs=False)
+    node.is_late = True
+    for _ in range(20):
+        if archiver.identity.id:
+            break
+        node.serve()
+        node.tick()
+
+    assert [replica.progress.refills for replica in node.replicas.values()].count(1) == 1
+    assert archiver.deadline_ms == -math.inf

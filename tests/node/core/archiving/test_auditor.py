@@ -126,6 +126,7 @@ def test_audits_rotate_over_packs_and_over_the_files_that_are_flagged_as_archive
 @pytest.mark.parametrize("overflowed", [False, True])
 def test_an_audit_that_fails_is_reported_and_retried_after_a_second(overflowed):
     node, replica, auditor = start()
+    assert not auditor.trouble
     replica.set_progress(logs_dropped=overflowed)
     replica.elect()
     auditor.look_at(replica)
@@ -282,3 +283,14 @@ def test_scrubbing_reports_only_corruption_that_still_matters(event):
     scrubber.begin_round(0)
     assert not node.lost
     assert not node.downloads.outgoing
+
+
+def test_a_base_that_no_longer_counts_is_not_audited():
+    node, replica, auditor = start()
+    node.run()
+    replica.set_progress(base=0)
+    del node.store.objects[find(node, "/end")]
+    auditor.begin_round()
+    node.run()
+
+    assert node.intact == [1, 1]

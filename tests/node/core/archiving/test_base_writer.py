@@ -221,11 +221,12 @@ def test_a_shard_that_changed_during_its_base_gets_the_next_a_day_later_even_whi
 @pytest.mark.parametrize(("behind_ms", "resumes_ms", "number"), [(50, 100, 1), (9_999, 10_000, 1), (10_000, 11_000, 2)])
 def test_a_base_waits_ten_seconds_for_a_replica_that_is_behind_it(behind_ms, resumes_ms, number):
     node, replica, writer = start()
+    node.now_ms = 5_000
     node.tick()
     replica.settled = 4
     node.run(behind_ms)
     assert not node.asked
-    assert writer.deadline_ms == resumes_ms
+    assert writer.deadline_ms == 5_000 + resumes_ms
 
     replica.settled = 5
     node.run(1_000)
@@ -251,13 +252,17 @@ def test_a_base_without_its_code_is_abandoned_and_retried_an_hour_later(monkeypa
     replica.put("a", code_hash=b"new")
     node.bundles |= {b"new": b"bundle"} if is_here else {}
     node.hang(CODE)
+    node.bundles[b"slow"] = b"bundle"
+    replica.put("b", code_hash=b"slow")
+    node.run(4_000)
+    node.hang(code_name(b"new"))
     node.run(patience_ms - 1)
-    assert writer.deadline_ms == patience_ms
+    assert writer.deadline_ms == 4_000 + patience_ms, "the wait starts again after each uploaded bundle"
     assert node.programs.missing == (set() if is_here else {b"new"})
 
     node.run(1)
     assert not has_end(node)
-    assert writer.deadline_ms == patience_ms + 3_600_000
+    assert writer.deadline_ms == node.now_ms + 3_600_000
     writer.start_over()
     writer.look_at(replica, node.now_ms)
     assert writer.deadline_ms <= node.now_ms, "another archive may accept the code"
@@ -355,3 +360,13 @@ def test_a_complete_base_or_another_archive_clears_the_report_of_a_lost_pack():
 
     writer.start_over()
     assert not node.verifier.missing
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_an_expired_slice_ends_after_one_read(is_late):
+    node, _, _ = start(keys="ab")
+    node.is_late = is_late
+    for _ in range(3):
+        node.tick()
+
+    assert bool(node.uploads.outgoing) != is_late

@@ -105,11 +105,11 @@ def test_only_a_full_or_hurried_object_is_followed_before_the_interval():
 
 
 def test_an_expired_slice_interrupts_the_object_and_a_deposed_leader_adds_nothing():
-    node, replica, shipper = start(1, 2, 3, 4)
+    node, replica, shipper = start(1, 2, 3, 4, 5)
     for each in node.replicas.values():
         commit(node, each, ENTRY, ENTRY)
     replica.settled, node.replicas[2].serves, node.is_late = 1, False, True
-    node.replicas[2].raft.snapshot.index = 2
+    node.replicas[5].serves, node.replicas[5].raft.snapshot.index = False, 2
     del node.replicas[3]
     node.replicas[4].raft.damaged = {2}
     node.tick()

@@ -181,6 +181,7 @@ def test_a_pack_counts_only_if_it_is_intact_and_the_archive_has_the_same_id_befo
 
 def test_an_upload_is_abandoned_after_three_hours():
     node, replica, _ = start()
+    replica.set_progress(marks=replica.progress.marks[:1])
     node.hang("-0000000001-")
     node.run(3 * 3_600_000 - 1)
     assert len(node.asked) == 1

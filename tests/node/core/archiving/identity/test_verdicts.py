@@ -260,6 +260,7 @@ def test_an_archive_is_of_an_earlier_cluster_if_a_directory_differs_and_no_write
 @pytest.mark.parametrize(("idle_objects", "indexes"), [(0, {1, 4, 5}), (15, {1, 4, 5, 6}), (16, {1, 6})])
 def test_a_survey_reads_the_first_object_of_the_newest_day_and_the_last_back_to_a_command(idle_objects, indexes):
     node = Node()
+    node.store.objects[f"{LOGS}{day_of(START_MS)}/stray"] = b""
     put_log(node, ENTRY, first=9, day=-1)
     put_log(node, ENTRY)
     put_log(node, ENTRY, first=2, number=2)
@@ -323,3 +324,12 @@ def test_evidence_reports_what_replicas_have_recorded_about_the_archive(progress
 
     assert gather(replica, 0, is_stopped=is_stopped) == (*findings, {}, ())
     assert gather_evidence({2: unopened}, {}, {}, b"", {}) == (False, False, False, {}, ())
+
+
+def test_one_differing_sample_is_enough_even_if_it_is_from_an_earlier_day():
+    node, _, check = start_ownership(ENTRY, OTHER)
+    node.now_ms = DAY_MS
+    put_log(node, b"", first=9, day=1)
+
+    assert not survey(node, check)
+    assert node.refuted
