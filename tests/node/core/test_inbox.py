@@ -8,15 +8,16 @@ from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.node.core.inbox import DispatchEntry
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
+from cluster.shard.messages import ready
 from cluster.shard.messages.ready import BulkLaneItem, RaftLaneItem, RemovedItem
+from tests.node.core.lone_node import LoneNode
 from tests.node.core.world import tallies
 
 SHARD = ShardId(1)
 
 
 def rows() -> typing.Mapping[type, DispatchEntry]:
-    world, _ = tallies()
-    return world.nodes[NodeId("n1")].core.network.inbox.rows
+    return LoneNode().network.inbox.rows
 
 
 def test_every_item_of_both_lanes_has_a_row() -> None:
@@ -28,6 +29,14 @@ def test_handlers_and_checks_take_the_type_that_their_row_names() -> None:
         for function in filter(None, (row.handle, row.check)):
             taken = typing.get_type_hints(function)["item"]
             assert kind in (typing.get_args(taken) or (taken,)), function
+
+
+def test_only_items_that_carry_no_authority_are_accepted_before_the_identity_of_their_sender_is_checked() -> None:
+    """Otherwise, a node whose disk was wiped could speak for its former replicas."""
+    of_clients = {ready.ForwardItem, ready.AnswerItem, ready.GrantItem, ready.CloseItem, ready.ResetItem}
+    of_code = {ready.MetadataRequest, ready.BundleRequest, ready.BundleReply, ready.CompileRequest, ready.CompiledItem}
+    of_transfers = set(typing.get_args(ready.TransferItem | ready.PullItem))
+    assert {kind for kind, row in rows().items() if not row.identified} == of_clients | of_code | of_transfers
 
 
 def test_a_peer_whose_identity_was_not_checked_cannot_remove_a_replica() -> None:

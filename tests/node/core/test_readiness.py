@@ -1,5 +1,7 @@
 """Tests for the decision whether a node is ready: from a table of observations, and in simulated clusters."""
 
+from types import SimpleNamespace as Fields
+
 import pytest
 
 from cluster.foundation.session.operations import Kind
@@ -85,3 +87,42 @@ def test_the_only_replica_of_a_lost_shard_becomes_ready():
     survivor.boot()
     becomes_ready(world, survivor, 2 * PATIENCE * TIMEOUT_MS)
     assert observe(survivor.core, world.now_ms, replicas=True).blocked
+
+
+@pytest.mark.parametrize(
+    ("state", "expected"),
+    [
+        ({"target": 5}, WELL),
+        ({"target": 0}, PROBED),
+        ({"target": None}, BLOCKED),
+        ({}, BEHIND),
+        ({"may_apply": False}, BLOCKED),
+        ({"no_room": "full"}, BLOCKED),
+        ({"shard": 2}, BLOCKED),
+        ({"target": 5, "building": True}, BEHIND),
+        ({"target": 5, "building": True, "shard": 2}, WELL),
+        ({"target": 5, "building": True, "needs_step": False}, WELL),
+        ({"target": 5, "building": True, "leader": "n1"}, WELL),
+        ({"target": 5, "building": True, "leader": "n3"}, WELL),
+        ({"version": 0}, ALONE),
+        ({"examined": False}, WELL),
+    ],
+)
+def test_a_replica_is_behind_only_while_it_can_catch_up(state, expected):
+    def look(
+        shard=1, target=6, may_apply=True, no_room="", building=False, needs_step=True, leader="n2", version=1, examined=True
+    ):
+        replica = Fields(id=shard, applied=5, needs_step=needs_step, leader_node=leader, raft=Fields(catch_up_index=target))
+        replica.health, replica.cache = Fields(may_apply=may_apply, no_room=no_room), Fields(indexer=Fields(is_busy=building))
+        routes = Fields(is_led=bool, reachable_leader={1: leader}.get, unreachable_leaders=Fields(sends_away=False))
+        core = Fields(
+            node="n1",
+            replicas={shard: replica},
+            clients=Fields(routes=routes),
+            metadata=Fields(current=Fields(version=version)),
+        )
+        core.routing = Fields(map=Fields(shards=[Fields(shard=1), Fields(shard=2)]))
+        core.replica_set = Fields(changes=Fields(builds=Fields(builders=lambda *_: {"n3"})))
+        return observe(core, 0, replicas=examined)
+
+    assert look(**state) == expected

@@ -1,0 +1,46 @@
+"""Tests that a feed's token carries the cursor of every shard from one page to the next."""
+
+import base64
+
+import msgspec
+import pytest
+
+from cluster.errors import InvalidRequest
+from cluster.node.core.clients import feeds
+from cluster.node.core.clients.feeds import MergedChanges, Token, mark_of
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.map.map import bootstrap
+from cluster.shard.reads.changes import ChangePage, Cursor
+
+MARK, SHARDS = mark_of(b"cluster", "score", "Board"), bootstrap(["n1"], 3, 1).shards[1:]
+
+
+def test_shards_are_visited_in_turns_and_there_is_more_until_a_whole_pass_has_none(monkeypatch):
+    monkeypatch.setattr(feeds, "SHARDS_AT_ONCE", 2)
+    after, pages = "", []
+    for page in range(1, 5):
+        merged = MergedChanges(MARK, after, SHARDS)
+        for shard, _ in merged.asked:
+            more = (page, shard.shard) == (1, 1)
+            merged.absorb(msgspec.json.encode(ChangePage(shard.end, Cursor(index=page), more, [shard.shard])))
+        result = merged.result()
+        after, asked = result["after"], {shard.shard: msgspec.json.decode(cursor)[1] for shard, cursor in merged.asked}
+        assert msgspec.json.encode(result["changes"]) == msgspec.json.encode(list(asked))
+        pages.append((asked, result["more"]))
+
+    assert pages == [({1: 0, 2: 0}, True), ({3: 0}, True), ({1: 1, 2: 1}, True), ({3: 2}, False)]
+
+
+def test_a_token_must_be_of_this_feed_and_short_and_have_its_ranges_in_order(monkeypatch):
+    def encode(mark, *ends):
+        return base64.urlsafe_b64encode(
+            msgspec.msgpack.encode(Token(mark, 0, False, [(end, Cursor()) for end in ends]))
+        ).decode()
+
+    valid = encode(MARK, 1, 2, HASH_SPACE)
+    monkeypatch.setattr(feeds, "TOKEN_BYTES_MAX", len(valid))
+    MergedChanges(MARK, valid, SHARDS)
+    foreign = encode(mark_of(b"other", "score", "Board"), HASH_SPACE)
+    for token in (foreign, encode(MARK, 2, 1, HASH_SPACE), encode(MARK, 1, 2, 3, HASH_SPACE)):
+        with pytest.raises(InvalidRequest):
+            MergedChanges(MARK, token, SHARDS)

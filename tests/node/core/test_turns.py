@@ -1,0 +1,158 @@
+"""Tests for single turns of a node core: time slices, wake-ups, a stalled disk and the containment of exceptions."""
+
+from itertools import count
+from unittest.mock import Mock
+
+import pytest
+
+from cluster.errors import StorageError
+from cluster.foundation.session.operations import Kind
+from cluster.node.core.containment import Containment
+from cluster.node.core.outbox import Ready
+from cluster.node.core.single_node import ROUNDS_MAX, run_alone
+from cluster.shard.replica import ShardReplica
+from tests.node.core.lone_node import LoneNode
+from tests.node.core.world import tallies
+
+
+def record_calls(monkeypatch, method, then=lambda replica: None):
+    """Return the list of the shards on whose replicas a method is called from now on."""
+    shards, original = [], getattr(ShardReplica, method)
+
+    def recorded(replica, *arguments):
+        shards.append(replica.id)
+        then(replica)
+        return original(replica, *arguments)
+
+    monkeypatch.setattr(ShardReplica, method, recorded)
+    return shards
+
+
+@pytest.mark.parametrize(("phase", "queue"), [("step", "ready"), ("apply", "to_apply"), ("housekeep", "untidy")])
+def test_replicas_that_do_not_fit_into_a_time_slice_are_next(monkeypatch, phase, queue):
+    node = LoneNode("n1", shards=4, step_slice_ms=10, apply_slice_ms=10)
+    node.core.step(node.now_ms, 0)
+    visited = record_calls(monkeypatch, phase, lambda replica: setattr(node, "now_ms", node.now_ms + 5))
+    getattr(node.context.schedule, queue).update(dict.fromkeys([4, 2, 3, 0, 1]))
+
+    for expected in ([4, 2], [3, 0], [1], []):
+        assert node.core.goes_on == bool(expected)
+        node.core.step(1_000, 0)
+        node.core.apply(1_000)
+        assert visited == expected
+        visited.clear()
+
+
+@pytest.mark.parametrize("phase", ["step", "apply", "handle"])
+def test_an_exception_in_any_phase_halts_only_its_replica(monkeypatch, phase):
+    world, client = tallies("a", nodes=1)
+    core, shard = client.node.core, world.shard_of("a")
+    core.context.containment.reporter = Mock()
+    record_calls(monkeypatch, phase, lambda replica: replica.id != shard or replica.health.failed or {}["bug"])
+    client.submit(Kind.SEND, "a", "add", {"amount": 1})
+    world.run(5)
+
+    assert [each.id for each in core.replicas.values() if each.health.failed] == [shard]
+    assert (core.liveness.leads(shard), core.liveness.led_count) == (None, 2)
+
+
+def test_only_an_exception_outside_storage_and_node_wide_state_is_contained():
+    node = LoneNode()
+    containment = node.context.containment
+    containment.reporter = Mock()
+    assert containment.admit(KeyError()) is containment.reporter
+    for each, error in [(Containment(), KeyError()), (containment, StorageError("broken"))]:
+        with pytest.raises(type(error)):
+            each.admit(error)
+
+    with pytest.raises(KeyError), containment.node_wide:
+        raise KeyError
+    with pytest.raises(IndexError):
+        containment.admit(IndexError())
+    with pytest.raises(KeyError):
+        node.core.flush(node.now_ms)
+
+
+def test_a_node_lists_no_leadership_while_a_write_has_been_pending_for_over_an_election_timeout():
+    node = LoneNode("n1", nodes=1)
+    core = node.core
+    core.campaign_if_alone(node.now_ms)
+    for _ in range(2):
+        core.step(node.now_ms, 0)
+        core.on_persisted(core.written, node.now_ms)
+    assert [change[::2] for change in core.leader_changes] == [(shard, "n1") for shard in range(3)]
+
+    node.revise()
+    core.flush(node.now_ms)
+    for after_ms, led in [(1_000, 3), (1_001, 0)]:
+        core.rounds.beat(node.now_ms + after_ms)
+        assert (core.liveness.led_count, core.disk.hangs) == (led, not led)
+
+    core.on_persisted(core.written, node.now_ms)
+    core.rounds.beat(node.now_ms + 1_002)
+    assert core.liveness.led_count == 3
+
+
+WAKE_UPS = {
+    "lease": lambda node: node.context.usage.wanting.update(tally=None),
+    "compilation": lambda node: node.core.programs.compilations.want(b"code"),
+    "unlisted code": lambda node: node.core.metadata.unlisted.doubted.add(("tally", b"code")),
+    "files": lambda node: setattr(node.core.files, "has_news", True),
+    "scheduler": lambda node: node.context.scheduler.notified.update({1: None}),
+    "read round": lambda node: setattr(node.context.turn, "round_needed", True),
+    "metadata": LoneNode.revise,
+    "analysis": lambda node: node.core.code.on_analysed(b"code", node.now_ms),
+    "disconnection": lambda node: node.network.on_disconnected("n2", False, node.now_ms),
+    "closed stream": lambda node: node.core.clients.close_stream(1),
+    "full disk": lambda node: node.core.disk.set_room("full", node.now_ms),
+    "room for entries": lambda node: node.core.disk.take_entries(1, node.now_ms),
+    "presence": lambda node: node.submit(node.streams.open(), node.build(1, Kind.PRESENT)),
+    "live query": lambda node: node.submit(node.streams.open(), node.build(1, Kind.WATCH, key="")),
+    "group deltas": lambda node: node.respond("n2", -1),
+}
+
+
+@pytest.mark.parametrize("cause", WAKE_UPS.values(), ids=WAKE_UPS)
+def test_new_work_calls_for_a_turn(cause):
+    node = LoneNode("n1", shards=1)
+    node.core.step(node.now_ms, 0)
+    node.core.apply(node.now_ms)
+    assert (node.core.busy, node.core.calls_for_turn) == (False, False)
+
+    cause(node)
+    node.core.apply(node.now_ms)
+    assert node.core.calls_for_turn
+
+
+def test_a_checkpoint_in_slices_saves_each_changed_document_of_its_shard_once():
+    world, client = tallies(*"abcdefgh", nodes=1)
+    core, shard = client.node.core, world.shard_of("a")
+    unsaved = {each.id: len(each.cache.unsaved) for each in core.replicas.values()}
+    core.context.clock = count(step=core.context.apply_slice_ms / 2).__next__
+
+    slices = list(core.replica_set.save_in_slices(shard))
+    assert slices == [2] * (unsaved[shard] // 2) + [unsaved[shard] % 2]
+    assert {each.id: len(each.cache.unsaved) for each in core.replicas.values()} == unsaved | {shard: 0}
+    assert core.replica_set.save_records(None) == sum(unsaved.values()) - unsaved[shard] > 0
+    assert list(core.replica_set.save_in_slices(None)) == [0]
+
+
+def test_slowed_documents_have_their_timers_rechecked_in_slices(monkeypatch):
+    node = LoneNode("n1")
+    look_at = Mock()
+    monkeypatch.setattr(node.context.schedule, "look_at", look_at)
+    node.context.clock = count(step=node.context.apply_slice_ms / 2).__next__
+    node.core.rounds.slow_documents(0.25)
+    assert {each.proposer.clock.speed for each in node.core.replicas.values()} == {0.25}
+
+    for checked in (2, 3, 3):
+        node.core.rounds.beat(node.now_ms)
+        assert look_at.call_count == checked
+
+
+@pytest.mark.parametrize(("goes_on", "expired", "rounds"), [(False, False, 1), (True, True, 1), (True, False, ROUNDS_MAX)])
+def test_a_single_node_holds_the_output_of_a_bounded_number_of_rounds(goes_on, expired, rounds):
+    core, write = Mock(goes_on=goes_on, needs_sync=False), Mock()
+    held, needs_sync = run_alone(core, lambda step: Ready(frames=["frame"], deliveries=["reply"]), int, write, lambda: expired)
+    assert (held.frames, held.deliveries) == (["frame"] * 3 * rounds, ["reply"] * 3 * rounds)
+    assert (needs_sync, write.called) == (False, False)
