@@ -201,18 +201,18 @@ def test_a_gap_is_counted_and_reported_until_a_later_base(cut, has_gap):
 
 
 def test_a_gap_invalidates_the_base_that_is_being_written():
-    node, replica, _ = start(base_commands=2)
+    node, replica, _ = start(base_commands=3)
     node.hang(BASES, LOGS)
-    commit(node, replica, ENTRY, ENTRY)
+    commit(node, replica, ENTRY, ENTRY, ENTRY)
     node.run(100)
     commit(node, replica, ENTRY, ENTRY)
-    replica.raft.snapshot.index = 6
+    replica.raft.snapshot.index = 7
     node.hang(BASES)
     node.run(200)
     node.hang()
     node.run(100)
 
-    assert replica.progress.base == 7
+    assert replica.progress.base == 8
 
 
 def test_bases_follow_the_number_of_commands_across_restarts():
