@@ -3,7 +3,7 @@
 In a simulated cluster, retries and periodic ticks repair most mistakes. Here, every message that the node sends is visible.
 """
 
-from collections import defaultdict
+from collections import defaultdict, deque
 from itertools import count
 
 import msgspec
@@ -34,6 +34,12 @@ def refuse(reason, retryable=True, retry_after_ms=0, **details):
 def summarize(events):
     """Return the operation or watch of each event, and the reason if it is a failure."""
     return [(event.watch if isinstance(event, Delta) else event.id, event.failure and event.failure.reason) for event in events]
+
+
+def count_entries(*components):
+    """Return the total size of the collections that these objects hold, to detect state that is never released."""
+    fields = [getattr(each, name) for each in components for name in getattr(each, "__slots__", None) or vars(each)]
+    return sum(len(field) for field in fields if isinstance(field, dict | list | set | deque))
 
 
 class LoneNode:

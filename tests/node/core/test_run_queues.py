@@ -10,6 +10,7 @@ import pytest
 from cluster.node.core import schedule as scheduling
 from cluster.node.core.schedule import APPLY_BATCH_MS, Schedule
 from cluster.raft.effects import Role
+from tests.node.core.lone_node import count_entries
 from tests.seeds import seeds
 
 
@@ -56,6 +57,15 @@ def test_a_replica_becomes_ready_exactly_when_its_timer_or_its_documents_are_due
         for shard in due:
             replicas[shard].raft.deadline_ms = replicas[shard].due_ms = math.inf
             schedule.look_at(replicas[shard])
+
+    for shard, replica in replicas.items():
+        replica.has_stored_work = replica.answers_wait = True
+        schedule.look_at(replica)
+        schedule.size_next_batch(replica, 1, 1, 0)
+        assert shard in schedule.moved.keys() & schedule.to_apply
+        schedule.forget(shard)
+    schedule.ring({}, 1_000, 1_000)
+    assert count_entries(schedule) == 0
 
 
 def test_a_turn_fires_a_bounded_number_of_timers_and_leftover_work_goes_first(monkeypatch):

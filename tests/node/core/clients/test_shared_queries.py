@@ -12,7 +12,7 @@ from cluster.documents.views.indexes import Scope
 from cluster.errors import CodeMissing
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply, code_name
 from cluster.node.core.clients import aggregates, live_queries, permits
-from cluster.node.core.clients.inflight import REMOTE_OPERATION_TIMEOUT_MS
+from cluster.node.core.clients.inflight import REMOTE_OPERATION_TIMEOUT_MS, STANDING_TIMEOUT_MS
 from cluster.node.core.clients.live_queries import PACE_MAX_MS, PACE_MS, PACE_PER_WATCHER_MS
 from cluster.node.core.clients.partial_results import RETRY_MS
 from cluster.node.core.config import CoreConfig
@@ -20,7 +20,7 @@ from cluster.node.core.subsystems.clients import ClientSide
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.messages.ready import CloseItem, ForwardItem
 from cluster.shard.reads.totals import mark_of
-from tests.node.core.lone_node import ANN, SPACE, LoneNode, refuse, summarize
+from tests.node.core.lone_node import ANN, SPACE, LoneNode, count_entries, refuse, summarize
 from tests.seeds import seeds
 
 BOB, TEAM = "bob@test", Scope("", "members", "red")
@@ -80,6 +80,7 @@ class Gateway(LoneNode):
                 self.requests[item.stream, operation.id] = peer, item.shard, operation
                 self.asked.append(operation)
             elif operation.kind == Kind.WATCH:
+                assert (operation.space, operation.key) == (SPACE, TEAM.key)
                 self.subscriptions.append((peer, item.stream, operation.id))
 
     def answer(self, *shards, failure=None):
@@ -148,6 +149,7 @@ def assert_idle(node):
     node.wait(LATER_MS)
     assert (len(node.live), len(node.clients.permits), node.streams.count) == (0, 0, node.streams.clients)
     assert node.live.deadline_ms == node.clients.permits.deadline_ms == math.inf
+    assert count_entries(node.live, node.clients.permits, node.clients.aggregates) == len(node.programs)
 
 
 @pytest.mark.parametrize("seed", seeds(range(4)))
@@ -246,6 +248,7 @@ def test_shards_are_long_polled_and_the_pause_between_updates_doubles_while_chan
     (viewer,) = open_viewers(node)
     assert [(each.waits, each.known_term) for *_, each in node.requests.values()] == [(1, 7)] * 2
     assert (node.live.deadline_ms, viewer.delta.code) == (math.inf, code_name(node.code_hash))
+    assert viewer.at == node.now_ms - LATER_MS, "positions are cluster time"
 
     for pauses in ([PACE_MS, 2 * PACE_MS, PACE_MAX_MS, PACE_MAX_MS], [PACE_MS]):
         node.write()
@@ -416,7 +419,9 @@ def test_a_final_failure_ends_a_watch_with_a_delta(reason):
         node.answer(1, failure=refuse(reason, retryable=False))
     elif reason == "UNAVAILABLE":
         node.context.containment.reporter = Mock()
+        viewer.send(2, Kind.WATCH)
         node.streams.fail(viewer.stream, RuntimeError())
+        node.live.leave(viewer.stream)
     else:
         node.redeploy(**{"denied": ANN} if reason == "PERMISSION_DENIED" else {"name": "Other"})
         node.live.tick(node.now_ms)
@@ -565,3 +570,45 @@ def test_a_watch_waits_for_code_that_has_not_arrived():
 
     node.settle(1)
     assert viewer.read() == [("view", 3)]
+
+
+@pytest.mark.parametrize(("name", "who", "reason"), [("Other", ANN, "INVALID_REQUEST"), ("Sum", BOB, "PERMISSION_DENIED")])
+def test_a_refused_query_reaches_no_shard(name, who, reason):
+    node = Gateway(denied=BOB)
+    client = Viewer(node, Kind.QUERY, name, who)
+    node.settle()
+    assert (client.read(), client.replies, node.asked) == ([], [(1, reason)], [])
+
+
+def test_viewers_that_join_during_a_round_wait_for_the_next_and_replaced_polls_are_withdrawn():
+    node = Gateway()
+    open_viewers(node)
+    first = Viewer(node)
+    node.wait()
+    node.answer(1)
+    second = Viewer(node)
+    node.wait()
+    node.answer(2)
+    node.wait()
+    assert (first.read(), second.read()) == ([("view", 3)], [])
+
+    node.settle(LATER_MS)
+    node.settle(LATER_MS)
+    assert second.read() == [("view", 3)]
+
+    node.acknowledge("n1", "n2")
+    node.streams.tick(node.now_ms + STANDING_TIMEOUT_MS - LATER_MS)
+    assert not node.streams.answered_some, "only the latest polls are in flight, and they have not timed out"
+
+
+def test_a_large_group_that_joins_during_a_pause_waits_for_the_next_update(monkeypatch):
+    monkeypatch.setattr(live_queries, "SERVED_AT_ONCE", 1)
+    node = Gateway()
+    open_viewers(node)
+    node.write()
+    node.settle()
+    node.write()
+    group = [Viewer(node), Viewer(node)]
+    for duration_ms, updates in [(1, []), (PACE_MS, [("view", 23)])]:
+        node.settle(duration_ms)
+        assert [viewer.read() for viewer in group] == [updates] * 2

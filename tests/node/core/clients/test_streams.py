@@ -197,6 +197,8 @@ def test_without_a_leader_commands_fail_at_once_and_watches_wait(node):
     assert wait(node, REMOTE_OPERATION_TIMEOUT_MS - 500) == node.take_events(stream) == []
     assert wait(node, 500) == []
     assert summarize(node.take_events(stream)) == [(1, "UNAVAILABLE")]
+    node.submit(stream, node.build(5, Kind.SEND))
+    assert summarize(node.take_events(stream)) == [(5, "UNAVAILABLE")]
 
     node.core.connected.add("n1")
     assert list_kinds(wait(node)) == [("n1", Kind.WATCH)]
@@ -236,6 +238,12 @@ def test_streams_and_watches_are_counted_and_limited_until_they_close(node):
     assert set(node.streams.take_used_nodes()) == {"n2"}
 
     node.streams.node_lost("n1", node.now_ms)
+    node.respond("n2", second, Reply(1))
+    node.streams.close(second)
+    node.streams.grant(first, 1, 1)
+    assert node.take_events(second) == []
+    assert node.streams.connection(first, ANN, 1) != node.streams.connection(second, ANN, 1)
+
     node.submit(first, node.build(5, Kind.SEND))
     node.streams.submit_to(first, 1, node.build(6, Kind.QUERY), node.now_ms)
     node.streams.submit_to_node(first, "n1", node.build(7, Kind.CONTROL), node.now_ms)
@@ -411,3 +419,26 @@ def test_a_member_without_credit_receives_nothing_until_it_has_some_again(node):
     assert [(each.index, each.credit) for _, each in wait(node)] == [(6, 1)]
     node.respond("n1", stream, Delta(1, 2, 6, 2, 7))
     assert len(node.take_events(stream)) == 1
+
+
+def test_a_patch_continues_from_the_arguments_of_the_previous_delta(node):
+    stream = start_watch(node)
+    deltas = [Delta(1, 2, 5, 2, 5, arguments=1), Delta(1, 2, 5, 2, 6, from_arguments=1, arguments=1)]
+    node.respond("n1", stream, *deltas)
+    assert node.take_events(stream) == deltas
+
+
+def test_a_member_sees_the_changes_of_its_group_before_a_response(node):
+    stream, other = join_group(node), join_group(node)
+    node.submit(stream, node.build(2, Kind.SEND))
+    node.respond("n1", group_stream_of(1), Delta(9, 2, 5, 2, 6))
+    node.respond("n1", stream, Reply(2))
+    assert (summarize(node.take_events(stream)), node.take_events(other)) == ([(1, None), (2, None)], [])
+
+    node.take_sent()
+    node.streams.close(other)
+    node.respond("n1", stream, Delta(1, 2, 6, 2, 7))
+    node.respond("n1", group_stream_of(1), Delta(9, 2, 7, 2, 8))
+    node.streams.tick(node.now_ms)
+    assert [delta.index for delta in node.take_events(stream)] == [7], "a delta without a group ends the membership"
+    assert [item.credit_bytes for _, item in node.take_sent()] == [PATCH_BYTES] * 2
