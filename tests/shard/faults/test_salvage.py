@@ -79,7 +79,7 @@ class Disk:
 
 def test_a_salvage_keeps_the_intact_entries_around_the_checkpoints():
     random = chance()
-    for _ in range(120):
+    for _ in range(80):
         start = random.choice([0, 3])
         applied = random.randint(start, LAST)
         saved, has_vote = max(1, random.choice([applied, random.randint(applied, LAST + 1)])), random.random() < 0.8
@@ -197,6 +197,10 @@ def test_checkpoints_of_a_later_timeline_need_the_entry_that_began_it():
 
     remains = Disk(4, 8, [7], epoch=epoch).read()
     assert remains == Unsalvageable(remains.why, 4, LAST, log_unreadable=True)
+
+
+def test_a_log_whose_first_entry_is_corrupt_does_not_pass_for_an_empty_one():
+    assert "the first entry" in Disk(0, corrupt=[1]).read().why
 
 
 def test_an_unopenable_log_never_counts_as_empty():

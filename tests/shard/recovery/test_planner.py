@@ -124,6 +124,18 @@ def test_every_hash_gets_one_owner_under_an_id_of_its_own() -> None:
     assert origins == set(Origin)
 
 
+def test_a_plan_tiles_the_hash_space_with_sources_that_cover_their_ranges() -> None:
+    for seed in range(first_seed(), first_seed() + 40):
+        if isinstance(made := disaster(seed), Disaster):
+            planned = [each for each in made.plan.shards if each.shard != SYSTEM_SHARD]
+            bounds = sorted([*made.standing.values(), *[(each.start, each.end) for each in planned]])
+            assert [0, *[end for _, end in bounds]] == [*[start for start, _ in bounds], HASH_SPACE], seed
+            for each in planned:
+                holders = [node for node, _, start, end in made.copies if start <= each.start and each.end <= end]
+                assert bool(holders) == (each.origin is not Origin.NOTHING), seed
+                assert not holders or (None if each.origin is Origin.ARCHIVE else each.source) in holders, seed
+
+
 @pytest.mark.slow
 def test_no_range_begins_empty_while_any_copy_has_it() -> None:
     for seed, made in disasters():

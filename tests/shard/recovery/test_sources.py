@@ -7,7 +7,7 @@ import pytest
 from cluster import errors
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.recovery.copies import displacing_survivors
-from cluster.shard.recovery.plan import Origin
+from cluster.shard.recovery.plan import Cession, Origin
 from cluster.shard.recovery.planner import plan_recovery
 from cluster.shard.recovery.sources import Sources, is_recorded
 from cluster.shard.recovery.surveys import (
@@ -74,6 +74,8 @@ def test_the_best_survivor_is_the_source_and_the_other_is_rebuilt(better, worse)
     (order,) = plan(node("a", replica(**better)), node("b", replica(**worse))).shards
 
     assert (order.origin, order.source, order.rebuilt) == (Origin.SURVIVOR, "a", ("b",))
+    assert ("halted at entry 15. Isolating" in order.caution) == (better is HALTED)
+    assert order.caution.count("b has") == len(order.forfeited)
 
 
 @pytest.mark.parametrize("is_newer", [False, True])
@@ -206,6 +208,12 @@ REJECTED = {
         errors.ApplyHalted,
         r"can lead \(b: halted",
     ),
+    "a parent that has yet to split": (
+        [node("a", replica(voters=("a",)), replica(3, voters=("a",), end=HALF), starts=(*SPLIT["starts"], ShardStart(3, 9)))],
+        {},
+        errors.StaleConfiguration,
+        "shard 1 still holds the documents of shard 2",
+    ),
     "a base without a lost node": (
         [node("a", replica(voters=("a",), **STOPPED), holders={0: ("a",)})],
         {"lost": (), "only": [1], "archived": [history()]},
@@ -323,6 +331,50 @@ def test_stopping_a_node_costs_its_copy_unless_another_is_as_good(other, is_lost
     sources = Sources([node("a", replica(**other)), node("b", replica())], LOST, ())
 
     assert ("best copy of shard 1;" in sources.cost_of_stopping(["b"])) == is_lost
+    assert "best copy" not in sources.cost_of_stopping(["c"])
+
+
+@pytest.mark.parametrize(("fault", "is_lost"), [({}, False), ({"unwell": "corrupt"}, True), ({"history_gap": (2, 5)}, True)])
+def test_stopping_a_node_costs_nothing_if_an_intact_majority_remains(fault, is_lost):
+    copies = {"a": {}, "b": fault, "c": {"last": 21}}
+    sources = Sources([node(name, replica(voters=tuple(copies), **fields)) for name, fields in copies.items()], LOST, ())
+
+    assert ("best copy of shard 1;" in sources.cost_of_stopping(["c"])) == is_lost
+
+
+@pytest.mark.parametrize("last", [20, 21])
+def test_archived_entries_after_a_halt_are_named_only_if_the_source_lacks_them(last):
+    archived = [history(last, complete=False, last_term=2)]
+
+    (order,) = plan(node("a", replica(**HALTED)), node("b", replica(last=10)), archived=archived).shards
+
+    assert ("the archive has entries" in order.caution, "b has" in order.caution) == (last > 20, False)
+
+
+def test_a_survivor_is_preferred_to_the_archive_if_it_has_the_only_copy_of_a_child():
+    found = plan(node("a", replica(), **SPLIT), node("b", **SPLIT), archived=[history(end=HALF)])
+
+    assert [(each.origin, each.end) for each in found.shards] == [(Origin.SURVIVOR, HALF), (Origin.PARENT, HASH_SPACE)]
+    assert found.shards[0].cessions == (Cession(HALF, 2, creates=True),)
+
+
+def test_a_child_without_a_base_of_its_own_is_loaded_from_its_parent():
+    partial = history(40, shard=2, start=HALF, complete=False)
+    for own, shard in (([], 1), ([partial], 1), ([partial, history(10, shard=2, start=HALF)], 2)):
+        order = Sources([node("a", **SPLIT)], LOST, [history(), *own]).best(2, HALF)
+        assert (order.origin, order.archived.shard, "from before the split" in order.caution) == (
+            Origin.ARCHIVE,
+            shard,
+            shard == 1,
+        )
+
+
+def test_naming_a_shard_includes_the_unknown_range_that_follows_it():
+    starts = {"starts": (*WHOLE, ShardStart(2, HALF, True), ShardStart(3, HALF + 9, True))}
+    surveys = node("a", replica(end=5), replica(2, end=HALF + 5), **starts), node("b", **starts)
+
+    for only, ranges in ((1, [(0, 5), (5, HALF)]), (2, [(HALF, HALF + 5), (HALF + 5, HALF + 9)])):
+        assert [(each.start, each.end) for each in plan(*surveys, only=[only]).shards] == ranges
 
 
 @pytest.mark.parametrize(("at", "last", "is_named"), [(HALF, 21, True), (HALF, 20, False), (HALF + 1, 21, False)])

@@ -42,24 +42,25 @@ RECORDS = {
 """The node's earlier record, whether the parent was recovered, whether a plan ends the child, and the new record."""
 
 
-@pytest.mark.parametrize(("known", "is_recovered", "is_ending", "expected"), RECORDS.values(), ids=RECORDS)
-def test_a_split_never_recreates_a_voter_that_may_have_made_promises(known, is_recovered, is_ending, expected, monkeypatch):
+def test_a_split_never_recreates_a_voter_that_may_have_made_promises(monkeypatch):
     _, node = elect(1)
     replica_set, parent = node.core.replica_set, node.core.replicas[SHARD]
-    if known is not None:
-        replica_set.registry.save(replace(ReplicaRecord(CHILD, 0, 0, Configuration(())), **known))
-        node.core.liveness.refuse(CHILD.shard)
-    if is_ending:
-        replica_set.recovery.bar(frozenset(), [Continuation(CHILD.shard, AT, HASH_SPACE, AT, Extent(0, 9, 9), ())])
-    monkeypatch.setattr(type(parent.raft), "configuration", replace(FIRST, recovered=(1,) * is_recovered))
+    for number, (case, (known, is_recovered, is_ending, expected)) in enumerate(RECORDS.items(), 2):
+        child = replace(CHILD, shard=number)
+        if known is not None:
+            replica_set.registry.save(replace(ReplicaRecord(child, 0, 0, Configuration(())), **known))
+            node.core.liveness.refuse(number)
+        if is_ending:
+            replica_set.recovery.bar(frozenset(), [Continuation(number, 0, 0, 0, Extent(0, 9, 9), ())])
+        monkeypatch.setattr(type(parent.raft), "configuration", replace(FIRST, recovered=(1,) * is_recovered))
 
-    parent.child = Child(Split(SHARD, AT, CHILD.shard), CHILD, 1, FIRST, 4, False, 0)
-    replica_set.lifecycle.record_split(parent)
+        parent.child = Child(Split(SHARD, AT, number), child, 1, FIRST, 4, False, 0)
+        replica_set.lifecycle.record_split(parent)
 
-    record, opening = replica_set.registry.records[CHILD.shard], replica_set.registry.opening[CHILD.shard]
-    assert (record.replica, record.highest, record.lost, record.term) == expected
-    assert (opening.replica, opening.term) == (record.replica, record.term)
-    assert confirms(node, record.term, CHILD.shard) == (not record.lost)
+        record, opening = replica_set.registry.records[number], replica_set.registry.opening[number]
+        assert (record.replica, record.highest, record.lost, record.term) == expected, case
+        assert (opening.replica, opening.term) == (record.replica, record.term), case
+        assert confirms(node, record.term, number) == (not record.lost), case
 
 
 @pytest.mark.parametrize(

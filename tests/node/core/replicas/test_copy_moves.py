@@ -10,6 +10,7 @@ from cluster.node.core.replicas.custody import KEPT_MS, REMOVED, ROUND_MS_MAX, S
 from cluster.node.core.replicas.labels import labels_of
 from cluster.shard.storage import keys, shard_copy
 from cluster.shard.storage.engine import Family
+from cluster.shard.storage.history import HistoryStore
 from tests.node.core.replicas.single_steps import (
     SHARD,
     confirms,
@@ -53,6 +54,7 @@ def test_a_retired_copy_moves_aside_and_back_unchanged(restarts, uncovered):
     data, replica_set = retire(node), node.core.replica_set
     record = replica_set.registry.reserves[SHARD]
     assert (confirms(node, 6), confirms(node, 7)) == (False, True)
+    HistoryStore(node.engine, ASIDE).append(node.core.context.turn.batch, DocumentId("tally", "a"), 1, 1, 1, b"a leftover")
 
     replica_set.relocator.set_aside(record)
     replica_set.relocator.set_aside(record)

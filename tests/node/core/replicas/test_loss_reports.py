@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from cluster.ids import SYSTEM_SHARD
 from cluster.node.core.placement.confchange import REPLACING_MS
+from cluster.node.core.replicas.registry import retired_record
 from cluster.shard.messages.ready import LogShortItem, LossItem, LostItem
 from tests.node.core.replicas.losses import SHARD, lose_store, rot_entry, rot_vote
 from tests.node.core.replicas.single_steps import (
@@ -121,6 +122,7 @@ def test_a_blank_node_records_the_replicas_that_leaders_report_until_they_are_re
     assert not (confirms(node, 9))
 
     assert notify(5, 4) == notify(4, 6) == notify(4, 6, over=True) == [(5, 5, 4)]
+    node.core.liveness.floor_term(SHARD, 4)  # as after a restart
     assert notify(6, 6) == [(6, 6, 4)]
     assert lost_logs.may_create(SHARD)
     assert not (confirms(node, 9))
@@ -181,6 +183,18 @@ def test_only_a_sole_voter_that_has_lost_its_vote_needs_a_recovery(nodes):
     assert replica_set.registry.lost[SHARD].lost == old.replica
     assert replica_set.recovery.is_needed(SHARD) == (nodes == 1)
     assert not confirms(node, old.raft.term)
+
+
+def test_an_unsalvageable_voter_needs_a_recovery_only_if_a_retired_copy_can_replace_it():
+    _, node = elect(1)
+    replica_set, replica = node.core.replica_set, node.core.replicas[SHARD]
+    lose_log(node)
+    lost_logs = replica_set.lost_logs
+    lost_logs.found_unreadable(SHARD, lost_logs.salvage(SHARD), "a bad checkpoint")
+    assert not replica_set.recovery.is_needed(SHARD)
+
+    replica_set.relocator.set_aside(retired_record(replica_set.registry.lost[SHARD], replica, 0, "a test"), keeps_original=True)
+    assert replica_set.recovery.is_needed(SHARD)
 
 
 def test_a_replica_that_cannot_be_reopened_counts_as_lost():

@@ -1,20 +1,21 @@
 """Tests for each step that a node takes in a quorum recovery: fencing, reviving, loading and recovering a replica."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from cluster import errors
 from cluster.node.core.replicas.labels import labels_of
 from cluster.raft.messages import AppendEntries, RequestVote, Run
-from cluster.shard.health import HealthEvent
+from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.shard.map.map import Shard
 from cluster.shard.map.recoveries import IDS_SKIPPED
 from cluster.shard.messages.ready import InviteItem
 from cluster.shard.recovery.plan import Cession, ShardRecovery
 from cluster.shard.recovery.sources import TERMS_SKIPPED
-from cluster.shard.recovery.surveys import LoggedSplit
+from cluster.shard.recovery.surveys import DocumentEntry, LoggedSplit, SurvivingReplica
 from cluster.shard.storage import keys
 from tests.node.core.replicas.losses import LOST, rot_entry, rot_vote
 from tests.node.core.replicas.single_steps import (
@@ -68,6 +69,56 @@ def finish_moves(node):
         assert recovery.prepare_source(SHARD, (), node.world.now_ms)
         node.world.run_until(lambda: not recovery.is_moving(SHARD), 1_000)
     raise AssertionError("the moves do not end")
+
+
+def test_a_survey_describes_a_running_replica_and_its_faults():
+    node, recovery = survive("a")
+    replica = node.core.replicas[SHARD]
+    last, term = replica.raft.last_index, replica.raft.term
+    healthy = SurvivingReplica(SHARD, term, term, last, last, ("n1", "n2", "n3"), (), 3, "", 0, HASH_SPACE)
+    healthy = replace(healthy, applied=last, saved=last - 1)
+    assert describe(node) == healthy
+    assert recovery.survey(LOST).ceilings.replica == node.core.routing.map.state.next_replica - 1
+    assert not any(map(recovery.is_erasing, (SHARD, 9)))
+
+    halted = WELL.after(HealthEvent.APPLY_FAILED, "a fault", 0)
+    for health, fields in [
+        (halted, {"halted_at": last + 1}),
+        (halted.after(HealthEvent.DIVERGENCE_FOUND, "outvoted"), {}),
+        (WELL.after(HealthEvent.APPLY_FAILED, "a fault"), {"needs_restart": True}),
+        (WELL.after(HealthEvent.STATE_UNREADABLE, "a fault"), {}),
+    ]:
+        replica.health = health
+        assert describe(node) == replace(healthy, unwell="a fault", **fields)
+
+
+def test_a_survey_names_the_documents_on_which_the_node_is_still_outvoted():
+    _, node = write_tallies("a")
+    report = {"name": ("tally", "a"), "shard": SHARD, "right": ["n2"], "wrong": ["n1"], "epoch": 1, "log_index": 4}
+    for changes, is_named in [
+        ({}, True),
+        ({"shard": CHILD}, True),
+        ({"shard": 0}, False),
+        ({"right": []}, False),
+        ({"wrong": ["n3"]}, False),
+        ({"epoch": 0}, False),
+    ]:
+        node.core.replica_set.divergences.reports.open = {0: SimpleNamespace(**report | changes)}
+        assert describe(node).outvoted == ((DocumentEntry("tally/a", 4),) if is_named else ()), changes
+        assert bool(describe(node, 0).outvoted) == (changes == {"shard": 0}), changes
+
+
+def test_a_verification_takes_down_a_replica_whose_first_unapplied_entry_is_corrupt():
+    node, _ = survive("a")
+    recovery, replica = restart(node).recovery, node.core.replicas[SHARD]
+    rot_entry(node, replica.cache.written_through)
+    assert recovery.verify(SHARD, b"", node.world.now_ms)
+
+    rot_entry(node, replica.cache.written_through + 1)
+    with pytest.raises(errors.StorageDamaged):
+        recovery.verify(SHARD, b"", node.world.now_ms)
+    node.turn()
+    assert describe(node).damaged_through == replica.raft.last_index
 
 
 def test_a_node_fences_only_unreachable_nodes_and_only_for_a_plan_that_keeps_its_entries():
@@ -249,6 +300,17 @@ def test_a_retired_copy_takes_the_place_of_a_corrupt_replica():
     assert [each.unwell for each in recovery.survey(LOST).other_copies] == ["a bad checksum"]
 
 
+def test_a_retired_copy_is_not_moved_back_over_a_replica_that_a_base_replaces():
+    node, recovery = survive()
+    order, now_ms = order_for(node), node.world.now_ms
+    recovery.bar(LOST)
+    recovery.preserve(order, now_ms, is_replaced=True)
+    await_replica(node).found_unreadable("a bad checksum", node.core.context.turn)
+
+    assert not recovery.prepare_source(SHARD, (), now_ms)
+    assert finish_moves(node) == 2, "a new plan may use that copy"
+
+
 def test_a_range_is_loaded_from_a_stopped_ancestor_with_its_unapplied_entries(monkeypatch):
     monkeypatch.setattr("cluster.node.core.replicas.survivors.READ_BYTES", 1)
     node, _ = survive(STAYS, LEAVES)
@@ -279,10 +341,15 @@ def test_a_range_is_loaded_from_a_stopped_ancestor_with_its_unapplied_entries(mo
     assert (recovery.is_loaded(child), child.cache.interval) == (True, (AT, HASH_SPACE))
     assert (child.raft.snapshot.index, child.raft.last_index) == (order.commit_index, order.last_index)
     assert child.raft.term > order.last_term
+    assert replica_set.registry.records[CHILD].first.loaded
     recovery.recover(order_for(node, CHILD), node.world.now_ms)
     child = await_replica(node, CHILD)
     node.world.run_until(lambda: child.applied > order.last_index)
     assert child.cache.get("tally", LEAVES).index == 2
+
+    replica_set.lost_logs.found_unreadable(SHARD, replica_set.lost_logs.salvage(SHARD), "a bad checksum")
+    with pytest.raises(errors.StaleConfiguration, match="no usable replica"):
+        loader.copy_reserve(order, replace(source, extent=describe(node).extent), SHARD, b"", now_ms)
 
 
 def test_archived_entries_are_appended_only_after_an_entry_that_is_known_to_match():

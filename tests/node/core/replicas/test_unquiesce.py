@@ -97,7 +97,8 @@ def test_a_turn_examines_a_limited_number_of_groups_but_a_client_need_not_wait_f
     node = Node([Group() for _ in range(7)], nodes={"n2"})
     assert (node.tick(), node.unquiescer.pending) == ([0, 1], 5)
 
-    node.unquiescer.hasten(5)
+    for shard in (0, 5):
+        node.unquiescer.hasten(shard)
     del node.replicas[4]
 
     assert [node.tick(), node.tick()] == [[5, 2, 3], [6]]
