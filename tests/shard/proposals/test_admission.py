@@ -28,6 +28,7 @@ from cluster.shard.proposals.admission import (
     ShedCommand,
 )
 from cluster.shard.proposals.in_flight import BYTES_WAITING_MAX, InflightEntry, InflightProposals
+from cluster.shard.scheduling.handler_costs import HandlerCost
 from cluster.shard.scheduling.permits import NEXT_ENTRY, SLOW_LANE, Job, Wait
 from cluster.shard.scheduling.scheduler import Scheduler
 from tests.seeds import seeds
@@ -558,6 +559,7 @@ def test_an_overflow_spares_the_commands_of_the_cluster(monkeypatch: pytest.Monk
 def test_an_entry_holds_one_slice_and_the_log_little_more(each_ms: float, count: int):
     leader = Leader()
     leader.shares.charge(leader.now_ms, each_ms, {("chat", "ann@acme"): (1, 0)})
+    leader.admission.record_proposed(LogIndex(1))  # commands that have bypassed the queue count for nothing
     leader.send("ann", 1_000)
     for index in (1, 2):
         assert leader.admission.ready(LogIndex(0))
@@ -565,3 +567,47 @@ def test_an_entry_holds_one_slice_and_the_log_little_more(each_ms: float, count:
         leader.admission.record_proposed(LogIndex(index))
     leader.admission.record_proposed(LogIndex(3))
     assert (leader.admission.ready(LogIndex(0)), leader.admission.ready(LogIndex(1))) == (False, True)
+
+
+def test_the_space_with_the_longest_queue_loses_first_and_of_equal_queues_the_newest(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("cluster.shard.proposals.admission.COMMANDS_MAX", 4)
+    leader = Leader()
+    leader.send("cleo", space="shop")
+    newest = [leader.send(who) for who in ("ann", "bob", "bob", "ann")][-1]
+    assert [one.operation.id for one in leader.admission.refuse(leader.now_ms)] == newest
+
+    leader.admission.take_all()
+    assert leader.admission.commands == 0
+
+
+def test_commands_that_wait_for_the_slow_lane_count_with_their_known_cost():
+    leader, cost = Leader(), HandlerCost()
+    cost.record("lobby", "ann@acme", leader.now_ms, 400.0)
+    waiting = [((NodeId("n1"), 1), command(number, "ann"), Wait(SLOW_LANE, cost=cost)) for number in range(6)]
+    leader.admission.postpone(waiting, leader.now_ms)
+    leader.admission.refuse(leader.now_ms)
+    for _ in range(8):
+        leader.admission.record_applied(leader.now_ms, 0.0, [])
+    refused = leader.admission.refuse(leader.now_ms + PATIENCE_MS)
+    assert [(one.operation.id, one.retry_after_ms) for one in refused] == [(5, 2_400)]
+
+
+@pytest.mark.parametrize(("took_ms", "pace"), [(0.5, 1), (25.0, 4), (5.0, 10)])
+def test_the_wait_is_estimated_at_the_pace_of_recent_entries(took_ms: float, pace: int):
+    """Each entry takes 100 ms to commit and apply. The pace is capped, and tiny entries do not count."""
+    leader = Leader()
+    leader.send("ann", 210)
+    leader.admission.refuse(leader.now_ms)
+    for _ in range(8):
+        leader.now_ms += 100
+        leader.admission.record_applied(leader.now_ms, took_ms, [])
+    refused = leader.admission.refuse(leader.now_ms)
+    assert (leader.admission.commands, refused[0].retry_after_ms) == (200 // pace, WAIT_MS_MAX + 10 * pace)
+
+
+def test_two_senders_with_equal_usage_share_an_entry():
+    leader = Leader()
+    leader.send("ann", 9)
+    leader.send("bob", 9)
+    taken = leader.admission.take(leader.now_ms).arrived
+    assert [operations[0].principal for _, operations in taken] == ["ann@acme", "bob@acme"] * 2

@@ -395,7 +395,8 @@ def test_progress_reports_the_leases_and_the_backlog_of_workers_that_are_present
 def test_the_progress_of_shards_adds_up():
     progress = Progress(1, 20, 3, 40)
     progress.add(Progress(2, 10, 4, 50))
-    assert progress == Progress(3, 20, 7, 50)
+    progress.add(Progress(0, 30, 0, 10))
+    assert progress == Progress(3, 30, 7, 50)
 
 
 def test_asks_for_a_service_that_never_started_are_reported_for_a_bounded_number_of_services(monkeypatch):
@@ -431,3 +432,25 @@ def test_an_open_ask_is_reported_after_three_failures_that_were_its_own():
     leader.answer("a1")
     leader.send(lost=[("b", "b1")])
     assert [stalled.document for stalled in leader.task.find_stalled(leader.now_ms)] == [("shop", "b")]
+
+
+def test_the_gate_is_not_consulted_for_an_ungated_ask():
+    leader = Leader()
+    leader.admitted = False
+    leader.ask("a1")
+    assert leader.take() == ["a1"]
+
+
+@pytest.mark.parametrize("returns_by", ["release", "rejected release", "expiry"])
+def test_a_backlog_starts_when_an_ask_returns_to_an_empty_queue(returns_by):
+    leader = Leader()
+    leader.ask("a1")
+    leader.take()
+    if returns_by == "expiry":
+        leader.wait(TWO)
+    leader.advance(LEASE_MS_MIN if returns_by == "expiry" else 5)
+    if returns_by == "release":
+        leader.send(release=[("a", "a1")])
+    elif returns_by == "rejected release":
+        leader.task.run_releases(ONE, leader.build(release=[("a", "a1")]), leader.now_ms, leader.turn)
+    assert leader.task.progress(leader.now_ms + 7) == {("shop", MAILER): Progress(0, 0, 1, 7)}

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import base64
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 
 from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES
-from cluster.documents.runtime import Limits
+from cluster.documents.runtime import Limits, LinkUses
 from cluster.errors import AskClosed, ClusterError, CodeMissing, StorageDamaged, StorageError
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.foundation.session.operations import Cause, Kind, Operation
@@ -586,3 +587,29 @@ def test_a_large_answer_from_a_principal_without_an_ask_is_not_decoded() -> None
     parts.batcher.check_asked(parts.operation(Kind.ANSWER, "a", payload=bytes(SMALL_BYTES - 1)))
     with pytest.raises(AskClosed):
         parts.batcher.check_asked(parts.operation(Kind.ANSWER, "a", payload=bytes(SMALL_BYTES)))
+
+
+def test_an_invalid_answer_reveals_nothing_to_a_principal_without_an_ask() -> None:
+    ((reply,), _) = ready().make_entries(Operation(1, Kind.ANSWER, "tally", "a", "eve@outside", payload=b"["))
+    assert failure_of(reply).reason == "ASK_CLOSED"
+
+
+def test_a_gate_that_reads_unconfirmed_links_cannot_admit_a_recipient_yet(monkeypatch: pytest.MonkeyPatch) -> None:
+    parts = ready()
+    live, freshness = parts.live("a"), parts.cache.get_freshness()
+    assert [parts.batcher.admits_recipient(live, who) for who in ("alice@acme", "eve@outside")] == [True, False]
+
+    links = SimpleNamespace(uses=LinkUses(gate=frozenset([".card"])), wanted={".card/x": None})
+    monkeypatch.setattr(TallyInstance, "links", links)
+    assert (parts.batcher.admits_recipient(live, "alice@acme"), freshness.asking) == (None, {live.id})
+
+
+def test_a_message_waits_for_the_links_that_its_new_code_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+    parts, (key,) = with_many(1)
+    cards = frozenset([".card"])
+    monkeypatch.setattr(TallyInstance, "links", SimpleNamespace(uses=LinkUses(), wanted={".card/x": None}))
+    monkeypatch.setattr(TallyProgram, "link_uses", LinkUses(of_request=lambda channel, payload: cards, access=cards))
+    operation = parts.operation(Kind.SEND, key, "add")
+    made = parts.batcher.make_entries([(STREAM, [operation])], parts.now_ms, ReadyBuilder())
+    assert made.unconfirmed == [(STREAM, operation)]
+    assert [command.kind for _, _, commands in made.entries for command in commands] == [CommandKind.UPGRADE]

@@ -23,11 +23,12 @@ from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import Principal
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import CommandKind, LogCommand
+from cluster.shard.persistence import slice_budget
 from cluster.shard.proposals import connections
 from cluster.shard.proposals.connections import GRACE_MS, LATER_MS, SWEEP_PAUSE_MS, Connections
 from cluster.shard.reads.presence import connection_name
 from cluster.shard.reads.waiting_watches import WaitingWatches
-from tests.shard.proposals.documents import ONE, TWO, Documents, make_operation, take_failures
+from tests.shard.proposals.documents import ONE, TWO, Documents, make_operation
 
 ANN, SESSION = Principal.parse("ann@acme"), bytes(16)
 NAMES = {number: connection_name(ANN, ONE, number, SESSION) for number in range(1, 6)}
@@ -90,6 +91,7 @@ class Room:
         jobs, self.flying = self.flying, []
         for command in [job.command for job in jobs if error is None]:
             assert (command.space, command.key, command.principal, command.code_hash) == ("shop", "a", "ann@acme", b"code")
+            assert (command.session, command.sequence, command.acked_through) == (b"", 0, 0)
             if command.kind == CommandKind.CONNECT:
                 self.live.instance.connections[connection_of(command.payload)] = ANN
             else:
@@ -179,6 +181,29 @@ def test_a_resent_watch_is_connected_once_and_only_through_its_gateway():
     assert room.resumed == [1]
 
 
+@pytest.mark.parametrize("lost", [False, True])
+def test_a_step_loads_only_one_slice_of_documents(lost, monkeypatch):
+    monkeypatch.setattr(slice_budget, "ROWS_MAX", 1)
+    room = Room()
+    room.join(1, 2)
+    for number in (1, 2):
+        room.close(number, lost=lost)
+    if lost:
+        room.propose()
+    assert (room.propose(GRACE_MS), room.propose()) == ([-1], [-2])
+
+
+def test_a_retry_waits_behind_earlier_grace_periods_and_is_void_if_the_watch_has_returned():
+    room = Room()
+    room.join(1, 2, 3)
+    room.close(1, lost=True)
+    room.close(2)
+    room.close(3)
+    assert room.propose() == [-2, -3]
+    room.reject()
+    assert (room.watch(3), room.propose(GRACE_MS - 1), room.propose(1)) == (True, [], [-1, -2])
+
+
 def test_waiting_watches_and_the_commands_of_a_step_are_bounded(monkeypatch):
     monkeypatch.setattr(connections, "CONNECTING_MAX", 3)
     monkeypatch.setattr(connections, "PREPARED_AT_ONCE", 2)
@@ -228,7 +253,9 @@ def test_a_watch_that_is_connected_but_not_opened_is_disconnected(reported):
     if reported:
         room.task.not_opened(room.live, ONE, make_watch(1))
         assert not room.task.awaited
-    assert (room.settle(), room.settle(GRACE_MS)) == (([-1], []) if reported else ([], [-1]))
+    assert (room.propose(), room.propose(GRACE_MS)) == (([-1], []) if reported else ([], [-1]))
+    assert not room.task.awaited
+    room.apply()
     room.assert_idle()
 
 
@@ -250,7 +277,8 @@ def test_a_watch_fails_if_its_connect_is_refused_or_not_logged(error):
     else:
         room.reject()
 
-    failure = take_failures(room.turn)[1]
+    (reply,) = room.turn.take().replies[ONE]
+    assert reply == Reply(1, failure=(failure := reply.failure))
     assert (failure.reason, failure.retry_after_ms) == (("PERMISSION_DENIED", 0) if error else ("UNAVAILABLE", 20))
     room.assert_idle()
     room.join(1)
@@ -279,7 +307,7 @@ def test_a_disconnect_that_is_impossible_now_is_retried(obstacle):
     assert room.documents.unfit == ("too old" if obstacle == "halted" else "")
 
     room.documents.errors, room.documents.held = {}, set()
-    assert (room.settle(LATER_MS - 1), room.settle(1)) == ([], [-1])
+    assert (room.propose(LATER_MS - 1), room.propose(1)) == ([], [-1])
 
 
 def test_a_damaged_document_is_reported_and_not_retried():
@@ -334,6 +362,8 @@ def test_a_replaced_state_is_reconciled_with_the_open_watches(changed):
 def test_new_code_that_tracks_connections_is_told_of_the_open_watches(outcome):
     room = Room()
     room.show(1)
+    room.apply()
+    room.live.upgraded_index += 1
     room.apply()
     if outcome == "closed before":
         room.close(1)

@@ -130,3 +130,13 @@ def test_a_held_document_waits_and_a_frozen_or_evicted_one_is_dropped() -> None:
     del bank.documents["bank", "a"]
     bank.dedup_gc.take(5.0 + dedup_gc.LATER_MS)
     assert (bank.asked, bank.dedup_gc.deadline_ms) == ({}, math.inf)
+
+
+def test_a_table_below_the_high_watermark_is_left_alone_once_all_senders_were_asked() -> None:
+    bank = Bank("a")
+    live = bank.documents["bank", "a"]
+    live.heard = DedupTable(live.heard.quietest(0, 2))
+    bank.dedup_gc.take(0.0)
+    bank.answer("purse/a0", "purse/a1", waits=True)
+    bank.dedup_gc.take(0.0)
+    assert (bank.asked, bank.dedup_gc.deadline_ms) == ({}, math.inf)

@@ -22,6 +22,7 @@ ALIVE, NEVER = (encode(DedupState(status, (1, 0))) for status in (TargetStatus.A
 CAUSE = Cause(7, 0, 9)
 AHEAD_MS = 5_000
 """How far the shard's time is ahead of the leader's clock."""
+START_MS = AHEAD_MS + 1_000
 
 
 def fail_with(error, retryable=False, applied="no", **details):
@@ -32,7 +33,7 @@ class Sender:
     """The leader of a document with an outbox. Its methods return the names of the relay's next steps."""
 
     def __init__(self):
-        self.documents, self.first, self.now_ms = Documents(), {}, 0.0
+        self.documents, self.first, self.now_ms = Documents(), {}, 1_000.0
         outbox = {"first_items": lambda: self.first, "items_news": lambda: None, "sends": False}
         self.live = self.documents.add("a", heard=None, ended_ms=0, applied_through=2, **outbox)
         self.relay = OutboxRelay(self.documents, 1)
@@ -139,19 +140,19 @@ def test_an_unknown_space_is_reported_only_after_several_attempts():
 @pytest.mark.parametrize("is_over", [False, True])
 def test_an_expired_item_creates_nothing_and_is_delivered_as_a_cancellation(is_over):
     sender = Sender()
-    sender.send("x", creates=True, until_ms=AHEAD_MS + 1 - is_over)
+    sender.send("x", creates=True, until_ms=START_MS + 1 - is_over)
     assert (sender.answer(NEVER), sender.asked[0].payload) == ("ask", b"" if is_over else b"create")
     assert sender.answer(NEVER) == ("conclude" if is_over else "confirm")
 
     sender = Sender()
-    sender.reach("deliver", until_ms=AHEAD_MS + 1 - is_over, hops=3, defaults=b'{"a":1}')
+    sender.reach("deliver", until_ms=START_MS + 1 - is_over, hops=3, defaults=b'{"a":1}')
     delivery = msgspec.json.decode(sender.asked[0].payload)
     assert (delivery["channel"], delivery["hops"], delivery["defaults"]) == ("" if is_over else "take", 3, {"a": 1})
 
 
 def test_an_item_that_expires_during_its_confirmation_creates_nothing():
     sender = Sender()
-    sender.send("x", creates=True, until_ms=AHEAD_MS + 1)
+    sender.send("x", creates=True, until_ms=START_MS + 1)
     assert (sender.answer(NEVER, NEVER), sender.run(1)) == ("confirm", "")
     assert sender.answer(b"true", NEVER, NEVER) == "conclude"
 
@@ -195,3 +196,25 @@ def test_outstanding_requests_are_bounded(monkeypatch):
     sender = Sender()
     assert sender.send("x", "y", "z") == "glance glance"
     assert (sender.answer(ALIVE), sender.answer(b"false"), sender.asked[0].key) == ("confirm", "glance", "z")
+
+
+def test_an_item_that_is_cancelled_in_flight_is_delivered_as_a_cancellation():
+    sender = Sender()
+    sender.reach("confirm")
+    sender.first["bank/x"] = msgspec.structs.replace(sender.first["bank/x"], channel="")
+    sender.relay.on_change(sender.live)
+    assert (sender.run(), sender.answer(b"true")) == ("", "deliver")
+    assert msgspec.json.decode(sender.asked[0].payload)["channel"] == ""
+
+
+def test_each_lane_is_retried_when_its_own_pause_ends():
+    sender, away = Sender(), fail_with(errors.Unavailable)
+    sender.send("x", "y")
+    for glance in sender.asked:
+        sender.asked = [glance]
+        sender.answer(away, away)
+        sender.run(1)
+    assert [(sender.run(passed_ms), sender.asked[0].key) for passed_ms in (PAUSE_MS - 2, 1)] == [
+        ("glance", "x"),
+        ("glance", "y"),
+    ]

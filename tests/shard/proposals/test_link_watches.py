@@ -12,10 +12,11 @@ from cluster.documents.handlers.links import Update, decode_update
 from cluster.documents.runtime import LINK_CHANNEL, NO_LINK_USES, LinkUses
 from cluster.errors import CodeMissing, StaleRoute, StorageDamaged, Unavailable
 from cluster.foundation.session.failures import failure_of
-from cluster.foundation.session.operations import Cause, Delta, Kind
+from cluster.foundation.session.operations import Cause, Delta, Kind, Reply
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.causes import UNKNOWN
 from cluster.shard.model.entries import SUBSCRIBER, CommandKind, LogCommand
-from cluster.shard.model.link_freshness import GRACE_MS, SHARED, Freshness, digest_of
+from cluster.shard.model.link_freshness import DOUBT_MAX, GRACE_MS, SHARED, Freshness, digest_of
 from cluster.shard.persistence.cache import DocumentCold
 from cluster.shard.proposals import link_guard, links
 from cluster.shard.proposals.link_guard import LinkGuard, await_links
@@ -33,11 +34,11 @@ class Leader:
 
     serves = guards_links = True
 
-    def __init__(self):
+    def __init__(self, *, may_overdraw=False):
         self.documents, self.turn, self.now_ms, self.retried, self.ended = Documents(), ReadyBuilder(), 1_000.0, [], []
         self.watches, self.leader_tasks = {}, self
         fanout = SimpleNamespace(subscribers=None, end_viewers=lambda name, *_, lost: self.ended.append((name, lost)))
-        self.links, self.freshness = Links(self.documents), self.documents.get_freshness()
+        self.links, self.freshness = Links(self.documents, lambda: may_overdraw), self.documents.get_freshness()
         self.guard = LinkGuard(self.documents, fanout, self, WaitingWatches(), self.retried.extend)
         self.run()
 
@@ -231,6 +232,7 @@ def test_the_watches_follow_the_links_and_restart_with_new_code():
 
     live.upgraded_index = 9
     assert (change("z"), change("z"), leader.freshness_after(GRACE_MS)) == (["-z", "+z"], [], Freshness.STALE)
+    assert leader.freshness.doubt(live, CARDS) == DOUBT_MAX
     assert (change(), leader.freshness.follows(A)) == (["-z"], False)
 
 
@@ -346,3 +348,51 @@ def test_waiting_operations_are_bounded_and_redirected_when_leadership_ends(monk
     for leader.serves, leader.guards_links in ((True, False), (False, True)):
         leader.wait(operations[0])
         assert take_failures(leader.turn)[0].message == "catching up"
+
+
+@pytest.mark.parametrize("uses", [NO_LINK_USES, READS_CARDS])
+def test_only_an_update_on_which_access_depends_may_overdraw(uses):
+    leader = Leader(may_overdraw=True)
+    leader.add("a", "x", uses=uses)
+    leader.run()
+    body = msgspec.json.encode(Update(".card/x", 1, 1, present=True))
+    leader.links.on_responses([Reply(leader.watches["x"]), Delta(leader.watches["x"], 0, -1, 1, 1, True, body)], leader.now_ms)
+    (command,) = leader.links.take(leader.now_ms)
+    assert (bool(decode_update(command.payload).overdraws), leader.links.causes) == (uses is READS_CARDS, [UNKNOWN])
+
+
+@pytest.mark.parametrize("fate", ["deleted", "moved", "evicted"])
+def test_a_document_that_is_gone_is_dropped_when_another_watch_opens(fate):
+    leader = Leader()
+    live = leader.follow("a", "x", wakes=fate != "evicted")
+    if fate == "deleted":
+        live.instance = None
+        leader.links.on_change(live)
+    elif fate == "moved":
+        del leader.documents.all[A]
+    else:
+        leader.documents.evicted.add(A)
+    leader.add("b", "y")
+    assert (leader.run(), leader.sent) == ([], ["-x", "+y"])
+
+
+@pytest.mark.parametrize(("uses", "opened"), [(NO_LINK_USES, "+z"), (READS_CARDS, "+x")])
+def test_a_rotation_closes_one_batch_and_reopens_at_once_what_viewers_depend_on(uses, opened, monkeypatch):
+    monkeypatch.setattr(links, "FOLLOWS_MAX", 4)
+    monkeypatch.setattr(links, "OPENED_AT_ONCE", 2)
+    leader = Leader()
+    for key, sources in (("a", "wx"), ("b", "uv")):
+        leader.add(key, *sources, uses=uses)
+    leader.run()
+    leader.add("c", "z", uses=NO_LINK_USES)
+    leader.run(LATER_MS)
+    assert leader.sent[:3] == ["-w", "-x", opened]
+
+
+def test_a_new_leader_finds_the_documents_with_link_handlers_and_pauses_between_batches():
+    leader = Leader()
+    leader.documents.evicted.add(leader.add("a", "x", wakes=True, followed=False).id)
+    task = Links(leader.documents)
+    assert (Links.waits(leader.documents), task.urgent) == (True, True)
+    task.take(0.0)
+    assert ([each.key for each in task.operations], task.deadline_ms) == (["x"], links.WAKING_PAUSE_MS)

@@ -33,6 +33,10 @@ class Task(LeaderTask):
         self.barrier, self.rejected, self.concluded, self.stale = [], [], [], False
         self.due = []
 
+    @property
+    def urgent(self):
+        return bool(self.due)
+
     def take(self, now_ms, time_ms):
         due, self.due = self.due, []
         return due
@@ -237,6 +241,26 @@ def test_commands_wait_for_commits_and_for_apply_unless_those_cannot_come(commit
     setattr(replica.health if change == "may_vote" else replica, change, False)
     replica.proposer.propose_time(0, 0, replica.turn)
     assert (replica.raft.last_index > last) == (not must_wait and change != "serves")
+
+
+@pytest.mark.parametrize("limit", ["COMMANDS_WAITING_MAX", "BYTES_WAITING_MAX"])
+def test_an_applied_entry_makes_room_for_the_next(limit, monkeypatch):
+    monkeypatch.setattr(in_flight, limit, 1)
+    replica = Replica()
+    for _ in range(2):
+        replica.propose(messages=1)
+        assert (replica.proposer.may_propose, replica.apply(), replica.proposer.may_propose) == (False, [1], True)
+
+
+def test_a_used_document_wakes_the_leader_and_its_reads_continue_once_it_is_checked():
+    replica = Replica()
+    replica.cache.touch(("tally", "a"))
+    assert replica.proposer.urgent
+    replica.propose()
+    assert (replica.released, replica.proposer.urgent) == ([("tally", "a")], False)
+
+    replica.task.due = replica.make_alarms(1)
+    assert replica.proposer.urgent
 
 
 def test_nothing_is_proposed_between_a_split_and_its_apply():

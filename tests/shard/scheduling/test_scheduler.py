@@ -14,6 +14,7 @@ from cluster.errors import Overloaded
 from cluster.shard.accounting.fair_shares import Account, payer_of
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.model.usage import MESSAGE_STEPS
+from cluster.shard.scheduling.backoff import RESET_MS
 from cluster.shard.scheduling.fair_queue import FairQueue, Flow
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, IDLE_MS, HandlerCost
 from cluster.shard.scheduling.permits import NEXT_ENTRY, PRECEDENCE_MS, SLOW_LANE, MustWait, Permits, Wait
@@ -146,6 +147,29 @@ def test_an_entry_of_medium_background_commands_limits_their_window():
     node.apply(4 * EXPENSIVE_MS, *[(make_command(ALARM), 1)] * 8)
     node.cost(ALARM).finish(node.now_ms, 8, applied=True)
     assert node.cost(ALARM).window == 4
+
+
+def test_an_unknown_document_is_predicted_by_the_second_highest_of_the_last_first_runs():
+    cost, predicted = HandlerCost(), []
+    for key, took_ms in (("a", 90), ("b", 80), ("c", 3), ("c", 5), ("d", 2), ("e", 1), ("f", 1), ("g", 1)):
+        cost.record(key, "", 0.0, took_ms)
+        predicted.append(cost.expected_ms("unknown"))
+    assert predicted == [0, 80, 80, 80, 80, 3, 2, 1]
+
+    cost.window = 8
+    cost.record("h", "", 0.0, EXPENSIVE_MS)
+    assert cost.window == 1
+
+
+def test_a_streak_of_failures_ends_on_time_even_behind_a_longer_one():
+    backoffs = Scheduler().backoffs
+    for document, took_ms in ((A, 10_000.0), (B, 50.0)):
+        for _ in range(3):
+            backoffs.record_exhaustion(document, ANN, VIEWS, 0.0, took_ms)
+    assert [len(backoffs.current(RESET_MS + passed_ms)) for passed_ms in (100, 101)] == [2, 1]
+
+    backoffs.record_exhaustion(B, ANN, VIEWS, RESET_MS + 151, 50.0)
+    assert backoffs.until_ms(B, ANN) == RESET_MS + 151, "the first failure of a new streak causes no delay"
 
 
 @pytest.mark.parametrize("deploys", [False, True])
