@@ -123,3 +123,13 @@ def test_cpu_time_counts_from_the_start_of_the_turn() -> None:
 
     work.read(90.0, HOT, "ann@acme")
     assert work.summary().longest == (0.25, (HOT, "ann@acme", True))
+
+
+def test_the_longest_operation_is_a_single_command_and_expires_with_its_bucket() -> None:
+    measured = Measured()
+    commands = [LogCommand(int(CommandKind.SEND), *HOT, "spin", b"{}", "eve@acme", b"", 0, 0, b"")] * 4
+    measured.work.ran(measured.now_s - 1.0, HOT, commands, [Outcome(Code.OK, b"")] * 4)
+    assert measured.work.summary().longest == (pytest.approx(0.25), (HOT, "eve@acme", False))
+
+    measured.now_s += SLICES * SLICE_S
+    assert measured.work.summary().longest is None

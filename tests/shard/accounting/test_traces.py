@@ -49,6 +49,7 @@ def test_only_the_newest_valid_contexts_are_forwarded_and_each_gets_one_span(tra
     assert traces.busy
     leaving = dict(traces.leave(STREAM, "n2", [Operation(number, Kind.SEND, *A, "ann@acme") for number in range(5)]))
     assert (list(leaving), len(set(leaving.values())), traces.busy) == ([2, 3], 2, False)
+    assert {len(context) for context in leaving.values()} == {CONTEXT_BYTES}
     assert all(context[:TRACE_BYTES] == CONTEXT[:TRACE_BYTES] for context in leaving.values())
 
     traces.record_replies(STREAM, [Reply(1), Reply(2), Reply(2), Reply(3, failure=Failure("NOT_LEADER", "", True, "no"))])

@@ -10,7 +10,7 @@ import pytest
 
 from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES
 from cluster.documents.runtime import Limits, LinkUses
-from cluster.errors import AskClosed, ClusterError, CodeMissing, StorageDamaged, StorageError
+from cluster.errors import AskClosed, BalanceExhausted, ClusterError, CodeMissing, StorageDamaged, StorageError
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.foundation.session.operations import Cause, Kind, Operation
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, NodeId
@@ -27,8 +27,8 @@ from cluster.shard.model.link_freshness import Unconfirmed
 from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.persistence import slice_budget
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, DocumentCold
-from cluster.shard.proposals.batcher import ENTRIES_AT_ONCE
-from cluster.shard.scheduling.permits import Job, Permits
+from cluster.shard.proposals.batcher import BYTES_OF_VALUE, ENTRIES_AT_ONCE
+from cluster.shard.scheduling.permits import Job, Permits, Wait
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
 from tests.node.core.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
@@ -76,6 +76,7 @@ def test_operations_that_code_alone_can_refuse_are_not_logged(fields: dict[str, 
     refused, entries = parts.make_entries(operation)
     assert [reply.failure.reason for reply in refused if reply.failure] == [reason]
     assert [reply.failure.applied for reply in refused if reply.failure] == ["no"]
+    assert (refused[0].epoch, refused[0].index) == (0, 0)
     assert entries == []
 
 
@@ -320,6 +321,7 @@ def test_a_refusal_waits_for_a_document_that_cannot_be_loaded(error: ClusterErro
     monkeypatch.setattr(DocumentCache, "find", find)
     refused, entries = parts.make_entries(parts.operation(Kind.CREATE, "a", payload=b"[", session=session_id(1), sequence=1))
     assert [reply.failure and reply.failure.retryable for reply in refused] == [True]
+    assert (refused[0].epoch, refused[0].index) == (0, 0)
     assert entries == []
     assert bool(parts.cache.unreadable) == isinstance(error, StorageDamaged)
 
@@ -613,3 +615,60 @@ def test_a_message_waits_for_the_links_that_its_new_code_reads(monkeypatch: pyte
     made = parts.batcher.make_entries([(STREAM, [operation])], parts.now_ms, ReadyBuilder())
     assert made.unconfirmed == [(STREAM, operation)]
     assert [command.kind for _, _, commands in made.entries for command in commands] == [CommandKind.UPGRADE]
+
+
+@pytest.mark.parametrize("is_deployed", [False, True])
+@pytest.mark.parametrize("case", ["creation", "message", "message before a deletion"])
+def test_an_invalid_retry_gets_the_stored_response_only_if_the_code_has_changed(case: str, is_deployed: bool) -> None:
+    parts, sent = Parts(), {"session": session_id(1), "sequence": 1}
+    if case == "creation":
+        (first,) = parts.apply(parts.create("a", **sent))
+    else:
+        _, first = parts.apply(parts.create("a"), parts.add("a", 5, **sent))
+    if case == "message before a deletion":
+        parts.apply(parts.command(CommandKind.DELETE, "a"))
+    if is_deployed:
+        deployed(parts, b"tally 2")
+
+    retry = parts.operation(Kind.CREATE if case == "creation" else Kind.SEND, "a", "add", b"[", **sent)
+    ((reply,), _) = parts.make_entries(retry)
+    assert (reply.failure is None, reply.index) == (is_deployed, first.index if is_deployed else 0)
+
+
+def test_an_exhausted_balance_admits_only_duplicates(monkeypatch: pytest.MonkeyPatch) -> None:
+    def check(usage: object, space: str) -> None:
+        raise BalanceExhausted("nothing is left")
+
+    parts = ready()
+    parts.apply(parts.add("a", 5, session=session_id(1), sequence=1))
+    parts.usage.leases = {"tally": None}
+    monkeypatch.setattr(type(parts.usage), "check", check)
+    monkeypatch.setattr(type(parts.usage), "closed", lambda usage, space: True)
+    operations = [parts.operation(Kind.SEND, "a", "add", session=session_id(1), sequence=number) for number in (1, 2)]
+    ((reply,), ((command,),)) = parts.make_entries(*operations)
+    assert (failure_of(reply).reason, command.sequence) == ("BALANCE_EXHAUSTED", 1)
+
+
+def test_a_deletion_does_not_wait_for_slow_viewers_but_a_message_does() -> None:
+    parts = ready()
+    message, deletion = parts.operation(Kind.SEND, "a", "add"), Operation(2, Kind.DELETE, "tally", "a", "root@acme")
+    permits = Permits(Scheduler(), SHARD, Wait)
+    made = parts.batcher.make_entries([(STREAM, [message, deletion])], parts.now_ms, ReadyBuilder(), permits=permits)
+    assert (made.waiting, made.entries[0][1]) == ([(STREAM, message, Wait(("tally", "a")))], [(STREAM, 2)])
+
+
+def test_a_message_that_causes_an_upgrade_replaces_its_queued_job() -> None:
+    parts, (key,) = with_many(1)
+    parts.cache.touch(("tally", key))
+    assert parts.batcher.upgrade_jobs()
+    parts.make_entries(parts.operation(Kind.SEND, key, "add"))
+    assert not parts.batcher.upgrades_pending
+
+
+@pytest.mark.parametrize(("spare", "left"), [(0, 1), (1, 0)])
+def test_the_values_of_a_payload_are_estimated_from_its_separators_and_its_size(spare: int, left: int, monkeypatch) -> None:
+    payload = b'{"x":[1,2]}'.ljust(SMALL_BYTES)
+    monkeypatch.setattr("cluster.shard.proposals.batcher.DECODED_AT_ONCE", 3 + SMALL_BYTES // BYTES_OF_VALUE + spare)
+    parts = ready()
+    operations = [parts.operation(Kind.SEND, "a", "add", payload), parts.operation(Kind.SEND, "a", "add")]
+    assert len(parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder()).left) == left

@@ -88,7 +88,9 @@ def test_the_queue_is_bounded_and_a_failed_reload_makes_room(size, room, monkeyp
 def test_only_a_leader_with_an_archive_lets_operations_wait(lacks, reason):
     replica = Replica()
     setattr(replica, lacks, None)
-    assert (replica.send(make_operation(1))[1].reason, replica.queue.awaited) == (reason, False)
+    failure = replica.send(make_operation(1))[1]
+    assert (failure.reason, replica.queue.awaited) == (reason, False)
+    assert lacks == "serves" or failure.retry_after_ms == 1_000
 
 
 def test_withdrawn_commands_and_the_end_of_leadership_leave_no_marks():

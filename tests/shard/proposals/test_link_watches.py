@@ -304,14 +304,15 @@ def test_a_shared_watch_reports_its_value_to_the_aggregates_until_none_needs_it(
 
 @pytest.mark.parametrize("error", [CodeMissing("fetching"), DocumentCold("cold"), StorageDamaged("bad"), StaleRoute("moved")])
 def test_a_counted_document_that_cannot_be_loaded_is_stale_until_a_retry_succeeds(error):
-    leader, is_transient = Leader(), isinstance(error, CodeMissing)
-    counted = SimpleNamespace(sources={".card/x"}, followed={"a": None}, note_document=lambda *_: None)
+    leader, noted, is_transient = Leader(), [], isinstance(error, CodeMissing)
+    counted = SimpleNamespace(sources={".card/x"}, followed={"a": None}, note_document=lambda key, _: noted.append(key))
     leader.documents.totals = SimpleNamespace(counted_links=lambda space: counted, last_change=0)
     for key in "ab":
         leader.freshness.requested[leader.add(key, "x", followed=False).id] = None
     leader.documents.errors[A] = error
     leader.run()
     assert (leader.sent, counted.followed) == ([], {"a": Freshness.STALE if is_transient else Freshness.CURRENT})
+    assert noted == ["a"], "no aggregate needs the other document"
     assert (A in leader.documents.wanted) == isinstance(error, DocumentCold)
     assert bool(leader.documents.unreadable) == isinstance(error, StorageDamaged)
     assert leader.guard.step_ms == (leader.now_ms + LATER_MS if is_transient else math.inf)
