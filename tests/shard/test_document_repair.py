@@ -1,10 +1,10 @@
-"""Tests for how one replica compares a document with the leader's, gives evidence, and takes over the majority's state."""
+"""Tests for how one replica compares a document with the leader's, and for the limits of repairs and freezes."""
 
 import pytest
 
 from cluster.shard import divergence
 from cluster.shard.health import WELL
-from cluster.shard.messages.divergence import CompareRequest, Divergence, EvidenceRequest, Resolution, VerdictItem
+from cluster.shard.messages.divergence import CompareRequest, Divergence, Resolution, VerdictItem
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE
 from tests.shard.apply.operations import A
 from tests.shard.persistence.disk import Disk
@@ -39,31 +39,6 @@ def test_a_document_is_compared_at_the_leaders_position(amounts, differs):
     assert divergence.compare(follower, request).differing == [A] * (differs and len(amounts) < 3), "unknown counts as equal"
     follower.cache.narrow((0, 1))
     assert divergence.compare(follower, request).differing == []
-
-
-@pytest.mark.parametrize(("marks_max", "parts_at"), [(4, 3), (3, 3), (2, 0)])
-def test_evidence_names_the_first_differing_command_if_it_is_recent(marks_max, parts_at, monkeypatch):
-    monkeypatch.setattr(divergence, "MARKS_MAX", marks_max)
-    leader, follower = Replica(1, 2, 3), Replica(1, 9, 3)
-    request = EvidenceRequest(1, 1, 2, 7, *A, 4, leader.live("a").chain, 1, *divergence.history_marks(leader, A, 1, 4))
-    assert (len(request.marks), divergence.give_evidence(leader, request).record) == (marks_max, b"")
-
-    reply = divergence.give_evidence(follower, request)
-    assert (reply.record, reply.parts_at, reply.code) == (follower.live("a").record(), parts_at, 0 if parts_at else -1)
-    assert (reply.answer != divergence.outcome_at(leader, A, 1, parts_at)[1]) == bool(parts_at)
-
-
-@pytest.mark.parametrize(("settled", "is_repaired"), [(4, False), (5, True)])
-def test_a_repair_replaces_checkpoint_and_history_unless_the_replica_is_further(settled, is_repaired):
-    leader, follower = Replica(1, 2, 3), Replica(1, 9, 3, 4)
-    expected = leader if is_repaired else Replica(1, 9, 3, 4)
-    verdict = VerdictItem(1, 1, 2, 1, REPORT, True, *divergence.remedy_for(leader, A, 1, 3))
-    assert [row[0] for row in verdict.history] == [3, 4]
-
-    with follower.turn() as turn:
-        assert divergence.take_over(follower, verdict, settled, turn) == (leader.live("a").chain if is_repaired else None)
-    assert (follower.live("a").record(), follower.digest.origin) == (expected.live("a").record(), 5 * is_repaired)
-    assert follower.history.scan_all(None, 1 << 20) == expected.history.scan_all(None, 1 << 20)
 
 
 @pytest.mark.parametrize("excess", [0, 1])

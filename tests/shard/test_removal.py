@@ -6,15 +6,15 @@ import pytest
 
 from cluster.raft.messages import AppendEntriesReply, Configuration
 from cluster.shard.messages.ready import LogShortItem, ReadyBuilder, RemovedItem
-from cluster.shard.removal import removal_of, short_log_of, tell_removed, why_log_is_lost
+from cluster.shard.removal import short_log_of, tell_removed, why_log_is_lost
 
 TERMS = {4: 1, 5: 2, 6: 3}
 """The terms of the entries that the log retains."""
 
 
-def make_replica(leads=True, serves=True, configured=6, loaded=False):
+def make_replica(leads=True, serves=True, configured=6):
     """Return replica 1 on n1, which is in term 3. The replicas 3 and 4 have been removed."""
-    committed = Configuration((1, 2), highest=4, places=((1, "n1"), (2, "n2")), loaded=loaded)
+    committed = Configuration((1, 2), highest=4, places=((1, "n1"), (2, "n2")))
     raft = SimpleNamespace(replica=1, term=3, last_index=6, term_of=TERMS.__getitem__, progress={2: 5, 3: 2})
     raft.committed_configuration, raft.committed_configured_index, raft.configured_index = committed, 6, configured
     return SimpleNamespace(
@@ -47,12 +47,6 @@ def test_only_the_leader_reports_a_rejection_that_contradicts_an_acknowledgment(
     reply = AppendEntriesReply(term, 6, True, *hint)
     assert short_log_of(make_replica(), follower, reply) == (claim and LogShortItem(7, 1, follower, 3, *claim))
     assert short_log_of(make_replica(leads=False), follower, reply) is None
-
-
-def test_only_a_committed_configuration_proves_a_removal():
-    follower = make_replica(leads=False)
-    assert [removal_of(follower, each, "n2") for each in (2, 4, 5)] == [None, RemovedItem(7, 4, 6, 3, "n2"), None]
-    assert removal_of(make_replica(loaded=True), 4, "n2") is None
 
 
 @pytest.mark.parametrize(

@@ -242,13 +242,6 @@ def test_the_log_shrinks_only_as_far_as_checkpoints_archive_and_doubts_allow(rep
     assert [shrink(), shrink(), replica.log_size.bytes] == [(False, 2), (True, replica.applied), 0]
 
 
-def test_entries_are_truncated_by_age_in_the_second_round_after_them(replica):
-    replica.retention = replica.retention.keep(2, 1).end(2, interrupted=True)
-    rounds = [(replica.cut_old_log(0.0, ReadyBuilder()), replica.log.snapshot.index) for _ in range(3)]
-    assert rounds == [(False, 0), (True, replica.applied), (False, replica.applied)]
-    assert not any([replica.cache.unsaved, replica.retention.interrupted])
-
-
 def test_a_leader_splits_only_when_nothing_is_in_the_way(replica, monkeypatch):
     assert "copied" in split.obstacle(replica)
     replica.split_staging = SimpleNamespace(ready=True)

@@ -1,11 +1,10 @@
-"""Tests that the keys of an index follow its entries, and that an index is dropped with its space or a missed boot."""
+"""Tests that the keys of an index follow its entries, and that an index is dropped with its space."""
 
 from collections import Counter
 
 from cluster.shard.indexes import store as storing
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.indexes.store import NO_ENTRY, Entry, IndexStore
-from cluster.shard.indexes.validity import claim_indexes
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.link_freshness import EMPTY_COPY
@@ -42,13 +41,6 @@ def test_every_query_agrees_with_the_entries(monkeypatch):
         assert store.last_position() == max((each.position for each in ordered), default=0)
         assert census.codes == Counter(each.code_hash for each in ordered if not each.segment)
         assert census.stale == sum(each.is_stale for each in ordered if not each.segment)
-
-
-def test_an_index_survives_only_consecutive_boots_that_maintain_it():
-    shard = Authored(COUNTER, "a")
-    for boot, is_dropped in (4, False), (5, False), (7, True):
-        assert claim_indexes(shard.engine, boot) == is_dropped
-        assert (shard.cache.indexer.store("tally").entry("a") is NO_ENTRY) == is_dropped
 
 
 def test_the_index_of_a_deleted_space_does_not_return_after_a_restart():

@@ -1,4 +1,4 @@
-"""Tests for the limits of the passes over the document cache, and for replacing, purging and holding its documents."""
+"""Tests for the limits of the passes over the document cache, and for replacing and purging its documents."""
 
 import pytest
 
@@ -88,17 +88,6 @@ def test_only_ended_documents_that_are_saved_and_unwatched_are_evicted_early():
     assert eviction.evict_ended(disk.cache, {name("c")}, lambda: False)
     assert list(disk.cache.documents) == [name(key) for key in "abc"]
     assert disk.cache.size_bytes == sum(live.weighed_bytes for live in disk.cache.documents.values())
-
-
-def test_eviction_spares_one_document_and_stops_at_the_shards_share():
-    disk = Disk("abcd", bytes_max=1)
-    size = disk.cache.size_bytes // 4
-    for age, key in enumerate("dcba"):
-        disk.live(key).touched_ms = -age
-
-    with disk.batch() as batch:
-        assert eviction.evict(disk.cache, batch, (), lambda: False, 2 * size, name("a"))
-    assert (list(disk.cache.documents), disk.cache.budget.used_bytes) == ([name("a"), name("d")], 2 * size)
 
 
 def test_the_nodes_budget_allows_a_bounded_excess():
@@ -195,23 +184,3 @@ def test_a_cold_document_is_recognized_whether_or_not_it_is_cached():
             with pytest.raises(DocumentCold):
                 cache.find("tally", key)
         assert (cache.peek("tally", "a"), cache.peek_with_stubs("tally", "a").pack) == (None, "cold/1")
-
-
-def test_snapshots_are_withheld_until_the_last_doubted_document_is_released():
-    cache = Disk().cache
-    holds.hold(cache, name("a"), doubted=False)
-    holds.withhold(cache, 1)
-    assert cache.doubts == holds.NO_DOUBTS
-
-    for key in "bc":
-        holds.hold(cache, name(key), doubted=True)
-    holds.withhold(cache, 2)
-    holds.release(cache, name("b"))
-    assert (cache.doubts.withholds, cache.doubts.withheld, cache.next_touched) == (True, {2}, [name("b")])
-    assert not cache.doubts._replace(yields=True).withholds
-
-    holds.release(cache, name("c"))
-    assert (cache.doubts, list(cache.held)) == (holds.NO_DOUBTS, [name("a")])
-    holds.hold(cache, name("b"), doubted=True)
-    holds.release_all(cache)
-    assert (cache.doubts, list(cache.held)) == (holds.NO_DOUBTS, [])

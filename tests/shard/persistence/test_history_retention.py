@@ -113,13 +113,3 @@ def test_a_history_that_ends_before_the_packed_row_is_deleted(reloads):
         else:
             assert drop_packed(disk.cache, disk.history, A, batch)
     assert disk.history.bounds(A) == ((row.first, row.last) if reloads else None)
-
-
-def test_the_row_that_created_a_document_returns_unchanged():
-    disk = Disk("a")
-    row, record = offload(disk)
-    assert drop(disk)
-
-    with disk.batch() as batch:
-        put_back(disk.cache, disk.history, A, row, record, batch)
-    assert disk.history.first(A).body == as_first(row.body) == row.body

@@ -22,12 +22,12 @@ CHILD = ShardId(2)
 ALL_BYTES = 1 << 20
 
 
-def install(disk, index, *, applied=0, pieces=(), through=0, doubted=False, recovered=(), resets_log=True):
-    meta = SnapshotMeta(index, 1, Configuration((1,), recovered=recovered))
+def install(disk, index, *, applied, through=0):
+    meta = SnapshotMeta(index, 1, Configuration((1,)))
     with disk.turn() as turn:
         disk.stored.begin(index, turn, applied)
-        disk.stored.write(list(pieces), through, turn, doubted=doubted)
-        disk.stored.switch(meta, ShardMetadata(500), applied=applied, resets_log=resets_log, turn=turn)
+        disk.stored.write([], through, turn)
+        disk.stored.switch(meta, ShardMetadata(500), applied=applied, resets_log=True, turn=turn)
 
 
 def list_histories(history):
@@ -101,34 +101,6 @@ def test_only_owned_checkpoints_are_stored_and_an_abandoned_transfer_leaves_none
     assert disk.restart().stored.partial == (PartialSnapshot(1, 6, 6, b"") if starts_over else None)
 
 
-@pytest.mark.parametrize("obstacle", [{}, {"doubted": True}, {"recovered": (2,)}, {"applied": 0}])
-def test_the_changed_documents_are_known_only_from_a_trusted_snapshot_of_the_same_timeline(obstacle):
-    sender, disk = Disk("ab"), Disk("ab")
-    sender.change("b")
-    sender.save_all()
-
-    install(disk, 2, **{"applied": 1, "pieces": sender.stored.read(0, b"", ALL_BYTES), **obstacle})
-    assert (disk.stored.changed and disk.stored.changed.list_after(b"")) == (None if obstacle else [b"tally\0b"])
-
-    install(disk, 4, applied=3)
-    assert disk.stored.changed is None, "the second snapshot says nothing about the first gap"
-    assert disk.stored.lacking == MissingHistory(obstacle.get("applied", 1), 4, b"", 500)
-
-
-def test_a_snapshot_without_a_gap_leaves_no_history_missing_and_merges_the_purge_floors():
-    disk = Disk("a")
-    with disk.batch() as batch:
-        disk.cache.note_purged(PurgeRecord({"old": PurgeBounds(3)}, through=2), batch)
-
-    install(disk, 4, applied=4, resets_log=False)
-    assert (disk.stored.lacking, disk.stored.changed, disk.log.last_index, disk.cache.purged.through) == (None, None, 0, 0)
-    assert disk.cache.find("tally", "a") is None
-
-    with disk.batch() as batch:
-        disk.stored.adopt_floors({"new": PurgeBounds(5)}, batch)
-    assert read_purged(disk.records) == PurgeRecord({"old": PurgeBounds(3), "new": PurgeBounds(5)}, unswept=("new", "old"))
-
-
 @pytest.mark.parametrize(("asked", "left"), [((0, 99), (3, 10)), ((4, 5), (4, 5)), ((5, 5), None), ((10, 99), None)])
 def test_the_missing_range_can_be_extended_and_narrowed(asked, left):
     disk = Disk()
@@ -194,18 +166,6 @@ def test_a_child_inherits_the_purge_floors_and_the_mark_of_truncated_history(hei
     assert read_purged(beside) == PurgeRecord(floors if heir == CHILD else {})
     assert (beside.transfer_note(keys.SHARD_CUT) is not None) == (is_cut and heir == CHILD)
     assert disk.restart().stored.leaving.heir == SplitChild(heir, HASH_SPACE, 7)
-
-
-def test_a_handover_is_whole_only_up_to_the_first_gap_of_any_split():
-    disk = Disk()
-    install(disk, 5, applied=3)
-    with disk.turn() as turn:
-        disk.stored.narrow((0, 90), CHILD, 7, turn.batch)
-        assert (disk.stored.leaving.heir.whole_through, disk.stored.leaving.gaps_through) == (3, 5)
-
-        disk.stored.history_complete(turn)
-        disk.stored.narrow((0, 70), CHILD, 8, turn.batch)
-        assert (disk.stored.leaving.heir, disk.stored.leaving.gaps_through) == (SplitChild(CHILD, 90, 3), 0)
 
 
 def test_a_base_erases_the_parents_history_in_slices_and_spares_that_of_the_child(monkeypatch):

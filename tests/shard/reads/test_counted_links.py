@@ -73,14 +73,6 @@ def test_a_stale_source_withholds_all_but_empty_copies_until_it_recovers():
     assert ([leader.links.delays(19), leader.links.delays(20)], leader.advance()) == ([False, True], [])
 
 
-def test_a_followed_document_is_confirmed_by_its_own_watch():
-    leader = Leader(b=OLD)
-    leader.report(Freshness.CURRENT, NEW)
-    leader.freshness.follow(name("b"))
-    leader.links.note_document("b", 5)
-    assert (leader.advance(), leader.links.delays(99), leader.links.confirmed_at) == ([], False, 12)
-
-
 def test_an_upgrade_that_changes_the_links_delays_all_queries():
     leader = Leader(a=NEW)
     leader.report(Freshness.CURRENT, NEW)

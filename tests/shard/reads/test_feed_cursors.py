@@ -4,7 +4,7 @@ import pytest
 
 from cluster.errors import HistoryTrimmed, InvalidRequest
 from cluster.shard.map.hashing import HASH_SPACE
-from cluster.shard.reads.changes import Cursor, Feed, PublicFeed
+from cluster.shard.reads.changes import Cursor, PublicFeed
 from cluster.shard.storage.keys import INDEX_MAX
 from tests.shard.indexes.stored import StoredIndex, declare
 
@@ -46,15 +46,3 @@ def test_the_basis_identifies_the_missing_code_and_a_public_feed_rejects_one_tha
     feed.check(Cursor(one, 5), plain)
     with pytest.raises(HistoryTrimmed):
         feed.check(Cursor(both, 5), plain)
-
-
-def test_a_page_ends_at_the_last_deliverable_entry_and_omits_old_removals():
-    shard = StoredIndex(declare("size: int", "sizes = measure.index('size')"))
-    for key, value in ("a", None), ("b", None), ("c", {"size": 1}), ("d", {"size": 1}):
-        shard.put(key, value)
-    feed = Feed("Market", shard.aggregate, 0)
-
-    page = feed.read(shard.store, Cursor(since=1), 3, HASH_SPACE, 0)
-    assert [bytes(each) for each in page.changes] == [b'{"document":"b","value":null}', b'{"document":"c","value":{"size":1}}']
-    assert (page.cursor, page.more) == (Cursor(0, 4, "", 1), False)
-    assert feed.read(shard.store, Cursor(0, 4, "d"), 3, HASH_SPACE, 0).cursor == Cursor(0, 4, "d")

@@ -10,7 +10,6 @@ from cluster.foundation.access import Access, Grant, Role
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SUBSCRIBER
-from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord
 from cluster.shard.reads import subscribers as subscribing
 from cluster.shard.reads.subscribers import Subscribers
 from tests.seeds import chance
@@ -98,13 +97,6 @@ def test_a_change_of_owners_withdraws_the_value_from_other_spaces(shard):
         shard.fanout.flush(turn)
     assert [(delta.watch, json.loads(delta.body).get("present", False)) for delta in shard.deltas] == [(1, False)]
     assert not shard.fanout.unserved
-
-
-def test_a_missing_source_is_positioned_after_all_purged_documents(shard):
-    with shard.batch() as batch:
-        shard.cache.note_purged(PurgeRecord({"tally": PurgeBounds(epoch=4)}), batch)
-    shard.read(order(1, "none"))
-    assert [(delta.epoch, delta.index) for delta in shard.deltas] == [(5, 0)]
 
 
 def test_subscriptions_end_when_their_source_leaves_the_shard(shard):

@@ -9,7 +9,7 @@ from cluster.errors import InvalidRequest, Overloaded, StaleRoute, Unavailable
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shard.reads import outdated, totals
+from cluster.shard.reads import index_pages, outdated, totals
 from cluster.shard.reads.outdated import OutdatedDocuments
 from cluster.shard.reads.totals import LOOK_EVERY_MS, Totals, mark_of
 from tests.seeds import chance
@@ -28,8 +28,8 @@ class Leader(Authored):
         self.watched, self.due = set(), []
         self.totals = self.cache.totals = Totals(self.cache, self.metadata, self.programs, lambda: self.now_ms, self.watched)
 
-    def make_query(self, aggregate="Lines", end=HASH_SPACE):
-        return Operation(1, Kind.QUERY, "tally", "", "alice@acme", aggregate, b"", self.code_hash, index=end)
+    def make_query(self, aggregate="Lines", page=b"", end=HASH_SPACE):
+        return Operation(1, Kind.QUERY, "tally", "", "alice@acme", aggregate, page, self.code_hash, index=end)
 
     def settle(self):
         """Take turns until no work is due, and return whether waiting queries were told to retry."""
@@ -80,6 +80,33 @@ def test_a_query_reflects_all_earlier_changes_whenever_they_are_saved_and_export
 
         assert leader.count() == sum(numbers.values())
         leader.settle()
+
+
+def test_a_page_that_takes_several_turns_includes_the_changes_between_them(monkeypatch):
+    monkeypatch.setattr(index_pages, "STEP_COST", 1)
+    monkeypatch.setattr(index_pages, "ENTRIES_AT_ONCE", 1)
+    leader = Leader()
+    leader.count()
+    query = leader.make_query("Lines.ranked", b"{}")
+    assert leader.totals.answer(query) is None
+
+    leader.totals.housekeep()
+    leader.put("a", 5)
+    leader.save_all()
+    part = json.loads(leader.ask(query))
+    assert ([row["number"] for row in part["merged"][2]], part.get("left_out", 0)) == ([0, 0, 5], 0)
+
+
+def test_a_feed_stops_before_the_first_change_that_is_not_indexed():
+    leader = Leader()
+    query = leader.make_query("Lines", b"[]")
+    leader.ask(query)
+    leader.put("a", 1)
+    leader.put("b", 2)
+
+    query.last_change = totals.SOON
+    _, cursor, _, changes = json.loads(leader.ask(query))["merged"]
+    assert (cursor[1], [each["value"]["number"] for each in changes]) == (2, [0, 0, 0])
 
 
 def test_a_checkpoint_waits_until_the_scheduler_runs_its_exports():

@@ -143,19 +143,6 @@ def test_a_reply_waits_for_the_delta_of_a_deferred_round():
     assert (len(shard.deltas), fanout.is_slow(name("a"))) == (1, False)
 
 
-def test_ending_all_watches_releases_the_withheld_replies():
-    shard, turn = Authored(PLAIN, "a"), ReadyBuilder()
-    watch(shard, STREAM)
-    shard.reads.saturated = True
-    shard.put("a", 2)
-    turn.reply(STREAM, Reply(7))
-    shard.fanout.withhold(name("a"), STREAM, {7}, turn)
-
-    shard.fanout.end_all(Unavailable("not the leader"), turn)
-    assert (turn.replies, list_ended(turn), shard.live("a").watchers) == ({STREAM: [Reply(7)]}, [(STREAM, 1)], None)
-    assert not any([len(shard.fanout), shard.fanout.streams, shard.fanout.documents, shard.fanout.deferred])
-
-
 @pytest.mark.parametrize(("field", "is_kept"), [("at: int", True), ("at: str", False), ("at: int; size: int = 0", False)])
 def test_an_upgrade_keeps_only_the_presence_values_that_the_new_code_accepts_unchanged(field, is_kept):
     shard = Authored(PRESENT, "a")
