@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.memory import MemoryEngine
 from cluster.shard.storage.overlay import Overlay
-from tests.seeds import stride
+from tests.seeds import chance, stride
 
 KEYS = [b"%c" % letter for letter in b"abcdefgh"]
 PLACES = st.integers(0, len(KEYS) - 1)
@@ -54,3 +54,28 @@ def test_a_scan_does_not_see_later_changes() -> None:
     batch.delete_range(RECORDS, b"a", b"z")
     overlay.write(batch)
     assert [key for key, _ in found] == [b"a", b"b", b"c"]
+
+
+def test_every_key_reads_as_in_an_engine_after_each_change() -> None:
+    source = chance()
+    for _ in range(40):
+        whole, overlay, first = MemoryEngine(), Overlay(), Batch()
+        for key in KEYS:
+            first.put(RECORDS, key, b"below")
+        whole.write(first)
+
+        for number in range(6):
+            batch, key, end = Batch(), source.choice(KEYS), source.choice(KEYS)
+            if source.random() < 0.6:
+                batch.delete_range(RECORDS, key, end)
+            elif source.random() < 0.6:
+                batch.put(RECORDS, key, b"%d" % number)
+            else:
+                batch.delete(RECORDS, key)
+            whole.write(batch)
+            overlay.write(batch)
+
+            found = [overlay.get(RECORDS, key) if overlay.hides(RECORDS, key) else b"below" for key in KEYS]
+            assert found == [whole.get(RECORDS, key) for key in KEYS]
+            below = ((key, b"below") for key in KEYS[1:-1])
+            assert [*overlay.scan(RECORDS, b"b", b"h", below, None, False)] == [*whole.scan(RECORDS, b"b", b"h")]
