@@ -76,7 +76,7 @@ class LoneNode:
         for peer in self.core.peers:
             self.network.on_connected(peer, self.now_ms)
             self.hear(peer)
-        self.core.flush(self.now_ms)
+        self.engine.write(self.core.flush(self.now_ms).batch)
 
     def hear(self, peer, led=None, generation=1, **fields):
         """Receive a heartbeat. led: the shards and terms that the peer leads from now on."""

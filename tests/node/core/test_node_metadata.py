@@ -59,6 +59,17 @@ def test_a_joined_or_replaced_directory_has_no_first_replicas(joined):
     assert (len(load(engine).records), load(engine).blank) == (0, not joined)
 
 
+def test_records_keep_the_keys_of_earlier_releases():
+    engine = MemoryEngine()
+    assert not metadata.read_held(engine, "n9", MAP)
+    write(engine, metadata.remember_held, RECORD)
+    for copy in COPIES:
+        write(engine, metadata.remember_aside, copy)
+
+    for key in (b"\0held/\0\0\0\x01", b"\0aside/\0\0\0\x01", b"\0further-aside/\0\0\0\x4d"):
+        assert engine.get(Family.META, key) is not None
+
+
 def test_what_is_remembered_is_loaded_again():
     engine = MemoryEngine()
     for change, *arguments in [

@@ -6,16 +6,20 @@ from collections import Counter
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chaos.checkers.routers import holder_of
-from cluster.foundation.session.operations import Kind
-from cluster.ids import NodeId, ShardId, router_id
+from cluster.documents.runtime import HTTP_CHANNEL
+from cluster.errors import PermissionDenied
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.ids import SYSTEM_SPACE, NodeId, ShardId, router_id
 from cluster.node.core import node_metadata
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.peers.liveness import Fenced
-from cluster.node.core.routers import AttachedRouter
+from cluster.node.core.routers import REFRESH_ISSUER, REPORT_FAILURE, AttachedRouter, check_routed
 from cluster.shard.messages.ready import AnswerItem, CompiledItem, MetadataReply, ReadyBuilder
+from cluster.shard.model.entries import ADDERS, FILES
 from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS
 from tests.node.core.world import SimulatedNode, World, failure_of, tallies
 
@@ -86,3 +90,23 @@ def test_a_partitioned_router_names_no_member_and_is_forgotten() -> None:
     assert (holder_of(leader, {router.name}), len(leader.replicas[ShardId(1)].fanout)) == ("", 0)
     failure = failure_of(client.call(Kind.READ, "a"))
     assert (failure.reason, failure.details["gateways"]) == ("LEADER_OUT_OF_REACH", "")
+
+
+@pytest.mark.parametrize(
+    ("allowed", "changes"),
+    [
+        (Operation(1, Kind.SEND, "tally", "a", "ann@test"), [{"space": SYSTEM_SPACE}, {"cause": ()}, {"kind": Kind.ERASE}]),
+        (Operation(1, Kind.SEND, "tally", "a", ADDERS), [{"kind": Kind.READ}, {"principal": FILES}]),
+        (Operation(1, Kind.CONTROL, SYSTEM_SPACE, "", "", REFRESH_ISSUER), [{"channel": "Other"}, {"kind": Kind.SEND}]),
+        (Operation(1, Kind.CONTROL, SYSTEM_SPACE, "", "", REPORT_FAILURE), []),
+        (
+            Operation(1, Kind.SEND, "tally", "a", "webhook:tally/paid@moot", HTTP_CHANNEL),
+            [{"channel": "add"}, {"kind": Kind.READ}, {"principal": "operator@moot"}],
+        ),
+    ],
+)
+def test_a_reserved_principal_or_admin_call_is_accepted_from_a_router_only_in_its_own_role(allowed, changes):
+    check_routed(allowed)
+    for change in changes:
+        with pytest.raises(PermissionDenied):
+            check_routed(replace(allowed, **change))

@@ -6,11 +6,15 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.errors import StorageError
-from cluster.foundation.session.operations import Kind
+from cluster.foundation.session.operations import Kind, Reply
+from cluster.node.core import node_metadata
 from cluster.node.core.containment import Containment
 from cluster.node.core.outbox import Ready
 from cluster.node.core.single_node import ROUNDS_MAX, run_alone
 from cluster.shard.replica import ShardReplica
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.memory import MemoryEngine
 from tests.node.core.lone_node import LoneNode
 from tests.node.core.world import tallies
 
@@ -108,6 +112,8 @@ WAKE_UPS = {
     "room for entries": lambda node: node.core.disk.take_entries(1, node.now_ms),
     "presence": lambda node: node.submit(node.streams.open(), node.build(1, Kind.PRESENT)),
     "live query": lambda node: node.submit(node.streams.open(), node.build(1, Kind.WATCH, key="")),
+    "unknown leader": lambda node: node.core.clients.routes.locate(1),
+    "local reply": lambda node: node.streams.reply(node.streams.open(Mock()), Reply(1)),
     "group deltas": lambda node: node.respond("n2", -1),
 }
 
@@ -156,3 +162,64 @@ def test_a_single_node_holds_the_output_of_a_bounded_number_of_rounds(goes_on, e
     held, needs_sync = run_alone(core, lambda step: Ready(frames=["frame"], deliveries=["reply"]), int, write, lambda: expired)
     assert (held.frames, held.deliveries) == (["frame"] * 3 * rounds, ["reply"] * 3 * rounds)
     assert (needs_sync, write.called) == (False, False)
+
+
+@pytest.mark.parametrize(("phase", "method"), [("step", "step"), ("apply", "apply"), ("sync", "handle"), ("check", "set_room")])
+def test_the_writes_that_precede_the_work_of_a_failing_replica_are_kept(monkeypatch, phase, method):
+    node = LoneNode("n1", nodes=1, shards=1)
+    core, context = node.core, node.context
+    core.campaign_if_alone(node.now_ms)
+    earlier = [each for each in core.step(node.now_ms, 0).batch.operations if keys.shard_of(*each[:2]) == 0]
+    context.containment.reporter = Mock()
+    record_calls(monkeypatch, method, lambda replica: replica.health.failed or {}["bug"])
+    context.schedule.ready, context.schedule.to_apply = {1: None}, {1: None}
+    context.turn.complete = 0
+    context.turn.batch.operations += earlier
+
+    output = {
+        "step": lambda: core.step(node.now_ms, 0),
+        "apply": lambda: core.apply(node.now_ms),
+        "sync": lambda: core.on_persisted(core.written, node.now_ms),
+        "check": lambda: core.disk.set_room("full", node.now_ms) or core.flush(node.now_ms),
+    }[phase]()
+    assert core.replicas[1].health.failed
+    assert output.batch.operations[: len(earlier)] == earlier != []
+
+
+def test_the_first_turn_restores_the_lead_of_cluster_time():
+    engine, batch = MemoryEngine(), Batch()
+    node_metadata.remember_cluster_ahead(batch, 5_000)
+    engine.write(batch)
+    node = LoneNode(engine=engine)
+    node.core.step(node.now_ms, 70_000)
+    assert node.context.cluster_time.read(node.now_ms) == 75_000
+
+
+def test_a_task_runs_at_its_deadline_and_one_that_was_not_woken_is_reported():
+    node = LoneNode()
+    core, task = node.core, Mock(busy=False, deadline_ms=node.now_ms + 7)
+    core.tasks.before += (task,)
+    core.tasks.all += (task,)
+    core.step(node.now_ms, 0)
+    assert core.deadline_ms == task.deadline_ms
+
+    for after_ms, ticks in [(6, 1), (7, 2)]:
+        core.step(node.now_ms + after_ms, after_ms)
+        core.tasks.check()
+        assert task.tick.call_count == ticks
+
+    core.tasks.check()
+    for work in ({"busy": True}, {"busy": False, "deadline_ms": 0}):
+        task.configure_mock(**work)
+        with pytest.raises(AssertionError, match="not woken"):
+            core.tasks.check()
+
+
+def test_applying_charges_each_shard_its_own_time_and_marks_it_for_housekeeping(monkeypatch):
+    node = LoneNode("n1", apply_slice_ms=50)
+    record_calls(monkeypatch, "apply", lambda replica: setattr(node, "now_ms", node.now_ms + replica.id))
+    monkeypatch.setattr(node.core.replica_set.placement, "ran", (charged := {}).__setitem__)
+    node.context.schedule.moved.clear()
+    node.context.schedule.to_apply.update({2: None, 1: None})
+    node.core.apply(node.now_ms)
+    assert (charged, list(node.context.schedule.moved)) == ({2: 2, 1: 1}, [2, 1])

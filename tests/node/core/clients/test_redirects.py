@@ -127,3 +127,30 @@ def test_a_large_cluster_asks_the_replicas_and_a_few_others_unless_one_of_them_d
         for peer in [peer for peer in node.responsive if peer not in witnesses[:silent]]:
             node.receive_items(peer, ReachReply([], 0))
         assert node.wait(TIMEOUT_MS / 2) == asked
+
+
+def test_a_peer_that_does_not_acknowledge_this_node_is_not_vouched_for():
+    node = Gateway()
+    node.receive_items("n3", ReachRequest([2]))
+    assert node.take_sent() == [("n3", ReachReply([], 5))]
+
+
+@pytest.mark.parametrize(("own_term", "led"), [(1, (2, 1, "n2")), (2, (2, 2, "n0"))])
+def test_a_witness_that_leads_the_shard_names_itself_only_with_the_higher_term(own_term, led):
+    node = Gateway()
+    node.wait()
+    node.core.liveness.lead(2, own_term)
+    node.receive_items("n3", ReachRequest([2]))
+    assert node.take_sent() == [("n3", ReachReply([led], 1))]
+
+
+@pytest.mark.parametrize(("shard", "heard_again", "redirected"), [(1, False, True), (1, True, False), (0, False, True)])
+def test_the_timeout_counts_from_the_last_heartbeat_of_the_leader(shard, heard_again, redirected):
+    node = Gateway()
+    node.now_ms += TIMEOUT_MS
+    if heard_again:
+        node.hear("n1")
+    node.task.want(shard)
+    node.wait()
+    node.receive_items("n2", ReachReply([(shard, 1, "n1")], 0))
+    assert (node.task.failure(shard) is not None, node.task.sends_away) == (redirected, redirected and shard != 0)

@@ -210,7 +210,8 @@ def test_a_failed_shard_fails_the_round_but_not_the_queries_that_wait_for_the_ne
 
     node.answer(failure=refuse("INVALID_REQUEST"))
     node.settle()
-    first.read(), second.read()
+    first.read()
+    second.read()
     assert (first.replies, second.view["total"]) == ([(1, "INVALID_REQUEST")], 3)
     assert_idle(node)
 
@@ -266,7 +267,8 @@ def test_shards_are_long_polled_and_the_pause_between_updates_doubles_while_chan
     node.settle()
     assert (len(viewer.read()), viewer.view["left_out"]) == (1, 5)
 
-    node.write(1, 1), node.write(2, -1)
+    node.write(1, 1)
+    node.write(2, -1)
     node.settle(LATER_MS)
     assert (viewer.read(), node.live.deadline_ms) == ([], math.inf), "the total is unchanged"
 
@@ -543,7 +545,8 @@ def test_permits_are_limited_per_principal_and_in_total(monkeypatch):
 def test_a_change_that_arrives_during_a_pause_is_published_when_the_pause_ends():
     node = Gateway()
     (viewer,) = open_viewers(node)
-    node.write(1), node.write(2)
+    node.write(1)
+    node.write(2)
     for shard in (1, 2):
         node.answer(shard)
         node.wait()

@@ -50,6 +50,17 @@ def test_increments_join_the_next_sum_up_to_its_limits(monkeypatch):
     assert node.add(("a", 1), ("b", 1), ("c", 1)) == [{"a": 1, "b": 1}]
 
 
+def test_tallies_do_not_wait_for_each_other():
+    node = Gateway()
+    node.add(("a", 1))
+    stream, first = node.last
+    node.submit(node.stream, node.build(9, Kind.ADD, channel="views", payload=b"{}"))
+    assert list(node.wait()[0].values()) == [1]
+
+    node.respond("n1", stream, Reply(first.id, payload=b'{"value":1,"denied":{}}'))
+    assert summarize(node.take_events(node.stream)) == [(1, None)]
+
+
 def test_each_client_gets_its_own_verdict_and_one_that_was_not_judged_is_sent_again():
     node = Gateway()
     node.add(("a", 1), ("b", 2), ("c", 3))

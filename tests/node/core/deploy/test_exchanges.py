@@ -11,6 +11,7 @@ from cluster.foundation.session.operations import Reply
 from cluster.node.core.deploy import bundles, compilations, forgotten_code, metadata
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.map.nodes import NODES_MAX, MembershipState, RegisteredNode
+from cluster.shard.map.recoveries import RecoveredShard, Recovery
 from cluster.shard.messages.ready import (
     BundleReply,
     BundleRequest,
@@ -226,3 +227,48 @@ def test_unlisted_code_is_confirmed_only_by_a_read_that_began_after_the_doubt_an
     doubted.add((SPACE, b"second"))
     answer(read, 1)
     assert (len(take_reads()), doubted, node.streams.count) == (1, {(SPACE, b"second")}, 1)
+
+
+def test_known_code_is_compiled_after_a_restart_when_it_is_deployed_again():
+    node = LoneNode()
+    code_hash = node.deploy(BUNDLE)
+    node.engine.write(node.core.flush(node.now_ms).batch)
+    node = LoneNode(engine=node.engine)
+    assert compile_due(node) == []
+
+    node.deploy(BUNDLE)
+    assert compile_due(node) == [(peer, CompiledItem(code_hash)) for peer in PEERS]
+
+
+@pytest.mark.parametrize("event", ["metadata", "own compilation", "peer's compilation", "analysis", "bundle", "installation"])
+def test_replicas_that_may_be_waiting_for_code_are_stepped(event):
+    node = LoneNode()
+    code_hash = node.deploy(BUNDLE, stored=event != "bundle")
+    node.core.programs.missing.add(code_hash)
+    for shard in (1, 2):
+        replica = node.core.replicas[shard] = Mock(id=shard, leads=shard == 1, fanout=Mock(__len__=lambda _: 1))
+        replica.retry_apply.return_value, replica.metadata_changed.return_value = shard == 1, False
+        node.context.schedule.watched[shard] = None
+
+    {
+        "metadata": node.revise,
+        "own compilation": lambda: compile_due(node),
+        "peer's compilation": lambda: node.receive_items("n1", CompiledItem(code_hash)),
+        "analysis": lambda: node.core.code.on_analysed(code_hash, node.now_ms),
+        "bundle": lambda: node.receive_items("n1", BundleReply(code_hash, BUNDLE), lane=Lane.BULK),
+        "installation": lambda: node.core.code.install(BUNDLE, []),
+    }[event]()
+    assert list(node.context.schedule.ready) == [1]
+    assert node.core.replicas[1].cache.touch_watched.called == (event == "metadata" or "compilation" in event)
+
+
+@pytest.mark.parametrize(("name", "stops"), [("n0", False), ("n1", True)])
+def test_a_node_with_replicas_stops_at_a_recovery_that_it_missed_and_one_without_adopts_its_map(name, stops):
+    node = LoneNode(name)
+    recovered = node.core.routing.map.state
+    node.core.routing.learn_split(f"1:7:3:{recovered.shards[1].end}")
+    recovery = Recovery(1, "operator@moot", "fire", ("n3",), (RecoveredShard(0, "n2", 9, 1, 1),))
+
+    assert node.core.metadata_sync.take(ClusterMetadata(1, recovered, recoveries=(recovery,), next_shard=3)) != stops
+    assert (bool(node.core.fenced), node.core.metadata.current.version) == (stops, 0 if stops else 1)
+    assert (node.core.routing.map.get(3) is not None) == stops, "a recovery may have undone the split"

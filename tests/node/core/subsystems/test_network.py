@@ -101,9 +101,9 @@ def test_a_large_cluster_confirms_reads_with_the_members_of_their_shards_only():
     for after_ms, receivers in [(99, members), (1, node.context.heartbeat_peers())]:
         node.now_ms += after_ms
         node.context.turn.round_needed = True
-        node.core.rounds.beat_for_reads(node.now_ms)
-        assert not node.context.turn.round_needed
-        assert [(peer, beat.urgent) for peer, beat in take_output(node, Heartbeat)] == [(peer, True) for peer in receivers]
+        beats = take_output(node, Heartbeat, step=True)
+        assert [(peer, beat.urgent) for peer, beat in beats] == [(peer, True) for peer in receivers]
+        assert node.network.heartbeats.due_ms > node.now_ms
 
 
 def test_barred_and_wiped_peers_are_fenced_and_not_listened_to():
@@ -116,6 +116,27 @@ def test_barred_and_wiped_peers_are_fenced_and_not_listened_to():
     assert take_output(node, Fenced) == [("n1", Fenced(b"")), ("n2", Fenced(b"n2"))]
     assert (node.network.garbage_frames, set(node.core.metadata_sync.versions.values())) == (0, {0})
     assert (node.network.unanswering, node.context.heartbeat_peers()) == ({"n2"}, ["n2", "n3"])
+    assert node_metadata.peer_stores(node.engine) == {peer: peer.encode() for peer in node.core.peers}
+
+
+def test_the_first_heartbeat_of_a_new_process_fails_the_operations_at_the_old_one():
+    node = start()
+    stream = node.streams.open()
+    node.submit(stream, node.build(1, Kind.SEND))
+    for generation, events in [(1, []), (2, [(1, "UNAVAILABLE")])]:
+        node.hear("n1", generation=generation)
+        assert summarize(node.take_events(stream)) == events
+
+
+@pytest.mark.parametrize("pauses", [False, True])
+def test_a_probe_brings_the_next_round_forward_only_for_a_paused_peer(monkeypatch, pauses):
+    node = start()
+    monkeypatch.setattr(node.core.liveness, "pauses", lambda peer, now_ms: pauses)
+    node.network.probe("n1", node.now_ms)
+    assert (node.core.calls_for_turn, "n1" in node.context.pacer.wanted) == (pauses, pauses)
+
+    list_receivers(node)
+    assert not node.context.pacer.wanted
 
 
 def test_invalid_items_and_unreadable_frames_are_counted():
