@@ -13,7 +13,7 @@ from cluster.raft.events import LogStorage
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Engine, Family
-from cluster.shard.storage.log import TAIL_VERIFIED_ENTRIES, ShardLog, erase_log
+from cluster.shard.storage.log import TAIL_VERIFIED_ENTRIES, ShardLog, erase_log, last_stored_entry
 from cluster.shard.storage.memory import MemoryEngine
 
 SHARD = ShardId(7)
@@ -298,3 +298,15 @@ def test_any_history_of_changes_reads_back_like_a_plain_list(changes: list[tuple
         assert read(reopened(engine, log)) == model
         assert log.term(LogIndex(start)) == start_term
     log.verify()
+
+
+@pytest.mark.parametrize(("first", "through"), [(6, 5), (3, 3), (3, 2)])
+def test_one_write_may_append_entries_after_its_snapshot_or_across_it(first: int, through: int) -> None:
+    engine = MemoryEngine()
+    log = ShardLog.open(engine, SHARD)
+    assert last_stored_entry(engine, SHARD) == 0
+    store(engine, log, run(1, 1, b"a", b"b"))
+
+    store(engine, log, run(first, 1, b"c", b"d"), snapshot=meta(through, 1))
+    assert read(reopened(engine, log)) == [entry for entry in [(first, 1, b"c"), (first + 1, 1, b"d")] if entry[0] > through]
+    assert last_stored_entry(engine, SHARD) == first + 1
