@@ -11,7 +11,7 @@ from cluster.gossip import core as gossip_core
 from cluster.gossip import outbox, probe
 from cluster.gossip.broadcast import MISSES_MAX, RESERVED_BYTES, BroadcastQueue, UpdateClass
 from cluster.gossip.config import GossipConfig
-from cluster.gossip.effects import MemberChange, Removed, StreamFailed, StreamReplied
+from cluster.gossip.effects import Leave, MemberChange, Removed, SetSeeds, Stalled, StreamFailed, StreamReplied
 from cluster.gossip.health import LocalHealth
 from cluster.gossip.members import Members
 from cluster.gossip.messages import (
@@ -346,3 +346,90 @@ def test_only_an_accuser_reminds_a_suspect() -> None:
     effects = parts.tick(400)
     assert [each.node for each in sent(effects) if isinstance(each, Suspect)] == ["n1", "n1"], "with the ping, and on its own"
     assert [len(sent(parts.tick(now_ms))) for now_ms in (559, 560, 561)] == [0, 1, 0]
+
+
+QUIET = GossipConfig(probe_interval_ms=10**9, sync_interval_ms=10**9, gossip_fanout=2)
+"""Settings with which a core sends nothing but updates."""
+
+
+def test_updates_are_sent_to_a_few_live_members_per_interval_while_any_are_queued() -> None:
+    core = Core(3, config=QUIET)
+    core.hear(1, suspect(2, 1), left(3), alive(4), left(4))
+    assert sent(core.pass_time(QUIET.gossip_interval_ms - 1)) == []
+
+    targets = {target for effects in core.pass_time(1 + QUIET.gossip_interval_ms) for target, _ in effects.datagrams}
+    assert targets == {endpoint(1), endpoint(2)}
+
+    core.pass_time(2_000)
+    assert core.gossip.updates_waiting == 0
+    assert len(core.pass_time(2_000)) <= 1, "no timer runs for an empty queue"
+
+
+def test_a_lone_node_runs_no_gossip_timer_and_tries_new_seeds() -> None:
+    core = Core(config=QUIET)
+    core.pass_time(10_000)
+    assert len(core.pass_time(2_000)) <= 2
+
+    core.step(SetSeeds((endpoint(5),)))
+    assert {request.target for effects in core.pass_time(250) for request in effects.requests} == {endpoint(5)}
+
+
+def test_a_stall_delays_a_death_and_each_change_names_who_reported_it() -> None:
+    core = Core(2)
+    core.hear(2, suspect(1, 2, 0))
+    core.pass_time(300)
+    core.step(Stalled(300))
+    core.step(Leave())
+    core.pass_time(CONFIG.suspicion_min_ms(3))
+
+    history = [(each.what, each.teller, each.at_ms - core.now_ms) for each in core.gossip.why(node(1))[1]]
+    assert history == [("suspected", "n2", -2_300), ("died", ME, 0)]
+    assert (core.gossip.stalls, core.gossip.members_epoch) == (1, 0)
+
+
+def test_a_refutation_costs_health() -> None:
+    core = Core(1)
+    core.hear(1, suspect(0, 1))
+    assert core.gossip.health == 1
+
+
+@pytest.mark.parametrize(
+    ("members", "by", "wait_ms"),
+    [
+        (4, (2, 3), 12_000),
+        (4, (0, 2), 2_000),
+        (4, (2, 4), 2_000),
+        (4, (0, 4), 12_000),
+        (8, (2, 5), 5_690),
+        (8, (2, 4, 5), 2_000),
+    ],
+)
+def test_accusers_count_once_per_zone(members, by, wait_ms) -> None:
+    known = table()
+    for number, zone in enumerate("zxxzyyyy"[:members], 1):
+        known.hear(alive(number, zone=zone), 0)
+    known.hear(suspect(1, *by), 0)
+    assert known.suspicion_deadline_ms() == wait_ms
+
+
+def test_settings_scale_with_the_cluster_and_may_have_their_lowest_values() -> None:
+    assert [CONFIG.transmits_max(size) for size in (1, 6, 9, 10, 99, 100)] == [4, 5, 8, 8, 8, 12]
+    assert [CONFIG.sync_interval_scaled_ms(size) // 30_000 for size in (32, 33, 64, 65)] == [1, 2, 2, 3]
+    assert [CONFIG.confirmations_expected(size) for size in (3, 4, 9)] == [0, 2, 2]
+    assert [CONFIG.probe_timeout_at_rtt_ms(rtt_ms) for rtt_ms in (None, 1, 50, 500)] == [160, 80, 100, 200]
+    assert (CONFIG.helper_timeout_ms(400, 160, 500), CONFIG.early_ms) == (1, 80)
+
+    lowest = GossipConfig(probe_interval_ms=2, probe_timeout_ms=1, indirect_probes=0, confirmations=0)
+    assert lowest.confirmations_expected(9) == 0
+
+
+def test_only_accused_senders_are_notified_and_the_table_of_notices_is_bounded(monkeypatch) -> None:
+    monkeypatch.setattr(gossip_core, "MEMBERS_MAX", 1)
+    core = Core(5, config=QUIET)
+    core.hear(4, dead(1), suspect(2, 4), dead(3), left(5))
+    notified = [bool(core.hear(number).datagrams) for number in (4, 5, 1, 2, 1, 3, 1)]
+    assert notified == [False, False, True, True, False, True, True]
+
+    for after_ms, due in ((QUIET.accusation_interval_ms - 1, False), (1, True)):
+        core.pass_time(after_ms)
+        assert bool(sent(core.hear(1), 1)) == due

@@ -228,3 +228,17 @@ def test_a_stall_counts_once_and_only_if_it_is_long() -> None:
 
     health.adjust(100)
     assert health.score == SCORE_MAX
+
+
+def test_two_tables_agree_on_a_departure_and_on_a_tombstone_that_was_renewed() -> None:
+    here, there = table(), Members(alive(1), GossipConfig(), BroadcastQueue(), LocalHealth())
+    here.hear(alive(1), 0)
+    there.hear(alive(0), 0)
+    there.leave()
+    here.hear(left(1), 0)
+    assert here.hashes.encode() == there.hashes.encode()
+
+    later_ms = GossipConfig().dead_retention_ms // 2
+    here.forget_dead(later_ms)
+    here.merge(SyncRecord(alive(1, incarnation=1), State.DEAD, (), 7), node(2), later_ms)
+    assert [record.age_ms for record in answer(here, [node(1)], later_ms)] == [7]

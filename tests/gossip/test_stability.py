@@ -139,3 +139,25 @@ def test_a_forgotten_member_leaves_no_state() -> None:
     assert one.after(HOLD_MS_MAX) == []
     assert one.filter.deadline_ms() is None
     assert one.filter.published == {}
+
+
+def test_a_held_member_is_published_exactly_when_its_hold_down_ends() -> None:
+    view = settled(1, 2)
+    for number, wait_ms in enumerate((500 + QUIET_MS, HOLD_FIRST_MS, 2 * HOLD_FIRST_MS, 4 * HOLD_FIRST_MS), 3):
+        view.hear(1, DEAD)
+        view.after(500)
+        view.hear(1, SUSPECT)
+        view.hear(number, ALIVE)
+
+        cuts = view.after(10_000)
+        assert [500 + at_ms for at_ms, cut in cuts if any(each.node == node(1) for each in cut.up)] == [wait_ms]
+        assert [at_ms for at_ms, cut in cuts if any(each.node == node(number) for each in cut.up)] == [QUIET_MS]
+
+
+def test_a_cut_waits_for_quiet_after_its_latest_member_up_to_a_limit() -> None:
+    view = settled(1)
+    for number in range(2, 9):
+        view.hear(number, ALIVE)
+        assert view.filter.deadline_ms() - view.now_ms == min(QUIET_MS, BATCH_MS_MAX - 80 * (number - 2))
+        cuts = view.after(80)
+    assert [(cut.number, len(cut.up)) for _, cut in cuts] == [(2, 7)]

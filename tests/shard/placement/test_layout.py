@@ -129,6 +129,7 @@ def test_a_cluster_that_no_round_would_improve_stays_as_it_is(shards, names, clu
     ("shards", "names", "cluster", "in_rounds"),
     [
         (["abc"] * 4, NINE[:8], {}, False),
+        (["ab"] * 4, NINE[:6], {"factor": 2}, True),
         (["a"] * 4, NINE, {"factor": 1}, False),
         (["abc"] * 6, TEN, {"full": "a"}, False),
         (["abc"] * 6 + ["def"] * 3, TEN, {"full": "a"}, True),
@@ -191,3 +192,14 @@ def test_rebalancing_keeps_the_limits_and_ends_with_a_layout_that_a_new_controll
         shards, _ = settle(before, names, zones=zones)
         assert max(Counter("".join(shards)).values()) <= -(-len(shards) // (len(names) // 3))
         assert settle(shards, names, zones=zones)[1] == []
+
+
+def test_a_placement_that_no_round_improves_is_evaluated_again_only_under_new_conditions() -> None:
+    shards, rebalancer = ["abc", "abj"] * 2 + ["def", "ghi"] * 4, CopysetRebalancer()
+    steps = []
+    for _ in range(2):
+        draft = draft_of(shards, TEN, zones="xyzxyzxyzz")
+        rebalancer.observe(draft)
+        steps.append(len(list(rebalancer.rebalance(draft, []))))
+    assert steps[1] <= steps[0] - len(shards), "no layout is computed"
+    assert rebalance(rebalancer, draft_of(shards, TEN))

@@ -35,3 +35,10 @@ def test_a_move_that_takes_much_longer_than_the_others_ends_the_estimate() -> No
     times.note(plan(2), 1_000.0)
     assert times.remaining_ms(0, 2_000.0) == 1_000.0
     assert times.remaining_ms(0, 60_000.0) is None
+
+
+def test_the_oldest_running_move_is_an_outlier_beyond_three_times_the_average() -> None:
+    times = MoveTimes()
+    for now_ms, shards in ((100.0, (1, 2)), (1_100.0, (3,)), (2_000.0, (3, 4))):
+        times.note(plan(*shards), now_ms)
+    assert [times.remaining_ms(0, now_ms) for now_ms in (4_100.0, 4_101.0)] == [1_000.0, None]

@@ -74,6 +74,7 @@ def repair_first(draft):
         (["abc"], {"zones": "xxyzz"}, "SPREAD from a to d: two voters share a zone"),
         (["abc"], {"hosts": "xxyzz"}, "SPREAD from a to d: two voters share a host"),
         (["abc", "bce"], {"zones": "xxyzz"}, "SPREAD from b to d"),
+        (["abc"], {"zones": "xxyzz", "draining": "b"}, "SPREAD from b to d"),
         (["cab+e"], {"zones": "xxyyz"}, "SPREAD from a to e"),
         (["abc+d"], {"zones": "xxyzz", "unknown": "bc"}, "waiting"),
         (["abc"], {"zones": "xxyzz", "unlabeled": "de"}, "sound"),

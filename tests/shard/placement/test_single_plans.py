@@ -252,3 +252,26 @@ def test_a_wide_idle_range_is_halved_while_a_node_has_no_shard(first, widths, cl
     assert [splits.order_growth(draft), splits.order_growth(draft)] == [bool(expected), False]
     assert [(split.shard, split.at) for split in draft.splits] == expected
     assert list(draft.explained) == [shard for shard, _ in expected]
+
+
+@pytest.mark.parametrize(
+    ("hosts", "down", "expects_hosts", "waits"),
+    [
+        ("xxxxx", "", True, True),
+        ("xxxxy", "e", True, True),
+        ("xxxxy", "", True, False),
+        ("xxxxx", "", False, False),
+        ("", "", True, False),
+    ],
+)
+def test_a_cluster_that_is_left_with_one_host_is_not_rebalanced(hosts, down, expects_hosts, waits) -> None:
+    view = replace(view_of(["ab"] * 4, hosts=hosts, down=down, factor=2), expects_hosts=expects_hosts)
+    assert bool(plan_at(view, 0, STABLE_MS).orders) != waits
+
+
+def test_nothing_is_rebalanced_while_a_shard_is_unknown_or_the_cluster_grows() -> None:
+    assert plan_at(view_of(["abc"] * 9 + [None]), 0, STABLE_MS).orders == ()
+
+    view = replace(view_of(["abc"] * 2), ranges=(Shard(1, 0, 10, 1, ()), Shard(2, 10, 20, 1, ())))
+    plan = plan_at(view, 0, STABLE_MS, controller=Controller(replace(RULES, shard_per_node=True)))
+    assert (len(plan.splits), plan.orders) == (1, ())

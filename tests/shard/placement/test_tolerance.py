@@ -121,3 +121,20 @@ def test_a_shard_is_misplaced_only_if_the_hosts_allow_better(
 ) -> None:
     tolerance, hosts = Tolerance([(ShardId(shard), voters(placed))], NODES), dict(zip(NODES, "xxyyzz", strict=True))
     assert tolerance.find_misplaced(hosts, set(map(NodeId, able)), factor) == {host: {shard} for host in blamed}
+
+
+@pytest.mark.parametrize(
+    ("shards", "alive", "domain", "tolerated", "stops"),
+    [
+        (["abc", "abcde"], "abcde", "abc", 1, (0, 1)),
+        (["abcde"], "abcde", "ab", 2, ()),
+        (["abcde"], "abcdf", "aef", 2, ()),
+        (["abc", "def"], "abcd", "a", 0, (1,)),
+        ([], "ab", "ab", 2, ()),
+    ],
+)
+def test_a_domain_tolerates_as_many_failures_as_its_weakest_shard(shards, alive, domain, tolerated, stops) -> None:
+    tolerance = Tolerance(enumerate(map(voters, shards)), alive)
+    (loss,) = tolerance.domain_losses({node: "x" * (node in domain) for node in NODES})
+    assert (loss.nodes, loss.failures_tolerated, loss.stops, bool(loss.why)) == (tuple(domain), tolerated, stops, bool(stops))
+    assert shards or tolerance.failures == 0

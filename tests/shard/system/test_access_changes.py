@@ -22,6 +22,7 @@ from cluster.shard.system.access import (
     RevokeRole,
     RevokeTokens,
 )
+from tests.shard.system.access_cluster import Cluster
 
 KEYS, NEW_KEYS = (SigningKey("1", "EdDSA", b"old"),), (SigningKey("2", "EdDSA", b"new"),)
 OWN, OPEN, IDP = AddAuthority("own"), AddAnonymous("open", ("s",)), AddIssuer("idp", "https://idp.example", "moot", KEYS)
@@ -188,3 +189,19 @@ def test_the_audit_log_keeps_the_latest_changes(monkeypatch) -> None:
     ]
     assert (after.access.revoked_until_s("x@own"), after.protocol) == (7 + REVOKED_AHEAD_S, 0)
     assert apply(Invite("aa" * 32, 5_000, cluster_ms=1)).protocol == 3
+
+
+def test_the_membership_epoch_rises_only_when_the_registry_changes() -> None:
+    cluster = Cluster()
+    distrust = {"do": "replace_secrets", "fingerprint": "ab" * 8, "made_by": "n1", "distrusted": "n2"}
+    for command, versions, epochs in (
+        (lambda: cluster.join("n2"), 1, 1),
+        (lambda: cluster.join("n2"), 0, 0),
+        (lambda: cluster.join("n2", client_address="n2.example:1"), 1, 0),
+        (lambda: cluster.run("access", number=1, **distrust), 1, 1),
+        (lambda: cluster.run("access", number=2, **distrust), 1, 0),
+    ):
+        before = cluster.instance.metadata
+        command()
+        after = cluster.instance.metadata
+        assert (after.version - before.version, after.members_epoch - before.members_epoch) == (versions, epochs)

@@ -176,6 +176,7 @@ def test_a_size_is_reported_after_a_large_change_or_one_that_decides_a_split(bef
     ("windows_ms", "permille"),
     [
         ([625] * 3, 125),
+        ([5_000] * 3, 1_000),
         ([624] * 3, None),
         ([625] * 2, None),
         ([0, 625, 500, 500], 108),
@@ -238,3 +239,13 @@ def test_measurements_are_discarded_when_the_range_or_the_leader_changes(reason)
     assert (leader.work([2_000] * 2), leader.changed) == (None, [1, 1])
     weight = leader.work([2_000])
     assert (weight and weight.end) == (HASH_SPACE // 2 if reason == "split" else None)
+
+
+@pytest.mark.parametrize(("width", "at"), [(1, 0), (2, 11)])
+def test_a_range_of_one_hash_has_no_split_point(width, at) -> None:
+    leader = Leader()
+    leader.routing.map = {1: SimpleNamespace(start=10, end=10 + width)}
+    assert leader.grow([1_000] * 2).at == at
+
+    leader.tick(WINDOW_MS)
+    assert leader.work([2_000] * 3, "a").hottest == ("t/a" if at else "")

@@ -283,6 +283,7 @@ def test_a_leader_proposes_only_committed_new_voters_for_the_map(node, case) -> 
     assert node.agent.look_at(replica, 0) == (case == "moved")
     expected = {"shard": 1, "configured": 8, "replicas": [[1, "a"], [2, "b"], [4, "d"]]}
     assert [msgspec.json.decode(each.payload) for each in node.proposed] == [expected] * (case == "moved")
+    assert node.streams == len(node.proposed)
 
 
 @pytest.mark.parametrize(("recovered", "protocol", "proposals"), [(False, 7, 0), (True, 0, 0), (True, 7, 1)])
