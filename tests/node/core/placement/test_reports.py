@@ -193,7 +193,7 @@ def test_with_manual_placement_a_node_reports_nothing_and_ignores_orders() -> No
 @pytest.mark.parametrize("seed", seeds(range(4)))
 def test_the_controller_learns_the_state_of_every_shard_despite_losses_and_elections(seed) -> None:
     source, nodes = random.Random(seed), {name: Node(name, shards=3) for name in "abc"}
-    leaders, clock = {}, iter(range(1, 1_000))
+    leaders, clock = {}, iter(range(100, 1_000))
     for node in nodes.values():
         node.decide(placement=PlacementSettings(frozen=True))
 
