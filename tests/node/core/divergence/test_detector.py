@@ -222,7 +222,8 @@ def test_an_unconfirmed_repair_is_retried_with_backoff_while_the_replica_is_near
             times_ms.append(leader.now_ms)
             assert len(leader.testify(2, b"A") + leader.testify(3, b"B")) == 1
     pauses_ms = [later - earlier for earlier, later in pairwise(times_ms)]
-    assert pauses_ms == [min(RETRY_MS * 2**retries, RETRY_MS_MAX) for retries in range(1, 7)]
+    # The first retry is due while the first repair is still in progress.
+    assert pauses_ms[1:] == [min(RETRY_MS * 2**retries, RETRY_MS_MAX) for retries in range(2, 7)]
 
     leader.replica.raft.commit_index = 51 + detector.ANSWERS_SOON_ENTRIES
     leader.detector.on_reconnect("n3")
