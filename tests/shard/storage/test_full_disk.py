@@ -5,6 +5,7 @@ The database is real, but the errors are injected. `test_rocks.py` has the same 
 
 import errno
 import os
+import threading
 
 import pytest
 
@@ -13,7 +14,7 @@ from cluster.shard.storage import rocks
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.erased_ranges import ErasedRanges
 from cluster.shard.storage.reserve import RESERVE_FILE, Reserve
-from cluster.shard.storage.rocks import RECOVERY_PAUSE_MS, RECOVERY_SLACK_BYTES, RocksEngine, RocksSettings
+from cluster.shard.storage.rocks import RECLAIM_PAUSE_MS, RECOVERY_PAUSE_MS, RECOVERY_SLACK_BYTES, RocksEngine, RocksSettings
 
 RESERVE_BYTES, PLENTY = 1 << 16, 1 << 30
 NO_SPACE = os.strerror(errno.ENOSPC)
@@ -172,3 +173,25 @@ def test_a_reserve_that_cannot_grow_keeps_its_size(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "posix_fallocate", allocate_half, raising=False)
     reserve.look()
     assert reserve.path.stat().st_size == reserve.held == RESERVE_BYTES // 2
+
+
+def test_a_failed_compaction_reopens_the_database_with_backoff(disk, monkeypatch):
+    opens, open_database = [], rocks.Rdict
+
+    def open_with_errors(*arguments):
+        opens.append(now_ms)
+        database = open_database(*arguments)
+        database.property_int_value = lambda name: int(name == "rocksdb.background-errors")
+        return database
+
+    now_ms = 0
+    monkeypatch.setattr(rocks, "Rdict", open_with_errors)
+    monkeypatch.setattr(threading.Thread, "start", lambda thread: None)
+    disk.engine.close()
+    disk.open()
+    for now_ms in (1, 2 * RECLAIM_PAUSE_MS, 2 * RECLAIM_PAUSE_MS + 1, 6 * RECLAIM_PAUSE_MS):
+        disk.engine.reclaim(now_ms)
+    assert (opens, disk.list_keys()) == ([0, 1, 2 * RECLAIM_PAUSE_MS + 1], b"a")
+
+    disk.failing_opens = 2
+    expect(StorageFull, lambda: disk.engine.reclaim(6 * RECLAIM_PAUSE_MS + 1), disk.list_keys)

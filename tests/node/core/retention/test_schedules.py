@@ -5,7 +5,7 @@ import math
 import pytest
 
 from cluster.ids import SYSTEM_SHARD, DocumentId
-from cluster.node.core.retention import history, purger
+from cluster.node.core.retention import eviction, history, log_age, purger
 from cluster.node.core.retention.history import ALONE_MS, EVERY_MS, FIRST_MS, PAUSE_MS, HistoryRetention
 from cluster.node.core.retention.log_budget import RETRY_MS, LogBudget
 from cluster.raft.log import ENTRY_OVERHEAD_BYTES
@@ -195,3 +195,97 @@ def test_purge_jobs_take_turns_and_end_with_their_replica(fault, monkeypatch):
     task.tick(task.deadline_ms)
     assert (steps, bool(first.unreadable)) == ([1, 2, 1 if fault == "none" else 2], fault == "unreadable")
     assert context.changed.count(1) == 1 + (fault in ("none", "unreadable"))
+
+
+def start_evictor(monkeypatch, sizes, watched=()):
+    """Return an evictor with a limit of 100 bytes, a target of 90 and an overrun at 150. Watched caches cannot shrink."""
+    context, budget = make_context(), Stub(bytes_max=100, target_bytes=90, overrun_bytes=150, newest="newest", passes=[])
+    budget.used_bytes, budget.end_pass, budget.spared = sum(sizes), budget.passes.append, set()
+    for shard, size in enumerate(sizes):
+        cache = Stub(size_bytes=size, peek=lambda space, key, size=size: Stub(weighed_bytes=size) if key == "a" else None)
+        fanout = Stub(documents=[("chat", "a"), ("chat", "unloaded")] * (shard in watched))
+        context.replicas[shard] = make_replica(shard, cache=cache, fanout=fanout)
+
+    def evict(cache, batch, pinned, expired, kept_bytes, spared):
+        freed = 0 if pinned else min(cache.size_bytes - kept_bytes, budget.used_bytes - budget.target_bytes)
+        cache.size_bytes, budget.used_bytes = cache.size_bytes - freed, budget.used_bytes - freed
+        budget.spared.add(spared)
+        return True
+
+    monkeypatch.setattr(eviction, "evict", evict)
+    return eviction.Evictor(context, budget), context, budget
+
+
+@pytest.mark.parametrize(
+    ("sizes", "watched", "left", "visited", "pinned"),
+    [
+        ([60, 40], (), [60, 40], [], 0),
+        ([61, 40, 0], (), [50, 40, 0], [0], 0),
+        ([60, 70, 10], (), [50, 30, 10], [1, 0], 0),
+        ([80, 30, 20], (0,), [80, 0, 10], [0, 0, 1, 2], 0),
+        ([100, 20], (0,), [100, 0], [0, 0, 1], 0),
+        ([101, 20], (0,), [101, 0], [0, 0, 1], 101),
+    ],
+)
+def test_eviction_takes_first_from_caches_above_their_share_and_then_from_all(
+    sizes, watched, left, visited, pinned, monkeypatch
+):
+    evictor, context, budget = start_evictor(monkeypatch, sizes, watched)
+    evictor.tick(0, is_round=False)
+    assert (evictor.busy, budget.passes) == (False, [])
+
+    evictor.tick(0, is_round=True)
+    assert [replica.cache.size_bytes for replica in context.replicas.values()] == left
+    assert (context.changed, budget.passes, "newest" in budget.spared) == (visited, [pinned], False)
+
+
+@pytest.mark.parametrize("fault", ["failed", "damaged"])
+def test_an_overrun_starts_a_pass_in_slices_that_spares_the_newest_document_and_faulty_replicas(fault, monkeypatch):
+    assert not start_evictor(monkeypatch, [150])[0].busy
+    evictor, context, budget = start_evictor(monkeypatch, [50, 51, 50])
+    context.expired = True
+    setattr(context.replicas[2].health, fault, "a test")
+    evictor.tick(0, is_round=False)
+    assert (evictor.busy, context.changed, budget.passes) == (True, [1], [])
+
+    context.expired = False
+    evictor.tick(0, is_round=False)
+    assert (evictor.busy, context.changed, budget.passes, budget.spared) == (False, [1, 0, 1], [0], {"newest"})
+
+
+def add_aged_log(context, shard, times_ms=()):
+    """Add a replica that retains entries with these timestamps for others. None is an empty entry."""
+    replica = context.replicas[shard] = make_replica(shard, time_ms=9_000, cuts=[], log=Stub(first_index=1))
+    replica.stored, replica.cut_old_log = Stub(replay_point=len(times_ms)), lambda now_ms, turn: shard % 2 == 0
+    replica.raft.entries = lambda index, last, size: [Stub(payloads=[times_ms[index - 1] and (None, times_ms[index - 1])])]
+    replica.compact = lambda now_ms, turn, index: replica.cuts.append(index)
+    return replica
+
+
+@pytest.mark.parametrize(("is_short", "period_ms"), [(False, 5_000), (True, log_age.SHORT_KEPT_MS)])
+def test_a_round_of_truncation_by_age_visits_a_few_replicas_at_a_time(is_short, period_ms, monkeypatch):
+    monkeypatch.setattr(log_age, "AT_ONCE", 2)
+    context = make_context()
+    for shard in range(5):
+        add_aged_log(context, shard)
+    retention = log_age.LogRetention(context, 5_000, lambda: is_short, 0)
+    for now_ms, changed in [(period_ms - 1, []), (period_ms, [4]), (2 * period_ms, [2]), (0, [0]), (2 * period_ms - 1, [])]:
+        retention.look(now_ms)
+        assert context.changed == changed
+        context.changed.clear()
+
+
+def test_a_starting_node_truncates_retained_entries_by_their_timestamps(monkeypatch):
+    monkeypatch.setattr(log_age, "entry_time_ms", lambda payload: payload[1])
+    context = make_context()
+    context.clocks, context.expired = Stub(wall_ms=lambda now_ms: 5_100), True
+    times_ms = [[99, None, 99, None, 100], [100], [99, None], [99], [99], []]
+    logs = [add_aged_log(context, shard, each) for shard, each in enumerate(times_ms)]
+    logs[3].health.may_apply, logs[4].raft.entries = False, raise_damage
+    retention = log_age.LogRetention(context, 5_000, bool, 0)
+    retention.look(0)
+    assert context.changed == [4]
+
+    context.expired = False
+    retention.look(0)
+    assert ([log.cuts for log in logs], context.changed) == ([[3], [], [1], [], [1], []], [4, 2, 0])
