@@ -1,4 +1,4 @@
-"""Tests the leader's side of divergence detection message by message: its timeouts, retries, votes and reports.
+"""Tests divergence detection message by message: its timeouts, retries, votes and reports.
 
 The documents are stubs that have only a chain and an epoch. `test_divergence.py` runs the protocol on real ones.
 """
@@ -305,3 +305,129 @@ def test_a_split_moves_a_report_with_its_document_or_holds_the_document_again(le
     leader.reports.move_to_child(leader.replica, heir)
     assert ([report.shard for report in leader.reports.all()], leader.reports.fresh) == (shards, bool(shards))
     assert leader.replica.cache.doubts.withholds == stays
+
+
+def test_a_sum_that_is_ahead_of_the_leader_is_checked_once_the_leader_has_caught_up(leader):
+    for index, by_housekeeping in [(51, True), (52, False)]:
+        assert leader.report_sum(index) == []
+        leader.replica.applied = index
+        if by_housekeeping:
+            leader.detector.housekeep(leader.replica, 0, leader.turn)
+        assert len(leader.run(0, CompareRequest) if by_housekeeping else leader.report_sum(1)) == 2
+        for peer in (2, 3):
+            leader.receive(CompareReply(1, peer, 1, leader.round, []))
+
+
+@pytest.mark.parametrize(("node", "reported", "sent"), [("n2", 1, [("n2", "sum")]), ("n2", 2, []), ("n9", 1, [])])
+def test_a_follower_sends_a_connected_leader_a_sum_that_it_has_not_reported(leader, node, reported, sent):
+    replica = leader.replica
+    vars(replica).update(serves=False, leader_node=node, tell_applied=lambda peer: "sum")
+    replica.raft.leader, replica.digest = 2, Stub(index=2, reported=reported, retell=lambda: reported == 1)
+    leader.detector.housekeep(replica, 0, leader.turn)
+    assert (take_sent(leader.turn), leader.detector.on_reconnect("n2")) == (sent, [1] * len(sent))
+
+
+def test_each_step_of_an_examination_has_its_own_timeout(leader):
+    leader.replica.raft.last_index = leader.replica.raft.commit_index = 51
+    assert leader.suspect() == leader.run(ANSWER_MS) == []
+    assert (leader.detector.deadline_ms, leader.replica.cache.doubts.withholds) == (2 * ANSWER_MS, True)
+
+    leader.replica.applied = 51
+    assert (len(leader.run(100)), leader.detector.deadline_ms) == (2, 100 + 2 * ANSWER_MS)
+    leader.run(100)
+    leader.testify(2, b"A")
+    leader.testify(3, b"B")
+    leader.run(ANSWER_MS - 1)
+    assert leader.holds
+
+    leader.run(1)
+    leader.connected.clear()
+    leader.run(ANSWER_MS)
+    assert (leader.testify(3, b"B"), leader.holds, leader.report.remedy) == ([], False, Resolution.HEALING)
+
+
+@pytest.mark.parametrize(
+    ("changes", "proposes"), [({}, False), ({"next_epoch": None}, True), ({"right": (), "remedy": Resolution.WAITING}, True)]
+)
+def test_replicas_that_agree_again_still_raise_the_epoch_once(leader, changes, proposes):
+    leader.plan, leader.replica.proposer = EpochPlan("heal"), Stub(propose_now=lambda heals, *_: leader.events.extend(heals))
+    leader.reports.keep(replace(REPORT, **changes))
+    leader.run()
+    assert (leader.holds, leader.replica.cache.doubts.withholds) == (True, proposes)
+
+    leader.testify(2, b"A")
+    leader.testify(3, b"A")
+    assert (leader.events, leader.holds, bool(leader.report.right)) == (["heal"] * proposes, proposes, True)
+    assert leader.report.remedy is (Resolution.HEALING if proposes else Resolution.HEALED)
+
+
+@pytest.mark.parametrize("cause", ["plan", "frozen majority"])
+def test_a_majority_does_not_repair_a_document_that_only_an_operator_may_thaw(leader, cause, monkeypatch):
+    leader.plan = EpochPlan(freezes=cause == "plan")
+    monkeypatch.setattr(divergence, "frozen_chains", lambda *_: set() if cause == "plan" else {b"A"})
+    leader.suspect()
+    assert leader.testify(2, b"A") == leader.testify(3, b"B") == []
+    assert (leader.events, leader.report.remedy, leader.holds) == (["frozen"], Resolution.FROZEN, False)
+
+
+@pytest.mark.parametrize(("shard", "is_confirmed", "compares"), [(1, False, False), (1, True, True), (2, False, True)])
+def test_a_document_is_not_compared_while_its_report_has_it_examined(leader, shard, is_confirmed, compares):
+    leader.reports.open[shard, NAME] = REPORT
+    leader.reports.equal[shard, NAME] = {1, 2, 3} if is_confirmed else {1}
+    assert bool(leader.report_sum()) == compares
+
+    leader.receive(CompareReply(1, 2, 1, leader.round, [NAME]))
+    assert ((shard, NAME) in leader.reports.equal) == (not is_confirmed), "a confirmed replica may diverge again"
+
+
+@pytest.mark.parametrize(
+    ("known", "partings", "index"),
+    [({}, (0, 5), 4), ({}, (0, 0), 4), ({}, (0, 3), 3), ({}, (3, 2), 2), ({"epoch": 0}, (0, 5), 5), ({"index": 0}, (6, 5), 5)],
+)
+def test_a_report_moves_only_to_an_earlier_command_or_another_epoch(leader, known, partings, index):
+    leader.reports.keep(replace(REPORT, **known))
+    answers = {peer: EvidenceReply(1, peer, 1, 1, b"B", b"", at, 0, b"") for peer, at in enumerate(partings, 2)}
+    report = leader.reports.write(leader.replica, NAME, answers, {1: b"A", 2: b"B", 3: b"B"}, b"B", Resolution.HEALING)
+    assert (report.epoch, report.index, report.log_index, report.right, report.misled) == (
+        1,
+        index,
+        10 * index,
+        ("n2", "n3"),
+        True,
+    )
+
+
+def test_a_restart_keeps_settled_reports_and_those_of_local_documents(leader):
+    leader.replica.cache.owns = lambda space, key: key == "a"
+    settled = replace(REPORT, shard=2, remedy=Resolution.HEALED)
+    stored = [REPORT, replace(REPORT, key="moved"), replace(REPORT, shard=3), settled]
+    reports = detector.DivergenceDetector("n1", set(), {1: leader.replica}, stored).reports
+    assert (reports.all(), reports.unsaved) == ([REPORT, settled], False)
+
+
+def test_the_work_of_a_stopped_replica_is_dropped(leader):
+    replicas = {1: leader.replica}
+    leader.detector = detector.DivergenceDetector("n1", leader.connected, replicas, [REPORT])
+    leader.run()
+    leader.receive(CompareRequest(1, 2, 1, 1, 51, []))
+    replicas.clear()
+    leader.run(RETRY_MS)
+    assert (leader.detector.compares, leader.detector.reports.all()) == (False, [])
+
+
+@pytest.mark.parametrize("obstacle", ["none", "term", "sender", "leads", "damaged", "refused"])
+def test_a_follower_takes_a_repair_only_from_its_current_leader(leader, obstacle, monkeypatch):
+    replica, report = leader.replica, replace(REPORT, right=("n2", "n3"))
+    vars(replica).update(serves=False, leads=obstacle == "leads", leader_node=None)
+    replica.raft.leader, chain = 2, None if obstacle == "refused" else b"B"
+    monkeypatch.setattr(divergence, "give_evidence", lambda replica, request: "evidence")
+    monkeypatch.setattr(divergence, "take_over", lambda replica, verdict, settled, turn: chain if settled == 51 else None)
+    assert leader.receive(EvidenceRequest(1, 2, 1, 1, *NAME, 51, b"B", 1, 1, []), str) == []
+    replica.applied = 51
+    assert leader.run(0, str) == ["evidence"]
+
+    replica.health.may_compare = obstacle != "damaged"
+    verdict = VerdictItem(1, 2 + (obstacle == "sender"), 1, 5 - (obstacle == "term"), report, True, b"record", [])
+    assert leader.receive(verdict, HealedItem) == [HealedItem(1, 1, 2, *NAME, b"B")] * (obstacle == "none")
+    rights = {"none": [("n1", "n2", "n3")], "damaged": [report.right], "refused": [report.right]}
+    assert [each.right for each in leader.reports.all()] == rights.get(obstacle, [])
