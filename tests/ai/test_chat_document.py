@@ -76,6 +76,7 @@ def test_a_reply_fails_without_a_worker_that_survives(chat, claims, wait):
     assert assistant.claim_reply() == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("who", "channel", "parameters"),
     [
@@ -191,6 +192,7 @@ def test_the_conversation_is_bounded_in_bytes(chat):
     assert ann.view()["approvals"] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["finish", "stop", "fail", "abort", "overflow"])
 def test_only_the_stored_form_of_a_reply_counts_toward_the_limit(chat, end):
     ann, _, assistant = visitors(chat)
@@ -269,6 +271,7 @@ def test_a_reply_can_be_removed_only_if_no_tool_has_run(chat, chunks, decision, 
         ann.regenerate(after="1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "is_removable"),
     [

@@ -67,6 +67,7 @@ def test_every_edition_change_names_a_rule(sources):
     assert sorted(RULES[name] for name in named) == sorted(change.since for change in CHANGES)
 
 
+@pytest.mark.slow
 def test_no_code_uses_a_bare_number_for_a_format(sources):
     found = [f"{path}:{line}" for path, source in sources.items() for line in find_bare_formats(source)]
     assert not found, "name a rule of cluster/documents/edition_rules.py"

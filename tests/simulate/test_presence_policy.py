@@ -35,6 +35,7 @@ class Stage(Document):
 PEOPLE = ("ann@acme", "ben@acme", "cy@acme")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("record", "edition", "is_mutual"),
     [("Cursor", "0.6", True), ("YAwareness", None, True), ("YAwareness", "0.5", True), ("Cursor", None, False)],

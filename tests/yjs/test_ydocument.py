@@ -8,12 +8,13 @@ from cluster.documents.deploy.bundle import from_path, from_source
 from cluster.simulate import load
 from cluster.simulate.importing import BundleFinder
 from cluster.yjs import ydocument
+from tests.seeds import extended, tiered
 from tests.yjs.base_scenarios import LONG_SCENARIO, SCENARIOS, check
 
 NOTE = Path(__file__).with_name("team_note.py")
 
 
-@pytest.mark.parametrize("scenario", [*SCENARIOS, pytest.param(LONG_SCENARIO, marks=[pytest.mark.slow, pytest.mark.extended])])
+@pytest.mark.parametrize("scenario", tiered([*SCENARIOS, extended(LONG_SCENARIO)]))
 def test_the_python_base(scenario):
     check(load(NOTE), scenario)
 

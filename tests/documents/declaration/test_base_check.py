@@ -62,6 +62,7 @@ def policies_of(base):
     return [name for name in vars(base) if name.startswith(("may_", "is_", "sees_"))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "member",
     [
@@ -76,6 +77,7 @@ def test_a_base_must_not_override_a_restriction(member):
     assert load(mixed(member)).declaration.exposures, "deployed code keeps loading"
 
 
+@pytest.mark.slow
 def test_super_must_not_reach_the_default_in_place_of_the_authors_policy():
     own = POLICY.format("may_read", "super().may_read(who)")
     with pytest.raises(InvalidBundle, match="list Page before YDocument"):
@@ -89,6 +91,7 @@ def test_an_authors_policy_that_takes_precedence_is_accepted(bases, own):
     assert choose(mixed(POLICY.format("may_read", "False"), bases, own, pin=6), load).warnings() == []
 
 
+@pytest.mark.slow
 def test_only_edition_0_6_rejects_a_harmless_collision_and_the_open_default():
     hook = "def edited(self, ctx: Command) -> None: ..."
     for pin in (None, 5):

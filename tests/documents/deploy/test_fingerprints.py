@@ -12,6 +12,7 @@ from cluster.documents.deploy.fingerprints.hashing import manifest_fingerprints,
 from cluster.documents.local_time.rules import RULES_FILE
 from cluster.ids import DocumentId
 from tests.documents.conftest import loaded
+from tests.seeds import tiered
 
 SOURCE = """
 from moot import Aggregate, Command, Document, Record, anyone, field, measure, on, read
@@ -59,7 +60,7 @@ def generated(seed, changed):
     return source.replace("Row(LIMIT)", f"Row({draw.choice(calls)})").replace("+= 7", f"+= {draw.choice(calls)}")
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", tiered(range(10)))
 def test_the_fingerprint_changes_exactly_if_the_exported_value_does(seed):
     programs = [loaded(generated(seed, changed)) for changed in range(-1, FUNCTIONS)]
     values = [program.new(DocumentId("boxes", "a")).exports.shown() for program in programs]

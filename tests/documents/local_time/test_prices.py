@@ -4,6 +4,7 @@ import pytest
 
 from cluster.documents.local_time.zones import ZoneInfo
 from tests.documents.conftest import handler_source
+from tests.seeds import tiered
 
 TOP = """
 import bisect, collections, dataclasses, heapq, statistics
@@ -45,7 +46,7 @@ OPERATIONS = [
 ]
 
 
-@pytest.mark.parametrize("operation", OPERATIONS)
+@pytest.mark.parametrize("operation", tiered(OPERATIONS))
 def test_a_step_pays_for_few_lookups(stage, monkeypatch, operation):
     fields = "    times: list[datetime] = field.public()\n"
     document = stage(handler_source(f"if self.times:\n    {operation}\nelse:\n    self.times = SAME", TOP) + fields)

@@ -15,6 +15,7 @@ from cluster.documents.views.contributions import encode_sortable
 from cluster.documents.views.indexes import Order
 from cluster.errors import InvalidRequest
 from cluster.shard.indexes import store
+from tests.seeds import tiered
 from tests.shard.indexes.stored import StoredIndex, declare, merge_pages
 
 MARKET = declare(
@@ -50,7 +51,7 @@ def _sale(source: random.Random) -> dict[str, Any] | None:
     return {"closed": source.random() < 0.5, "price": price, "bidders": source.sample(BIDDERS, source.randrange(4))}
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", [*range(9), *tiered(range(9, 30))])
 def test_pages_are_those_of_a_sorted_list_while_documents_change(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     source = random.Random(seed)
     monkeypatch.setattr(indexes, "PAGE_BYTES_MAX", source.choice((100, 250, 100_000)))

@@ -8,6 +8,7 @@ import random
 import pytest
 
 from cluster.documents.views import measures
+from tests.seeds import tiered
 from tests.shard.indexes.stored import StoredIndex, declare, merge_totals
 
 FIELDS = "points: int; colour: str | None; money: Decimal"
@@ -49,7 +50,7 @@ def _recounted(documents):
     return shard
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", tiered(range(8)))
 def test_incremental_and_merged_results_equal_a_recount(seed):
     source, contents = random.Random(seed), [{}, {}, {}]
     shards = list(map(_recounted, contents))

@@ -95,7 +95,12 @@ def drawn_query(source):
 
 
 @pytest.mark.parametrize(
-    ("step_cost", "at_once", "place_bytes"), [(1, 1, 256), (1, 4, 8), (100, 2, 2), (100, 1, 8), (8192, 2, 8), (8192, 64, 256)]
+    ("step_cost", "at_once", "place_bytes"),
+    [
+        (100, 2, 2),
+        (8192, 64, 256),
+        *(pytest.param(*limits, marks=pytest.mark.slow) for limits in [(1, 1, 256), (1, 4, 8), (100, 1, 8), (8192, 2, 8)]),
+    ],
 )
 def test_every_page_equals_the_model_while_documents_change(step_cost, at_once, place_bytes, monkeypatch):
     """The model ignores the documents of other users, so neither a page's length nor a live update can depend on them."""

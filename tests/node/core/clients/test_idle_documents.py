@@ -15,6 +15,7 @@ from cluster.errors import CodeMissing
 from cluster.foundation.session.operations import Counted, Kind
 from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.clients.feed_cluster import CODE, KEYS, SCORE, put, started
+from tests.seeds import tiered
 
 TOTAL = sum(range(len(KEYS) + 1))
 LINKED = """
@@ -59,7 +60,7 @@ def total(world, client, space="score"):
     return counted.value["total"]
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", tiered(range(6)))
 def test_idle_documents_are_upgraded_exactly_if_their_exports_change(seed):
     draw = random.Random(seed)
     world, client = started(shards=1, nodes=1)
