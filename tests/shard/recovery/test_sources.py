@@ -384,3 +384,84 @@ def test_the_archived_entries_of_a_parent_are_named_for_the_child_that_loses_the
     _, child = plan(node("a", replica(), **SPLIT), node("b", **SPLIT), archived=archived).shards
 
     assert (child.origin, "entries of shard 1 up to" in child.caution) == (Origin.PARENT, is_named)
+
+
+OLD = {"voters": ("a", "b", "c")}
+
+
+@pytest.mark.parametrize(
+    ("other", "vacated"),
+    [
+        ({}, ("c",)),
+        ({"last": 19, "voters": ("b", "x", "y")}, ("c",)),
+        (STOPPED, ("b", "c")),
+        ({"loaded": True, "last": 19}, ("b", "c")),
+        ({"last": 21, "commit_index": 20, "unwell": "corrupt"}, ("c",)),
+        ({"last": 21, "unwell": "corrupt", "voters": ("b", "x", "y")}, ("b", "c")),
+    ],
+)
+def test_the_voters_that_respond_but_cannot_vote_for_the_source_are_vacated(other, vacated):
+    surveys = [node("a", replica(**OLD)), node("b", replica(**OLD | other)), node("c")]
+
+    assert Sources(surveys, LOST, ()).best(1, 0).vacated == vacated
+
+
+@pytest.mark.parametrize(
+    ("better", "worse"),
+    [
+        ({"last": 21}, {}),
+        ({"last": 15, "timeline": 1}, {}),
+        ({"last": 15, "last_term": 4}, {}),
+        ({"saved": 21}, {}),
+        ({"saved": 12}, {"saved": 11}),
+        ({}, {"outvoted": (COMMAND,), "saved": 12}),
+        ({"last": 5}, {"unwell": "corrupt"}),
+        ({"last": 5}, {"stopped": False}),
+        ({"last": 15}, HALTED),
+        (HALTED, {"last": 14}),
+    ],
+)
+def test_a_child_without_a_replica_continues_from_the_best_retired_copy_of_its_parent(better, worse):
+    surveys = [node(name, replica(**STOPPED | fields), **SPLIT) for name, fields in (("a", better), ("b", worse))]
+
+    order = Sources(surveys, LOST, ()).newer_reserve(2, HALF, None)
+
+    assert (order.origin, order.source, order.reserve_of, order.start, order.log_start) == (Origin.RESERVE, "a", 1, HALF, 0)
+
+
+@pytest.mark.parametrize(("at", "end", "names_corruption"), [(HALF, HASH_SPACE, False), (HALF + 1, HALF + 1, True)])
+def test_a_retired_copy_supplies_a_range_up_to_its_next_split_and_names_its_losses(at, end, names_corruption):
+    copy = replica(**STOPPED, splits=(LoggedSplit(at, 18),), damaged_through=25, applied=11, outvoted=(COMMAND,))
+
+    order = Sources([node("a", copy, **SPLIT)], LOST, ()).newer_reserve(2, HALF, None)
+
+    assert (order.end, order.history_deleted, "entries 21 to 25" in order.caution) == (end, 11, names_corruption)
+    assert "tally/k may continue" in order.caution
+
+
+@pytest.mark.parametrize(
+    ("source", "other", "warning", "is_given"),
+    [
+        ({}, {"last": 5, "damaged_through": 21}, "entries 6 to 21 are deleted", True),
+        ({}, {"last": 5, "damaged_through": 20}, "are deleted", False),
+        ({"timeline": 1}, {"last": 5, "damaged_through": 21}, "are deleted", True),
+        ({}, {"last": 5, "saved": 21}, "its log is missing some entries", True),
+        ({}, {"last": 21, "unwell": "rot"}, "b has entries up to 21, but cannot serve (rot)", True),
+        ({**STOPPED, "term": 1_000_003}, {"last": 5}, "before an earlier recovery", True),
+        ({"term": 1_000_003}, {"last": 5}, "before an earlier recovery", False),
+        ({**STOPPED, "term": 500_003}, {"last": 5}, "before an earlier recovery", False),
+    ],
+)
+def test_a_plan_warns_of_the_entries_that_its_source_may_lack(source, other, warning, is_given):
+    order = Sources([node("a", replica(**source)), node("b", replica(**other))], LOST, ()).best(1, 0)
+
+    assert (order.source, warning in order.caution) == ("a", is_given)
+
+
+@pytest.mark.parametrize(("system", "lost"), [(("a",), ("x", "y")), (("a", "x"), ("x", "y", "z"))])
+def test_a_plan_repeats_the_nodes_of_earlier_recoveries_whose_loss_it_has_to_record(system, lost):
+    survey = node("a", replica(0, voters=system), replica(voters=("a", "x", "y")), barred=frozenset("yz"))
+
+    found = plan(survey, lost="x")
+
+    assert (found.lost, found.barred) == (lost, False)
