@@ -1,7 +1,7 @@
 """Tests for single turns of a node core: time slices, wake-ups, a stalled disk and the containment of exceptions."""
 
 from itertools import count
-from unittest.mock import Mock
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -223,3 +223,174 @@ def test_applying_charges_each_shard_its_own_time_and_marks_it_for_housekeeping(
     node.context.schedule.to_apply.update({2: None, 1: None})
     node.core.apply(node.now_ms)
     assert (charged, list(node.context.schedule.moved)) == ({2: 2, 1: 1}, [2, 1])
+
+
+def test_tasks_run_before_and_after_the_replicas_only_in_a_turn_that_may_have_work_for_them():
+    node, calls = LoneNode(), Mock()
+    core, heartbeats, housekeeping = node.core, node.network.heartbeats, node.core.tasks.housekeeping
+    core.step(node.now_ms, 0)
+    core.tasks.before, core.tasks.after = (calls.before,), (calls.after,)
+
+    for woken, round_ms, housekeeping_ms in [(False, 1, 1), (True, 1, 1), (False, 0, 1), (False, 1, 0)]:
+        core.tasks.poll()
+        calls.reset_mock()
+        node.context.schedule.parts_called = woken
+        heartbeats.due_ms, housekeeping.due_ms = node.now_ms + round_ms, node.now_ms + housekeeping_ms
+        core.step(node.now_ms, 0)
+        runs = woken or 0 in (round_ms, housekeeping_ms)
+        assert [name for name, _, _ in calls.mock_calls] == ["before.tick", "after.tick"] * runs
+
+
+@pytest.mark.parametrize(
+    ("nodes", "due_in_ms", "greeting", "reads", "sent"),
+    [
+        (3, 1, False, False, []),
+        (3, 1, True, False, ["greet"]),
+        (3, 0, True, False, ["beat"]),
+        (3, 1, False, True, ["beat"]),
+        (9, 1, False, False, []),
+        (9, 0, False, False, ["beat"]),
+        (9, 1, False, True, ["beat_for_reads"]),
+    ],
+)
+def test_a_turn_sends_the_smallest_round_that_is_needed(nodes, due_in_ms, greeting, reads, sent):
+    node = LoneNode(nodes=nodes)
+    node.core.rounds = Mock()
+    node.network.heartbeats.due_ms, node.network.heartbeats.greeting_due = node.now_ms + due_in_ms, greeting
+    node.context.turn.round_needed = reads
+    node.core.step(node.now_ms, 0)
+    assert [name for name, _, _ in node.core.rounds.mock_calls] == sent
+
+
+def test_each_turn_sets_the_time_and_drops_unused_code_and_only_a_jump_of_the_clock_rearms_alarms(monkeypatch):
+    node = LoneNode()
+    node.core.programs = Mock()
+    node.core.step(node.now_ms, 50_000)
+    monkeypatch.setattr(node.context.schedule, "wall_clock_set", rearm := Mock())
+
+    for after_ms, wall_ms, jumps in [(1, 50_001, 0), (2, 90_000, 1)]:
+        node.core.step(node.now_ms + after_ms, wall_ms)
+        assert (node.core.now_ms, rearm.call_count) == (node.now_ms + after_ms, jumps)
+    node.core.submit(node.streams.open(), [], node.now_ms + 3)
+    assert (node.core.now_ms, node.core.programs.drop_unused.call_count) == (node.now_ms + 3, 3)
+
+
+@pytest.mark.parametrize(("no_room", "budget", "applied"), [("", 0, [1, 2]), ("full", 1, [1, 2]), ("full", 0, [2])])
+def test_a_full_disk_without_a_budget_applies_only_the_entries_of_shards_in_use(monkeypatch, no_room, budget, applied):
+    node = LoneNode("n1")
+    monkeypatch.setattr(ShardReplica, "is_used", property(lambda replica: replica.id == 2))
+    visited = record_calls(monkeypatch, "apply")
+    node.core.disk.no_room, node.network.inbox.entries_bytes = no_room, budget
+    node.context.schedule.to_apply = {1: None, 2: None}
+    node.core.apply(node.now_ms)
+    assert visited == applied
+
+
+@pytest.mark.parametrize(("unfinished", "refused_ms"), [(False, 0), (True, 9_000)])
+def test_applying_reports_its_cost_the_time_of_the_shard_and_finished_deliveries(unfinished, refused_ms):
+    node, replica = LoneNode(), Mock(applied=4, time_ms=7_000, sessions_refused_ms=refused_ms)
+    core, context = node.core, node.context
+    core.replicas[1], context.schedule.to_apply, replica.fanout.unfinished = replica, {1: None}, unfinished
+    core.replica_changed, context.schedule.size_next_batch = Mock(), Mock()
+    context.traces, context.cluster_time = Mock(), Mock()
+    expired = []
+
+    def apply(now_ms, turn, is_expired, clock):
+        replica.applied = 7
+        for spent_ms in (context.apply_slice_ms - 1, context.apply_slice_ms):
+            node.now_ms = now_ms + spent_ms
+            expired.append(is_expired())
+
+    replica.apply = apply
+    core.apply(1_000)
+    assert (expired, context.traces.sent_to_viewers.called) == ([False, True], not unfinished)
+    context.schedule.size_next_batch.assert_called_once_with(replica, 3, context.apply_slice_ms, 1_000)
+    assert context.cluster_time.mock_calls == [call.raise_to(7_000, 1_000), *[call.sessions_refused(9_000, 1_000)] * unfinished]
+    core.replica_changed.assert_called_once_with(replica, 1_000)
+
+
+@pytest.mark.parametrize(("resting", "traced"), [(False, True), (True, False)])
+def test_a_sync_is_traced_and_takes_the_fast_path_only_for_a_resting_replica(resting, traced):
+    node = LoneNode("n1", nodes=1, shards=1)
+    core, context, calls = node.core, node.context, Mock()
+    core.campaign_if_alone(node.now_ms)
+    core.flush(node.now_ms)
+    assert core.needs_sync
+    for shard in core.replicas:
+        core.replicas[shard] = Mock(resting=resting)
+    core.replica_changed, context.schedule.look_at_resting, context.traces = calls.changed, calls.rested, Mock(logged=traced)
+
+    core.on_persisted(core.written, node.now_ms)
+    assert {name for name, _, _ in calls.mock_calls} == {"rested" if resting else "changed"}
+    assert (context.traces.record_stored.called, core.needs_sync) == (traced, False)
+
+
+def test_a_replica_with_peers_waits_for_their_leader_instead_of_campaigning_at_once(monkeypatch):
+    node = LoneNode("n1")
+    handled = record_calls(monkeypatch, "handle")
+    node.core.campaign_if_alone(node.now_ms)
+    assert handled == []
+
+
+def test_notifications_are_consumed_by_the_turn_that_they_wake():
+    node = LoneNode("n1", shards=1)
+    node.core.step(node.now_ms, 0)
+    node.context.scheduler.notified.update({1: None, 7: None})
+    node.core.files.has_news = True
+    node.core.flush(node.now_ms)
+    assert (list(node.context.schedule.ready), len(node.context.scheduler.notified), node.core.files.has_news) == (
+        [1],
+        0,
+        False,
+    )
+
+
+@pytest.mark.parametrize(("excess_bytes", "log_due", "woken"), [(0, False, False), (1, False, True), (0, True, True)])
+def test_an_overrun_of_the_cache_or_the_log_wakes_the_tasks(excess_bytes, log_due, woken):
+    node = LoneNode()
+    node.context.cache_budget, node.core.tasks.log_budget = (
+        Mock(used_bytes=9 + excess_bytes, overrun_bytes=9),
+        Mock(is_due=log_due),
+    )
+    node.context.schedule.parts_called = False
+    node.core.apply(node.now_ms)
+    assert node.context.schedule.parts_called == woken
+
+
+INPUTS = {
+    "output": lambda node: node.context.turn.send_now("n2", "item"),
+    "news of peers": lambda node: setattr(node.core, "liveness", Mock(has_news=True)),
+    "due round": lambda node: setattr(node.network.heartbeats, "due_ms", node.now_ms),
+    "fence of a peer": lambda node: setattr(node.network.heartbeats, "fenced", "wiped"),
+    "fence of a recovery": lambda node: setattr(node.core.metadata_sync, "fenced", "missed"),
+    "ready replica": lambda node: node.context.schedule.ready.update({1: None}),
+    "reply": lambda node: setattr(node.core, "clients", Mock()),
+}
+
+
+@pytest.mark.parametrize("cause", INPUTS.values(), ids=INPUTS)
+def test_input_that_wakes_no_task_still_calls_for_a_turn(cause):
+    node = LoneNode()
+    node.core.step(node.now_ms, 0)
+    assert (node.core.busy, node.core.calls_for_turn) == (False, False)
+    cause(node)
+    assert node.core.calls_for_turn
+
+
+def test_a_checkpoint_in_slices_skips_what_changes_between_its_slices():
+    node, replicas = LoneNode(), {}
+    for shard in range(1, 6):
+        replica = replicas[shard] = Mock(id=shard, health=Mock(damaged="", failed=""))
+        unsaved = replica.cache.unsaved = {name: name for name in "abc"}
+        replica.cache.save.side_effect = lambda name, batch, unsaved=unsaved: unsaved.pop(name)
+    node.core.replicas.update(replicas)
+    node.context.clock = count(step=node.context.apply_slice_ms).__next__
+    slices = node.core.replica_set.save_in_slices(None)
+
+    assert next(slices) == 1
+    del node.core.replicas[1], node.core.replicas[2], replicas[5].cache.unsaved["c"]
+    replicas[3].health.damaged, replicas[4].health.failed = "rot", "bug"
+    assert next(slices) == 1
+    del replicas[5].cache.unsaved["b"]
+    assert next(slices) == 0
+    assert [each.cache.save.call_count for each in replicas.values()] == [1, 0, 0, 0, 1]

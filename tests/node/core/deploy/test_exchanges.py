@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from cluster.errors import CodeMissing, InvalidRequest
+from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, StorageDamaged
 from cluster.foundation.session.operations import Reply
 from cluster.node.core.deploy import bundles, compilations, forgotten_code, metadata
 from cluster.node.core.peers.lanes import Lane
@@ -21,7 +21,7 @@ from cluster.shard.messages.ready import (
     MetadataReply,
     MetadataRequest,
 )
-from cluster.shard.model.cluster_metadata import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata, HeldAlarms
 from cluster.shard.storage.bundles import BundleStore, bundle_hash
 from cluster.shard.storage.engine import Batch
 from tests.node.core.lone_node import SPACE, LoneNode, refuse
@@ -272,3 +272,50 @@ def test_a_node_with_replicas_stops_at_a_recovery_that_it_missed_and_one_without
     assert node.core.metadata_sync.take(ClusterMetadata(1, recovered, recoveries=(recovery,), next_shard=3)) != stops
     assert (bool(node.core.fenced), node.core.metadata.current.version) == (stops, 0 if stops else 1)
     assert (node.core.routing.map.get(3) is not None) == stops, "a recovery may have undone the split"
+
+
+def test_one_code_is_compiled_per_turn_and_a_router_compiles_none():
+    node, router = LoneNode(), LoneNode("r+1")
+    for version in (1, 2):
+        node.deploy(b"tally %d" % version)
+        router.deploy(b"tally %d" % version)
+    for compiled in (1, 2):
+        node.core.code.compilations.tick(node.now_ms)
+        assert len(node.core.programs.compilations.own) == compiled
+    assert (router.core.code.compilations.busy, node.core.code.compilations.busy) == (False, False)
+
+    node.deploy(b"tally 1")
+    assert not node.core.code.compilations.busy, "a rollback to compiled code needs no work"
+
+
+@pytest.mark.parametrize("error", [ApplyHalted("refused"), StorageDamaged("rot")])
+def test_code_that_cannot_be_loaded_is_not_announced_and_is_tried_again(monkeypatch, error):
+    node = LoneNode()
+    code_hash = node.deploy(BUNDLE)
+    with monkeypatch.context() as patch:
+        patch.setattr(type(node.core.programs), "get", Mock(side_effect=error))
+        node.core.code.on_analysed(code_hash, node.now_ms + 1)
+        assert (compile_due(node), node.core.now_ms) == ([(peer, CompileRequest(code_hash)) for peer in PEERS], node.now_ms + 1)
+    assert ("n1", CompiledItem(code_hash)) in compile_due(node, compilations.ASK_AGAIN_MS)
+
+
+def test_analyzed_code_that_a_caller_asked_for_is_loaded_at_once_if_it_is_deployed():
+    loader = Mock(wraps=TallyLoader())
+    node = LoneNode(loader=loader)
+    code_hash = node.deploy(BUNDLE)
+    for each in (b"unknown", code_hash):
+        node.core.code.on_analysed(each, node.now_ms)
+    assert (loader.load.call_count, node.core.programs.missing, node.take_sent()) == (1, set(), [])
+
+
+def test_metadata_wakes_the_replicas_whose_alarms_or_documents_it_affects_and_revisits_watched_ones():
+    node = LoneNode()
+    schedule = node.context.schedule
+    for shard in (1, 2):
+        node.core.replicas[shard] = Mock(id=shard, leads=False, **{"metadata_changed.return_value": shard == 1})
+    schedule.watched[2] = None
+    node.revise()
+    assert (list(schedule.ready), list(schedule.moved), node.context.turn.sync_needed) == ([1], [2], True)
+
+    node.revise(held_alarms=HeldAlarms(until_ms=5))
+    assert list(schedule.ready) == [1, 2]
