@@ -131,6 +131,12 @@ def test_a_failed_replica_keeps_only_the_writes_of_its_finished_blocks(context):
     write(context, 1, b"reopened")
     assert (emit(), failures.failed) == ([b"reopened"], {})
 
+    context.turn.complete = 0
+    write(context, 2, b"outside a block")
+    with failures.work_for(context.replicas[2]):
+        raise KeyError
+    assert emit() == [b"outside a block"]
+
 
 def test_a_failed_replica_abandons_its_work_and_only_its_first_exception_is_reported(context):
     forget, replica, error = Spy(), context.replicas[1], KeyError("a secret")

@@ -132,6 +132,8 @@ def test_a_lost_replica_that_makes_way_is_retired_only_after_a_recovery(node, is
     assert (node.lifecycle.make_way(1, term), node.lifecycle.make_way(9, term)) == (False, False)
     node.held.save(record := build_record(replica=0, lost=1, reserve=not is_lost))
     (node.held.lost if is_lost else node.held.reserves)[1] = record
+    node.held.reserved = [] if is_lost else [WHOLE]
+    assert node.lifecycle.has_copies
 
     assert node.lifecycle.make_way(1, term)
 
