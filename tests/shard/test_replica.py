@@ -2,13 +2,16 @@
 
 import math
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, StorageDamaged
 from cluster.foundation.session.operations import Consistency, Kind, Operation
 from cluster.raft.core import Raft
-from cluster.raft.events import Deadline, Receive
+from cluster.raft.effects import Effects
+from cluster.raft.events import Deadline, Receive, Transfer
+from cluster.raft.messages import RequestVote
 from cluster.shard import read_server, split
 from cluster.shard.archive_progress import ArchiveProgress, Backlog, LogHold
 from cluster.shard.health import WELL, HealthEvent
@@ -20,45 +23,27 @@ from cluster.shard.persistence.snapshot import MissingHistory
 from cluster.shard.proposals.proposer import Proposer
 from cluster.shard.reads import reader
 from cluster.shard.reads.reader import Reader
-from tests.node.core.world import tallies
+from cluster.shard.replica import LEADERS_KEPT, ShardReplica
+from tests.shard.lone_replica import (
+    FAR,
+    HIGH,
+    LATER,
+    LOW,
+    NEAR,
+    list_outcomes,
+    make,
+    open_lone_replica,
+    raising,
+    take_turn,
+)
 from tests.shard.parts import SHARD
-from tests.shard.persistence.disk import HASHES, KEYS, name
+from tests.shard.persistence.disk import HASHES, name
 from tests.shard.reads.authored import ManualScheduler
-
-NEAR, FAR, LATER = ("n8", 1), ("n9", 1), ("n9", 2)
-LOW, HIGH = KEYS[0], KEYS[-1]
 
 
 @pytest.fixture
 def replica():
-    """The only replica of a shard with two tallies. From here on, the test takes its turns."""
-    _, client = tallies(LOW, HIGH, nodes=1, shards=1)
-    for key in LOW, HIGH:
-        client.result(Kind.SEND, key, "add", {"amount": 1})
-    return client.node.core.replicas[SHARD]
-
-
-def make(number, kind, key=LOW, **more):
-    return Operation(number, kind, "tally", key, "alice@acme", "add" if kind == Kind.SEND else "", b"{}", **more)
-
-
-def take_turn(replica, turn=None):
-    turn = turn or ReadyBuilder()
-    replica.step(0.0, 0, turn)
-    replica.apply(0.0, turn, lambda: False, lambda: 0.0)
-    return turn
-
-
-def list_outcomes(turn):
-    """Return the ID of each reply with the reason of its failure, if any."""
-    return sorted((reply.id, reply.failure.reason if reply.failure else "") for each in turn.replies.values() for reply in each)
-
-
-def raising(error):
-    def fail(*_):
-        raise error
-
-    return fail
+    return open_lone_replica()
 
 
 @pytest.mark.parametrize("is_taken", [False, True], ids=["queued", "waiting for confirmation"])
@@ -258,3 +243,99 @@ def test_a_leader_splits_only_when_nothing_is_in_the_way(replica, monkeypatch):
             patch.setattr(owner, field, value)
             assert word in split.obstacle(replica)
     assert split.obstacle(replica) == ""
+
+
+def test_a_replica_that_may_not_lead_campaigns_only_against_a_shorter_log(replica, monkeypatch):
+    term, last = replica.raft.term, replica.raft.last_index
+    monkeypatch.setattr(Raft, "step", lambda *_: Effects())
+    monkeypatch.setattr(Raft, "deadline_ms", 5.0)
+    monkeypatch.setattr(ShardReplica, "leads", False)
+    assert replica.deadline_ms == 5.0
+    replica.health = WELL.after(HealthEvent.APPLY_FAILED, "bad", 0)
+    assert replica.deadline_ms == math.inf
+
+    for last_term, last_index, deadline_ms in (term, last - 1, 5.0), (term, last, math.inf), (term - 1, last + 1, 5.0):
+        replica.receive(2, "n2", Mock(RequestVote, last_term=last_term, last_index=last_index))
+        replica.step(0.0, 0, ReadyBuilder())
+        assert replica.deadline_ms == deadline_ms
+
+
+def test_a_halted_replica_may_campaign_only_to_commit_an_isolation(replica):
+    halted, commit_index = WELL.after(HealthEvent.APPLY_FAILED, "bad", 0), replica.raft.commit_index
+    for health, is_ready, logged, may_campaign in [
+        (halted, True, [], True),
+        (halted, False, [commit_index, commit_index + 1], True),
+        (halted, False, [commit_index], False),
+        (halted.after(HealthEvent.STATE_WRONG, "wrong"), True, [], False),
+        (WELL.after(HealthEvent.APPLY_FAILED, "no suspect"), True, [], False),
+    ]:
+        replica.health, replica.isolation_ready = health, is_ready
+        replica.isolations = SimpleNamespace(logged=[SimpleNamespace(index=index) for index in logged])
+        assert replica.may_campaign == may_campaign
+
+
+def test_only_a_new_leader_gives_way_and_only_to_a_peer_that_has_applied_more(replica, monkeypatch):
+    events = []
+    monkeypatch.setattr(Raft, "step", lambda raft, event, now_ms: events.append(event) or Effects())
+    turn = ReadyBuilder()
+    assert not replica.give_way(2, replica.applied + 1, 0.0, turn)
+    replica.request_tracker.stop_leading(turn)
+    assert [replica.give_way(2, replica.applied + lead, 0.0, turn) for lead in (0, 1)] == [False, True]
+    for node in replica.node, "unknown":
+        replica.peer_unreachable(node, 0.0, turn)
+    assert events == [Transfer(2)]
+
+
+def test_only_the_latest_leaders_are_remembered(replica, monkeypatch):
+    for term in range(10, 20):
+        monkeypatch.setattr(Raft, "term", term)
+        replica.note_leader()
+    assert replica.recent_leaders == tuple(each for term in range(20 - LEADERS_KEPT, 20) for each in (term, replica.replica))
+
+
+@pytest.mark.parametrize("event", ["stopped", "unreadable", "unfit", "diverged"])
+def test_a_replica_that_stops_serving_fails_its_waiting_reads(replica, event, monkeypatch):
+    replica.submit(NEAR, [make(1, Kind.WATCH)])
+    take_turn(replica)
+    replica.submit(NEAR, [make(2, Kind.READ)])
+    replica.request_tracker.take(0.0, 0, turn := ReadyBuilder())
+
+    if event == "stopped":
+        monkeypatch.setattr("cluster.shard.replica.retire", Mock())
+        archive, files = Mock(), replica.services.files
+        replica.archive, files.replica_left, files.has_news = archive, False, False
+        replica.stop(turn)
+        assert (archive.release.called, files.replica_left, files.has_news) == (True, True, True)
+    elif event == "diverged":
+        replica.found_diverged("bad", name(LOW), turn)
+        assert not replica.fanout.documents, "its viewers may have seen a wrong state"
+    else:
+        setattr(replica.cache, event, "bad")
+        replica.step(0.0, 0, turn)
+        assert (getattr(replica.cache, event), replica.health.cause) == ("", "bad")
+    assert (replica.serves, replica.due_ms, (2, "NOT_LEADER") in list_outcomes(turn)) == (False, math.inf, True)
+
+
+@pytest.mark.parametrize(
+    ("event", "builds"),
+    [(None, True), (HealthEvent.ROOM_GONE, False), (HealthEvent.STATE_WRONG, False), (HealthEvent.STOPPED, False)],
+)
+def test_indexes_are_built_only_by_a_replica_that_may_write(replica, event, builds):
+    replica.health = WELL.after(event, "a fault") if event else WELL
+    indexer = replica.cache.indexer = Mock(is_busy=True, build=raising(StorageDamaged("bad index")))
+    assert replica.needs_step == builds
+    replica.step(0.0, 0, ReadyBuilder())
+    assert (indexer.retry_code.called, replica.health.damaged == "bad index") == (builds, builds)
+
+
+def test_a_full_node_finishes_large_checkpoints_in_housekeeping_unless_they_are_wrong(replica, monkeypatch):
+    monkeypatch.setattr("cluster.shard.replica.slicing.advance", advance := Mock())
+    monkeypatch.setattr("cluster.shard.replica.housekeep", housekeep := Mock(return_value=True))
+    replica.cache.slicing = {name(LOW): None}
+    for no_room, is_done, slices in ("", True, 0), ("full", False, 1):
+        replica.set_room(no_room)
+        assert (replica.housekeep(0.0, ReadyBuilder(), lambda: True), advance.call_count) == (is_done, slices)
+
+    replica.health = replica.health.after(HealthEvent.STATE_WRONG, "wrong")
+    assert (replica.housekeep(0.0, ReadyBuilder(), lambda: False), advance.call_count) == (True, 1)
+    assert [call.kwargs["has_room"] for call in housekeep.call_args_list] == [True, False]

@@ -18,6 +18,7 @@ from cluster.shard.proposals.admission import (
     ALERT_MS,
     COMMANDS_KEPT,
     COMMANDS_MAX,
+    LOOK_MS,
     PATIENCE_MS,
     PAYLOADS_BYTES_MAX,
     RETRY_MS_MAX,
@@ -611,3 +612,96 @@ def test_two_senders_with_equal_usage_share_an_entry():
     leader.send("bob", 9)
     taken = leader.admission.take(leader.now_ms).arrived
     assert [operations[0].principal for _, operations in taken] == ["ann@acme", "bob@acme"] * 2
+
+
+@pytest.mark.parametrize(("each_ms", "count", "bypasses"), [(0.5, 320, True), (0.5, 321, False), (1.0, 1, False)])
+def test_at_most_one_slice_of_cheap_commands_bypasses_the_queue(each_ms: float, count: int, bypasses: bool):
+    leader = Leader()
+    leader.shares.charge(leader.now_ms, each_ms, {("chat", "ann@acme"): (1, 0)})
+    assert leader.admission.lets_through([((NodeId("n1"), 1), [command(0, "ann")] * count)], LogIndex(0)) == bypasses
+
+
+def test_a_queue_exactly_at_its_limits_is_not_shed():
+    leader = Leader()
+    halves = [replace(command(0, "ann"), payload=bytes(PAYLOADS_BYTES_MAX // 2))] * 2
+    for _ in range(2):  # emptying the queue resets its size
+        leader.admission.add([((NodeId("n1"), 1), halves)], leader.now_ms)
+        leader.send("ann", 198)
+        for _ in range(2):
+            assert not leader.admission.refuse(leader.now_ms)
+            leader.now_ms += PATIENCE_MS
+            for _ in range(8):
+                leader.admission.record_applied(leader.now_ms, 0.0, [])
+        leader.admission.take_all()
+
+
+@pytest.mark.parametrize("pause", [None, "empty", "short"])
+def test_patience_starts_over_when_an_overload_is_interrupted(pause: str | None):
+    leader = Leader()
+    admission = leader.admission
+    leader.send("ann", 201)
+    admission.refuse(leader.now_ms)
+    for _ in range(8):
+        admission.record_applied(leader.now_ms, 0.0, [])
+
+    if pause is not None:
+        admission.take_all()
+        if pause == "empty":
+            admission.record_applied(leader.now_ms, 0.0, [])
+        else:
+            admission.refuse(leader.now_ms + LOOK_MS)
+        leader.send("ann", 201)
+    assert len(admission.refuse(leader.now_ms + PATIENCE_MS)) == (pause is None)
+
+
+def test_the_queue_is_measured_only_at_intervals():
+    leader = Leader()
+    leader.send("ann", 201)
+    leader.admission.refuse(leader.now_ms)
+    for _ in range(8):
+        leader.admission.record_applied(leader.now_ms, 0.0, [])
+
+    for passed_ms, shed in (PATIENCE_MS, 1), (LOOK_MS - 1, 0), (1, 2):
+        leader.now_ms += passed_ms
+        assert len(leader.admission.refuse(leader.now_ms)) == shed
+        leader.send("ann")
+
+
+def test_the_guessed_cost_halves_with_each_entry_until_the_queue_is_empty():
+    def take():
+        return sum(len(operations) for _, operations in leader.admission.take(leader.now_ms).arrived)
+
+    leader = Leader()
+    leader.send("ann", 100)
+    for count in 4, 8, 16:
+        assert take() == count
+        leader.admission.record_applied(leader.now_ms, 0.0, ["chat"])
+
+    leader.admission.take_all()
+    leader.admission.record_applied(leader.now_ms, 0.0, ["chat"])
+    leader.send("ann", 100)
+    assert take() == 4
+
+
+@pytest.mark.parametrize("reason", ["next entry", "viewers", "time"])
+def test_a_suspended_command_resumes_with_the_event_that_it_waits_for(reason: str):
+    admission, document = Admission(Scheduler(), ShardId(1)), ("chat", "lobby")
+    wait = {"next entry": Wait(NEXT_ENTRY), "viewers": Wait(document), "time": Wait("backoff", 500.0)}[reason]
+    events = {
+        "next entry": lambda: admission.record_applied(0.0, 0.0, []),
+        "viewers": lambda: admission.viewers_served(document),
+        "time": lambda: admission.wake(500.0),
+    }
+    admission.postpone([((NodeId("n1"), 1), command(1, "ann"), wait)], 0.0)
+    for event in sorted(events, key=reason.__eq__):
+        events[event]()
+        assert admission.ready(LogIndex(0)) == (event == reason)
+
+
+def test_requeued_commands_precede_newer_ones_when_the_queue_is_emptied():
+    leader = Leader()
+    leader.send("ann", 2)
+    leader.admission.put_back(
+        [((NodeId("n1"), 1), [command(-3, "bob"), command(-2, "cleo"), command(-1, "ann")])], leader.now_ms
+    )
+    assert [each.id for _, operations in leader.admission.take_all().arrived for each in operations] == [-3, -2, -1, 0, 1]

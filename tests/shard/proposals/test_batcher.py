@@ -4,30 +4,52 @@ from __future__ import annotations
 
 import base64
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 
 from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES
-from cluster.documents.runtime import Limits, LinkUses
-from cluster.errors import AskClosed, BalanceExhausted, ClusterError, CodeMissing, StorageDamaged, StorageError
+from cluster.documents.edition_rules import FILES_IN_ANSWERS
+from cluster.documents.runtime import ADDED_CHANNEL, HTTP_CHANNEL, Limits, LinkUses
+from cluster.errors import (
+    AskClosed,
+    BalanceExhausted,
+    ClusterError,
+    CodeMissing,
+    InvalidPayload,
+    StorageDamaged,
+    StorageError,
+    UploadLost,
+)
 from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Cause, Kind, Operation
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, NodeId
+from cluster.shard.apply.drafts import Draft
 from cluster.shard.apply.forks import ForkOrder
+from cluster.shard.apply.kinds import ASKED, KINDS
 from cluster.shard.apply.thaws import ThawOrder
 from cluster.shard.map.map import bootstrap
 from cluster.shard.messages.ready import NOBODY, ReadyBuilder
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.code.deployments import Deployment, Space
 from cluster.shard.model.document import decode_record
-from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, ExtendedEntry, LogCommand, decode_entry
+from cluster.shard.model.entries import (
+    COMMANDS_MAX,
+    ENTRY_BYTES_MAX,
+    SEMANTICS,
+    CommandKind,
+    ExtendedEntry,
+    LogCommand,
+    decode_entry,
+)
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.model.link_freshness import Unconfirmed
 from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.persistence import slice_budget
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, DocumentCold
-from cluster.shard.proposals.batcher import BYTES_OF_VALUE, ENTRIES_AT_ONCE
+from cluster.shard.proposals.batcher import BYTES_OF_VALUE, ENTRIES_AT_ONCE, Batcher
 from cluster.shard.scheduling.permits import Job, Permits, Wait
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
@@ -672,3 +694,143 @@ def test_the_values_of_a_payload_are_estimated_from_its_separators_and_its_size(
     parts = ready()
     operations = [parts.operation(Kind.SEND, "a", "add", payload), parts.operation(Kind.SEND, "a", "add")]
     assert len(parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder()).left) == left
+
+
+def accept_any_payload(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make every kind of command, and every channel, valid with any payload."""
+
+    def draft(leader: Batcher, operation: Operation) -> Draft:
+        return Draft(operation.channel, operation.payload, TALLY)
+
+    kinds = {kind: SimpleNamespace(asked=(None, draft)) for kind in ASKED.values() if kind != CommandKind.SEND}
+    monkeypatch.setattr("cluster.shard.proposals.batcher.KINDS", {**KINDS, **kinds})
+    monkeypatch.setattr(TallyProgram, "check", lambda program, channel, payload: payload)
+
+
+@pytest.mark.parametrize("case", ["known", "pinned", "new", "numbered", "old pin", "frozen", "stranger", "upgraded", "deleted"])
+def test_claims_are_logged_unless_they_would_change_nothing(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    parts = ready()
+    accept_any_payload(monkeypatch)
+    monkeypatch.setattr(TallyInstance, "knows_claims", lambda *_: case != "new")
+    fields = {"pinned": {"epoch": 1}, "old pin": {"epoch": 2}, "numbered": {"session": session_id(1), "sequence": 1}}
+    claims = parts.operation(Kind.SEND, "a", IDENTIFY_CHANNEL, **fields.get(case, {}))
+    if case == "frozen":
+        parts.live("a").frozen = "!"
+    elif case == "stranger":
+        claims.principal = "eve@outside"
+    elif case == "upgraded":
+        deployed(parts, b"tally 2")
+    elif case == "deleted":
+        parts.apply(parts.command(CommandKind.DELETE, "a"))
+
+    replies, entries = parts.make_entries(claims)
+    answers = [(reply.epoch, reply.index, reply.failure) for reply in replies]
+    assert (answers, len(entries)) == (([(1, 1, None)], 0) if case in ("known", "pinned") else ([], 1))
+    assert parts.make_entries(parts.operation(Kind.SEND, "a", "add"))[0] == [], "a message is always logged"
+
+
+@pytest.mark.parametrize(
+    ("kind", "semantics", "call"),
+    [
+        (Kind.SEND, 1, "check"),
+        (Kind.CREATE, 1, "check"),
+        (Kind.ANSWER, FILES_IN_ANSWERS, "check"),
+        (Kind.ANSWER, FILES_IN_ANSWERS - 1, None),
+        (Kind.IMPORT, 1, "check"),
+        (Kind.FORK, 1, "copy"),
+        (Kind.REPAIR, 1, "copy"),
+        (Kind.DELIVER, FILES_IN_ANSWERS, None),
+    ],
+)
+def test_a_command_is_logged_only_if_the_files_that_it_uses_are_stored(kind, semantics, call, monkeypatch) -> None:
+    def list_files(payload: bytes) -> list[str]:
+        return ["file"] if b"file" in payload else []
+
+    parts, files = ready(), Mock(**{f"{each}.side_effect": UploadLost(each) for each in ("check", "copy")})
+    accept_any_payload(monkeypatch)
+    monkeypatch.setattr(Batcher, "_files", files)
+    monkeypatch.setattr(TallyProgram, "semantics", semantics, raising=False)
+    monkeypatch.setattr("cluster.shard.proposals.batcher.copied_state", lambda kind, payload: payload)
+    for function in "uploads_in", "files_of", "imports.uploads_of":
+        monkeypatch.setattr(f"cluster.shard.proposals.batcher.{function}", list_files)
+
+    replies, (commands,) = parts.make_entries(*[parts.operation(kind, "a", "add", each) for each in (b"{}", b'{"file":1}')])
+    assert ([failure_of(reply).message for reply in replies], len(commands)) == (([call], 1) if call else ([], 2))
+
+
+@pytest.mark.parametrize(("kind", "is_logged"), [(Kind.FORK, False), (Kind.REPAIR, False), (Kind.DELETE, True)])
+def test_a_dry_run_of_a_copy_succeeds_without_an_entry(kind: Kind, is_logged: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    parts = ready()
+    accept_any_payload(monkeypatch)
+    monkeypatch.setattr("cluster.shard.proposals.batcher.copied_state", lambda kind, payload: b"")
+    operation = parts.operation(kind, "a")
+    operation.dry_run = 1
+    replies, entries = parts.make_entries(operation)
+    assert ([(reply.index, reply.failure) for reply in replies], len(entries)) == ([(0, None)] * (not is_logged), is_logged)
+
+
+@pytest.mark.parametrize(
+    ("channel", "reads_links", "checks"),
+    [
+        ("add", True, 1),
+        (HTTP_CHANNEL, False, 1),
+        (HTTP_CHANNEL, True, 3),
+        (ADDED_CHANNEL, True, 3),
+        (IDENTIFY_CHANNEL, False, 3),
+    ],
+)
+def test_similar_messages_share_one_check_unless_it_depends_on_the_payload(channel, reads_links, checks, monkeypatch) -> None:
+    parts, check_links = ready(), Mock()
+    accept_any_payload(monkeypatch)
+    monkeypatch.setattr(TallyProgram, "link_uses", LinkUses(access=frozenset([".card"] * reads_links)))
+    monkeypatch.setattr(DocumentCache, "check_links", check_links)
+    sends = [parts.operation(Kind.SEND, "a", channel, session=session) for session in (b"", b"", session_id(1))]
+    _, (commands,) = parts.make_entries(*sends)
+    assert (len(commands), check_links.call_count) == (3, checks)
+
+
+@pytest.mark.parametrize("fields", [{"channel": ADDED_CHANNEL}, {"channel": IDENTIFY_CHANNEL}, {"channel": "add", "epoch": 1}])
+def test_increments_claims_and_pinned_messages_create_no_document(fields, monkeypatch: pytest.MonkeyPatch) -> None:
+    parts = ready()
+    accept_any_payload(monkeypatch)
+    monkeypatch.setattr(TallyProgram, "creates_missing", True)
+    ((reply,), entries) = parts.make_entries(parts.operation(Kind.SEND, "b", **fields))
+    assert (failure_of(reply).reason, entries) == ("UNKNOWN_DOCUMENT", [])
+
+
+def test_an_invalid_message_creates_no_document(monkeypatch: pytest.MonkeyPatch) -> None:
+    parts = ready()
+    monkeypatch.setattr(TallyProgram, "creates_missing", True)
+    replies, entries = parts.make_entries(*[parts.operation(Kind.SEND, "b", each) for each in ("-delete", "nothing")])
+    assert ([failure_of(reply).reason for reply in replies], entries) == (["INVALID_NAME", "UNKNOWN_CHANNEL"], [])
+
+
+def test_a_rejection_reflects_the_state_at_the_time_of_confirmation() -> None:
+    parts = Parts()
+    send = parts.operation(Kind.SEND, "a", "add")
+    assert failure_of(parts.batcher.refusal_of(send)).reason == "UNKNOWN_DOCUMENT"
+    parts.apply(parts.create("a"))
+    assert parts.batcher.refusal_of(send) is None
+
+    parts.metadata.deleted = {"tally": None}
+    ((reply,), entries) = parts.make_entries(send)
+    assert ("deleted" in failure_of(reply).message, entries) == (True, [])
+
+
+@pytest.mark.parametrize("error", [DocumentCold("cold"), Unconfirmed("waits"), InvalidPayload("invalid")])
+def test_a_step_ends_when_operations_that_are_set_aside_have_used_its_budget(error, monkeypatch: pytest.MonkeyPatch) -> None:
+    parts = ready()
+    make_loading_fail(monkeypatch, "find", error)
+    monkeypatch.setattr(slice_budget.SliceBudget, "is_spent", True)
+    operations = [parts.operation(Kind.SEND, key, "add") for key in "abc"]
+    assert parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder()).left == [(STREAM, operations[1:])]
+
+
+def test_an_entry_records_the_pins_and_causes_of_its_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    parts, cause = ready(), Cause(77, 0, 1)
+    monkeypatch.setattr(type(parts.metadata), "semantics", SEMANTICS)
+    operations = [parts.operation(Kind.SEND, "a", "add") for _ in range(3)]
+    operations[1].pin, operations[2].pin, operations[2].pin_is_exact = 1, 2, 1
+    operations.append(Operation(2, Kind.DELETE, "tally", "a", "document:tally/b@moot", cause=cause))
+    ((payload, _, _),) = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder()).entries
+    assert (decode_entry(payload).pins, decode_entry(payload).causes) == ({1: (1, False), 2: (2, True)}, [cause])

@@ -1,0 +1,105 @@
+"""Tests for the apply loop: its time slices, and where it stops and resumes after a fault."""
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
+from cluster.foundation.session.operations import Kind
+from cluster.raft.core import Raft
+from cluster.shard.apply.applier import Applier
+from cluster.shard.apply_loop import apply_committed
+from cluster.shard.faults import parking
+from cluster.shard.health import WELL
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.replica import ShardReplica
+from tests.shard.lone_replica import HIGH, LOW, commit, list_outcomes, make, open_lone_replica, raising
+
+
+@pytest.fixture
+def replica():
+    """A leader that has committed one more entry."""
+    replica = open_lone_replica()
+    commit(replica, make(1, Kind.SEND))
+    return replica
+
+
+def apply(replica, *, is_expired=False):
+    apply_committed(replica, 0.0, turn := ReadyBuilder(), lambda: is_expired)
+    return turn
+
+
+def test_an_expired_slice_applies_one_entry_and_accounts_for_it(replica, monkeypatch):
+    monkeypatch.setattr(type(replica.proposer), "must_wait", False)
+    commit(replica, make(2, Kind.SEND, HIGH))
+    replica.archive = Mock()
+    for number, index in enumerate((replica.applied + 1, replica.applied + 2), 1):
+        size = len(replica.raft.entries(index, index, 1)[0].payloads[0])
+        turn = apply(replica, is_expired=True)
+        assert (list_outcomes(turn), replica.applied, replica.raft.applied_index) == ([(number, "")], index, index)
+        assert (replica.archive.grew.call_args.args, replica.apply_waits) == ((index, size), number == 1)
+        assert turn.logged_bytes >= size
+        assert turn.complete == len(turn.batch.operations) > 0, "a later exception must not drop the entry's history"
+
+
+@pytest.mark.parametrize(
+    ("error", "condition", "suspect"),
+    [
+        (CodeMissing("bad"), "stalled", None),
+        (StorageDamaged("bad"), "damaged", None),
+        (ApplyHalted("bad", suspect="0"), "halted", 0),
+    ],
+)
+def test_a_fault_stops_apply_before_its_entry_and_only_missing_code_keeps_clients_waiting(
+    replica, error, condition, suspect, monkeypatch
+):
+    monkeypatch.setattr(Applier, "apply", raising(error))
+    monkeypatch.setattr(Raft, "apply_stalled", stalled := Mock())
+    applied, replica.isolation_ready = replica.applied, True
+    outcomes = list_outcomes(apply(replica))
+    assert (getattr(replica.health, condition), replica.health.suspected_offset) == ("bad", suspect)
+    assert (replica.applied, replica.next_index, replica.apply_waits) == (applied, applied + 1, False)
+    assert (outcomes, stalled.called) == (([], True) if condition == "stalled" else ([(1, "UNAVAILABLE")], False))
+    assert replica.isolation_ready == (condition != "halted")
+
+
+def test_after_a_fault_within_an_entry_the_log_is_replayed_up_to_that_entry(replica, monkeypatch):
+    def fail_midway(applier, *_):
+        replica.cache.discard()
+        applier.within_entry = True
+        raise ApplyHalted("bad")
+
+    applied, time_ms, replica.split_staging = replica.applied, replica.time_ms, Mock()
+    with monkeypatch.context() as patch:
+        patch.setattr(Applier, "apply", fail_midway)
+        apply(replica, is_expired=True)
+    assert (replica.applied, replica.digest.index) == (replica.stored.replay_point,) * 2
+    assert (replica.request_tracker.led_term, replica.split_staging, replica.applier.within_entry) == (None, None, False)
+    assert (replica.applied_ms, replica.time_ms, replica.next_index) == (0, time_ms, applied + 1)
+
+    replica.archive = Mock()
+    apply(replica)
+    assert (replica.applied, replica.apply_waits, replica.archive.grew.called) == (applied, False, False)
+    assert replica.cache.get("tally", LOW).instance.numbers == [0, 1], "its creation and its first message"
+
+
+def test_an_unreadable_log_silences_the_replica(replica, monkeypatch):
+    monkeypatch.setattr(Raft, "entries", raising(StorageDamaged("bad")))
+    assert (list_outcomes(apply(replica)), replica.health.may_vote) == ([(1, "UNAVAILABLE")], False)
+
+
+def test_parked_documents_catch_up_first_and_their_fault_rewinds_the_replica(replica, monkeypatch):
+    monkeypatch.setattr(parking, "catch_up", catch_up := Mock())
+    monkeypatch.setattr(ShardReplica, "catching_up", [SimpleNamespace(next_index=3)] * 2)
+    monkeypatch.setattr(ShardReplica, "apply_waits", False)
+    monkeypatch.setattr(type(replica.cache), "discard", discard := Mock())
+    replica.cache.parked = {"some": None}
+    for is_expired, calls in (True, 1), (False, 3):
+        apply(replica, is_expired=is_expired)
+        assert (catch_up.call_count, replica.health) == (calls, WELL)
+
+    catch_up.side_effect = ApplyHalted("bad")
+    apply(replica)
+    assert (catch_up.call_count, replica.health.halted, discard.called) == (4, "bad", True)
+    assert (replica.applied, replica.next_index) == (replica.stored.replay_point, 3)
