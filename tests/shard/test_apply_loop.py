@@ -8,11 +8,13 @@ import pytest
 from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
 from cluster.foundation.session.operations import Kind
 from cluster.raft.core import Raft
+from cluster.shard import apply_loop
 from cluster.shard.apply.applier import Applier
 from cluster.shard.apply_loop import apply_committed
 from cluster.shard.faults import parking
 from cluster.shard.health import WELL
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, Isolation
 from cluster.shard.replica import ShardReplica
 from tests.shard.lone_replica import HIGH, LOW, commit, list_outcomes, make, open_lone_replica, raising
 
@@ -103,3 +105,39 @@ def test_parked_documents_catch_up_first_and_their_fault_rewinds_the_replica(rep
     apply(replica)
     assert (catch_up.call_count, replica.health.halted, discard.called) == (4, "bad", True)
     assert (replica.applied, replica.next_index) == (replica.stored.replay_point, 3)
+
+
+def commit_payload(replica, payload, monkeypatch):
+    """Replace the payload of the committed entry."""
+    run = SimpleNamespace(first_index=replica.applied + 1, term=replica.raft.term, payloads=[payload])
+    monkeypatch.setattr(Raft, "entries", lambda *_: [run])
+
+
+def test_splits_and_purges_wait_for_parked_documents(replica, monkeypatch):
+    monkeypatch.setattr(ShardReplica, "catching_up", [])
+    monkeypatch.setattr(apply_loop, "decode_entry", bytes)
+    monkeypatch.setattr(apply_loop, "is_purge", lambda entry: True)
+    monkeypatch.setattr(apply_loop, "apply_split", lambda *_: True)
+    applied, replica.cache.parked = replica.applied, {"some": None}
+    for mark, reason in (EXTENDED_MARK, parking.PURGE_WAITS), (SPLIT_MARK, parking.SPLIT_WAITS):
+        commit_payload(replica, bytes([mark]), monkeypatch)
+        apply(replica)
+        assert (replica.applied, replica.health.stalled, replica.retry_apply()) == (applied, reason, True)
+
+    replica.cache.parked = {}
+    apply(replica)
+    assert replica.applied == applied + 1
+
+
+def test_an_entry_that_isolates_an_earlier_command_checks_that_it_has_not_run(replica, monkeypatch):
+    index = replica.applied + 1
+    earlier, own = Isolation(index - 1, 0, "tally", LOW, "bad", (1, 1), 2), Isolation(index, 0, "tally", LOW, "bad", (1, 1), 0)
+    commit_payload(replica, bytes([EXTENDED_MARK]), monkeypatch)
+    monkeypatch.setattr(apply_loop, "isolations_in", lambda payload: [earlier, own])
+    monkeypatch.setattr(apply_loop, "discard_if_overruled", check := Mock())
+    monkeypatch.setattr(Applier, "apply", run := Mock(return_value=[]))
+    isolations = replica.isolations = Mock(logged=[], promises=[])
+
+    apply(replica)
+    assert ([call.args[1] for call in check.call_args_list], isolations.newest, isolations.unsafe_at) == ([earlier], own, index)
+    assert run.call_args.args[-2:] == (isolations.of_entry(), isolations.undecided_aborts())
