@@ -127,6 +127,7 @@ def test_a_message_that_may_wait_schedules_no_step():
         (append(b"", b""), True, True, 5),
         (append(b"", b"ab"), True, False, 5),
         (append(b"", b"ab"), False, True, 3),
+        (ready.RaftItem(1, 2, 1, AppendEntries(2, 0, 0, 0, [Run(1, 1, [b"ab"]), Run(2, 2, [b""])])), True, False, 5),
         (append(b"abc", b"de"), False, True, 0),
         (append(b"abc", b"def"), False, False, 5),
     ],

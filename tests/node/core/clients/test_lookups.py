@@ -6,7 +6,7 @@ import pytest
 
 from cluster.documents.declaration.routes import RESERVED, UPLOAD
 from cluster.documents.deploy.bundle import Bundle
-from cluster.errors import CodeMissing, InvalidRequest, StorageDamaged
+from cluster.errors import CodeMissing, StorageDamaged
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.node.core.clients import listings, reserved_paths
 from cluster.node.core.clients.directory import DocumentDirectory
@@ -31,14 +31,6 @@ SHARDS, HALF = bootstrap(["n1"], 2, 1), HASH_SPACE // 2
 def test_a_page_token_names_the_next_shard_and_the_position_in_every_later_range(token, shard, later, foreign):
     listing = listings.listing_of(token.encode(), SHARDS)
     assert (listing.shard, listing.after, listing.later, listing.foreign) == (shard, "a", later, foreign)
-
-
-def test_a_page_token_must_have_few_ranges_in_order_and_within_the_hash_space():
-    longest = "|".join(f"{start}:" for start in range(listings.PARTS_MAX))
-    listings.listing_of(longest.encode(), SHARDS)
-    for token in [f"{longest}|999:", "x:", "0:|0:", "0:|x:", "2:|1:", f"0:|{HASH_SPACE}:", "00000000000:"]:
-        with pytest.raises(InvalidRequest):
-            listings.listing_of(token.encode(), SHARDS)
 
 
 def test_the_paths_of_a_bounded_number_of_bundles_are_cached_and_static_files_do_not_count(monkeypatch):

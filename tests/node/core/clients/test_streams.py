@@ -442,3 +442,98 @@ def test_a_member_sees_the_changes_of_its_group_before_a_response(node):
     node.streams.tick(node.now_ms)
     assert [delta.index for delta in node.take_events(stream)] == [7], "a delta without a group ends the membership"
     assert [item.credit_bytes for _, item in node.take_sent()] == [PATCH_BYTES] * 2
+
+
+def test_commands_for_the_same_key_in_different_spaces_go_to_their_own_shards(node):
+    first = node.build(1, Kind.SEND)
+    space = next(space for space in "abcdefghijkl" if node.core.routing.shard_of(space, first.key) == 2)
+    node.submit(node.streams.open(), first, node.build(2, Kind.SEND, space=space), node.build(3, Kind.SEND))
+    assert [(peer, operation.id) for peer, operation in node.take_forwarded()] == [("n1", 1), ("n1", 3), ("n2", 2)]
+
+
+@pytest.mark.parametrize("cause", ["query", "credit", "internal reply"])
+def test_input_for_a_background_task_wakes_the_tasks(node, cause):
+    client, internal = node.streams.open(), node.streams.open(Mock())
+    node.submit(client, node.build(1, Kind.WATCH, key=""))
+    node.context.schedule.parts_called = False
+    {
+        "query": lambda: node.submit(client, node.build(2, Kind.QUERY)),
+        "credit": lambda: node.streams.grant(client, 1, CREDIT),
+        "internal reply": lambda: node.streams.reply(internal, Reply(1)),
+    }[cause]()
+    node.run()
+    assert node.context.schedule.parts_called
+
+
+@pytest.mark.parametrize("removed", [False, True])
+def test_a_local_replica_is_told_that_a_watch_ended_and_its_late_reply_is_dropped_until_the_id_is_reused(node, removed):
+    replica = node.core.replicas[1] = Mock(leads=True, health=Mock(failed=""))
+    stream = start_watch(node, confirmed=False)
+    if removed:
+        del node.core.replicas[1]
+    node.submit(stream, node.build(1, Kind.UNWATCH))
+    assert [each.args[1][0].kind for each in replica.submit.mock_calls] == [Kind.WATCH, Kind.UNWATCH][: 2 - removed]
+    assert (node.take_events(stream), node.context.turn.replies, node.streams.take_used_nodes()) == ([Reply(1)], {}, ["n0"])
+
+    node.respond("n0", stream, Reply(1), Reply(0))
+    assert node.take_events(stream) == []
+    node.submit(stream, node.build(1, Kind.SEND, shard=2))
+    node.respond("n2", stream, Reply(1))
+    assert node.take_events(stream) == [Reply(1)]
+
+
+def test_an_ended_watch_is_forgotten_once_its_local_replica_has_stepped(node):
+    node.core.replicas[1] = Mock(leads=True, health=Mock(failed=""))
+    stream = start_watch(node, confirmed=False)
+    node.submit(stream, node.build(1, Kind.UNWATCH))
+    node.context.schedule.take_ready()
+    node.take_events(stream)
+    node.respond("n0", stream, Reply(1))
+    assert node.take_events(stream) == [Reply(1)]
+
+
+def test_a_watch_that_opens_and_ends_in_one_batch_is_never_sent_and_its_operations_are_answered(node):
+    stream, arguments = node.streams.open(), node.build(2, Kind.ARGUMENTS, watch=1, version=1)
+    node.submit(stream, node.build(1, Kind.WATCH), arguments, node.build(1, Kind.UNWATCH), node.build(3, Kind.READ))
+    assert (list_kinds(node.take_forwarded()), node.take_events(stream)) == ([("n1", Kind.READ)], [Reply(1), Reply(2)])
+
+
+def test_a_watch_that_starts_from_scratch_accepts_the_first_position_of_a_document(node):
+    stream = start_watch(node, epoch=9, index=-1)
+    node.respond("n1", stream, Delta(1, 0, 0, 0, 0, reset=True))
+    assert node.take_events(stream) == [Delta(1, 0, 0, 0, 0, reset=True)]
+
+
+def test_an_exception_while_reopening_watches_fails_their_stream_once_and_spares_the_others(node):
+    reporter = node.context.containment.reporter = Mock()
+    failing, other = start_watch(node), start_watch(node)
+    node.submit(failing, node.build(2, Kind.WATCH))
+    node.take_sent()
+    node.streams.node_lost("n1", node.now_ms)
+    forward = node.core.clients.routes.forward
+
+    def fail_to_reopen(peer, shard, stream, operations):
+        if (stream, operations[0].kind) == (failing, Kind.WATCH):
+            raise KeyError
+        forward(peer, shard, stream, operations)
+
+    node.core.clients.routes.forward = fail_to_reopen
+    assert [operation.kind for _, operation in wait(node)].count(Kind.WATCH) == reporter.connection_failed.call_count == 1
+    assert summarize(node.take_events(failing)) == [(1, "UNAVAILABLE"), (2, "UNAVAILABLE")]
+    assert node.take_events(other) == []
+
+
+def test_input_for_a_closed_stream_is_ignored(node):
+    node.context.containment.reporter = Mock()
+    stream = start_watch(node)
+    assert (node.streams.close(stream), node.streams.close(stream)) == ({"n1"}, set())
+
+    node.submit(stream, node.build(2, Kind.SEND))
+    node.streams.submit_to(stream, 1, node.build(3, Kind.SEND), node.now_ms)
+    node.streams.submit_to_node(stream, "n1", node.build(4, Kind.CONTROL), node.now_ms)
+    node.streams.grant(stream, 1, CREDIT)
+    node.streams.reply(stream, Reply(1))
+    node.streams.tell(stream, Delta(1, 2, 5, 2, 6))
+    node.streams.fail(stream, KeyError())
+    node.respond("n1", stream, Reply(1))
+    assert (node.streams.answered_some, node.take_sent(), node.streams.clients) == (False, [], 0)

@@ -52,6 +52,7 @@ def test_code_that_a_document_lacks_is_fetched_even_if_no_space_lists_it():
     node.programs.missing.add(bundle_hash(A))
     assert node.fetch.find_lost(PEERS) == [bundle_hash(A)]
     assert (node.fetch_all(), node.programs.missing, node.stored) == ([A], set(), {bundle_hash(A): A})
+    assert not node.fetch.may_get_more(PEERS)
     assert not node.fetch.receive("n1", bundle_hash(A), A, None)
 
 
