@@ -1,0 +1,237 @@
+"""Tests for the background work behind aggregates: its limits per turn, its pauses, and its waits for builds and code."""
+
+import json
+import math
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.errors import Unavailable
+from cluster.shard.model.cluster_metadata import ClusterMetadata
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.persistence import slice_budget
+from cluster.shard.reads import index_pages, outdated, totals
+from cluster.shard.reads.outdated import OutdatedDocuments
+from tests.shard.parts import STREAM
+from tests.shard.persistence.disk import name
+from tests.shard.reads.leader import DOUBLED, Leader
+
+
+def advance(leader):
+    with leader.batch() as batch:
+        return leader.totals.advance(leader.now_ms, batch)
+
+
+def list_indexed(leader, keys):
+    """Return the keys whose index entries are current."""
+    store = leader.cache.indexer.store("tally")
+    return "".join(key for key in keys if store.entry(key).position == leader.live(key).applied_through)
+
+
+def follow(leader, cursor=(), feed="Lines"):
+    """Return the next cursor of a feed, and the keys that it delivers."""
+    _, cursor, _, changes = json.loads(leader.ask(leader.make_query(feed, json.dumps(cursor).encode())))["merged"]
+    return cursor, "".join(each["document"] for each in changes)
+
+
+def find_outdated(leader):
+    return OutdatedDocuments(leader.space, leader.cache, leader.metadata.unlisted, leader.programs)
+
+
+def request_upgrades(leader, documents):
+    leader.cache.touched = {}
+    documents.upgrade(0)
+    return "".join(key for _, key in leader.cache.touched)
+
+
+@pytest.mark.parametrize(("limit", "value", "first"), [("CHANGED_AT_ONCE", 2, "ab"), ("CHANGED_BYTES", 1, "a")])
+def test_a_query_waits_only_for_earlier_changes_which_are_indexed_in_slices(limit, value, first, monkeypatch):
+    leader = Leader("abcde")
+    leader.count()
+    monkeypatch.setattr(totals, limit, value)
+    for key in "abcd":
+        leader.put(key, 1)
+    assert not leader.totals.busy, "nobody has asked for these changes"
+
+    assert leader.totals.answer(query := leader.make_query()) is None
+    leader.put("e", 1)
+    assert (advance(leader), list_indexed(leader, "abcde"), leader.totals.busy) == (True, first, True)
+    assert not leader.settle(), "one signal wakes the query"
+    assert (leader.totals.answer(query) is not None, list_indexed(leader, "abcde")) == (True, "abcd")
+
+
+def test_the_backlog_of_changes_is_bounded_without_a_query(monkeypatch):
+    monkeypatch.setattr(totals, "CHANGED_MAX", 2)
+    leader = Leader()
+    leader.count()
+    for key, indexed in ("a", ""), ("b", ""), ("c", "abc"):
+        leader.put(key, 1)
+        assert leader.totals.busy == bool(indexed)
+        leader.settle()
+        assert key in indexed or key not in list_indexed(leader, "abc")
+    assert list_indexed(leader, "abc") == "abc"
+
+
+def test_a_query_whose_exports_are_queued_leaves_the_leader_idle():
+    leader = Leader()
+    leader.stand(STREAM)
+    leader.put("a", 1)
+    leader.reads.saturated = True
+    assert leader.totals.answer(query := leader.make_query()) is None
+    advance(leader)
+
+    assert leader.totals.answer(query) is None
+    assert (leader.totals.busy, leader.totals.deadline_ms, list_indexed(leader, "a")) == (False, math.inf, "")
+    assert leader.settle()
+    assert leader.totals.answer(query) is not None
+
+
+def test_queries_fail_once_they_have_waited_too_long_for_a_build(monkeypatch):
+    monkeypatch.setattr(totals, "BUILD_TURNS_MAX", 2)
+    leader = Leader()
+    leader.put("a", 3)
+    leader.cache.indexer.narrow(5)
+    leader.cache.indexer.narrow(leader.cache.interval[1])
+    for _ in range(2):
+        assert leader.totals.answer(leader.make_query()) is None
+        leader.totals.rebuilding()
+        assert (leader.totals.outdated, advance(leader), leader.totals.busy) == (True, True, False)
+    with pytest.raises(Unavailable, match="being built"):
+        leader.totals.answer(leader.make_query())
+
+    leader.totals.housekeep()
+    assert leader.settle()
+    assert leader.count() == 3
+
+
+def test_saved_changes_are_compared_with_live_queries_early_only_if_they_pile_up(monkeypatch):
+    monkeypatch.setattr(totals, "MOVED_MAX", 1)
+    leader = Leader()
+    waiting = leader.stand(STREAM)
+    for key, is_busy in ("a", False), ("b", True):
+        leader.put(key, 1)
+        leader.save_all()
+        assert leader.totals.busy == is_busy
+    advance(leader)
+    assert (leader.totals.due, leader.totals.busy) == ([waiting], True)
+
+
+def test_the_rest_after_work_for_live_queries_grows_with_its_duration_and_the_watched_shards():
+    leader = Leader()
+    leader.stand(STREAM)
+    leader.watched.add("another shard")
+    leader.put("a", 0)
+    leader.cache.observer = SimpleNamespace(report_read_failures=lambda *_: setattr(leader, "now_ms", leader.now_ms + 3))
+    advance(leader)
+
+    leader.put("a", 1)
+    assert leader.totals.deadline_ms == leader.now_ms + totals.REST_FACTOR * 3 * 2
+
+
+@pytest.mark.parametrize(("rounds", "restarts"), [(1, False), (2, True)])
+def test_an_unfinished_page_is_forgotten_after_a_whole_round_without_its_query(rounds, restarts, monkeypatch):
+    monkeypatch.setattr(index_pages, "STEP_COST", 1)
+    monkeypatch.setattr(index_pages, "ENTRIES_AT_ONCE", 1)
+    leader = Leader()
+    leader.count()
+    query = leader.make_query("Lines.ranked", b"{}")
+    turns = next(turn for turn in range(99) if leader.totals.answer(query))
+
+    assert leader.totals.answer(query) is None
+    for _ in range(rounds):
+        leader.totals.housekeep()
+    assert next(turn for turn in range(99) if leader.totals.answer(query)) == turns - (not restarts)
+
+
+def test_documents_with_unknown_code_are_left_out_only_after_a_wait():
+    leader = Leader()
+    leader.deploy(DOUBLED.replace("number: int\n", "number: int\n    size: int = 0\n").replace('sum("number")', 'sum("size")'))
+    leader.metadata.absorb(ClusterMetadata(9, None, (Space("tally", leader.code_hash, 3, "operator@moot", 0),)))
+    for waited_ms in 0, totals.CODE_WAIT_MS - 1:
+        leader.now_ms += waited_ms
+        with pytest.raises(Unavailable, match="code of some documents"):
+            leader.count()
+
+    leader.now_ms += 1
+    assert leader.count() == 0
+
+
+@pytest.mark.parametrize(("event", "delivered"), [("nothing", ""), ("idle", "a"), ("rebuild", "a")])
+def test_a_feed_repeats_an_unchanged_value_only_after_the_leader_has_lost_its_pins(event, delivered, monkeypatch):
+    monkeypatch.setattr(totals, "FORGOTTEN_AFTER", 0)
+    leader = Leader()
+    cursor, first = follow(leader)
+    leader.put("a", 0)
+    assert (first, follow(leader, cursor)[1]) == ("abc", "")
+
+    if event == "idle":
+        leader.totals.housekeep()
+    elif event == "rebuild":
+        leader.cache.indexer.note_damage()
+        leader.totals.rebuilding()
+    leader.save_all()
+    assert follow(leader, cursor)[1] == delivered
+
+
+# -- the search for outdated documents -------------------------------------------------------------------------------
+
+
+def test_only_living_documents_that_can_be_upgraded_are_outdated():
+    leader = Leader("abcd")
+    leader.deploy(DOUBLED)
+    leader.live("a").frozen = "by an operator"
+    leader.live("b").instance = None
+    leader.cache.documents.pop(name("c"))
+    documents = find_outdated(leader)
+    assert [documents.examine(key) for key in "abcdx"] == [False, False, True, True, False]
+
+
+def test_documents_that_stay_outdated_take_turns_and_are_requested_once_per_round(monkeypatch):
+    monkeypatch.setattr(outdated, "UPGRADED_AT_ONCE", 2)
+    leader = Leader()
+    leader.deploy(DOUBLED)
+    documents, requested = find_outdated(leader), []
+    for allowance in 2, 2, 9:
+        monkeypatch.setattr(outdated, "UPGRADED_AT_ONCE", allowance)
+        documents.begin_round()
+        assert documents.deadline_ms < math.inf
+        requested.append(request_upgrades(leader, documents))
+        assert (documents.deadline_ms, request_upgrades(leader, documents)) == (math.inf, "")
+    assert requested == ["ab", "ca", "bca"]
+
+
+@pytest.mark.parametrize(("batch_weight", "batch"), [(3, "a"), (4, "ab"), (6, "ab"), (7, "abc")])
+def test_large_exports_make_batches_smaller(batch_weight, batch, monkeypatch):
+    leader = Leader("abcd")
+    monkeypatch.setattr(outdated, "BATCH_WEIGHT", batch_weight)
+    monkeypatch.setattr(outdated, "BYTES_PER_WEIGHT", len(leader.live("a").shown) // 2)
+    leader.deploy(DOUBLED)
+    documents = find_outdated(leader)
+    documents.begin_round()
+    assert request_upgrades(leader, documents) == batch
+
+
+def test_the_search_proceeds_in_slices_up_to_its_limit(monkeypatch):
+    monkeypatch.setattr(slice_budget, "ROWS_MAX", outdated.SHARES)
+    monkeypatch.setattr(outdated, "OUTDATED_MAX", 4)
+    leader = Leader("abcdef")
+    leader.deploy(DOUBLED)
+    documents = find_outdated(leader)
+    documents.begin_round()
+    assert request_upgrades(leader, documents) == "ab"
+
+    for is_searching in True, True, False:
+        assert documents.is_searching == is_searching
+        documents.search()
+    assert request_upgrades(leader, documents) == "abcd"
+
+
+def test_the_search_waits_for_a_bundle_that_has_not_arrived():
+    leader, other = Leader("a"), Leader("a")
+    other.deploy(DOUBLED)
+    documents = OutdatedDocuments(other.space, leader.cache, leader.metadata.unlisted, leader.programs)
+    assert (bool(documents), documents.is_searching, request_upgrades(leader, documents)) == (True, False, "")
+
+    leader.deploy(DOUBLED)
+    documents.begin_round()
+    assert request_upgrades(leader, documents) == "a"
