@@ -21,7 +21,7 @@ from cluster.shard.persistence.split_data import GENERATION, NO_HEIR
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 from tests.seeds import chance
-from tests.shard.apply.operations import offloaded
+from tests.shard.apply.operations import erase, offloaded
 from tests.shard.parts import SHARD, TALLY
 from tests.shard.persistence.disk import HASHES, KEYS, Disk, name
 
@@ -202,6 +202,21 @@ def test_an_isolation_cuts_the_history_and_a_peer_restores_it():
         disk.stored.write_history(rows[2:3], rows[2][0], turn)
     assert (disk.history.scan_all(None, ALL_BYTES), disk.restart().stored.lacking.after) == (rows, rows[2][0])
     assert (disk.stored.expects_history, disk.programs.named, disk.stored.old_history) == (True, {TALLY}, None)
+
+
+def test_a_peer_receives_the_requested_rows_the_one_before_them_and_every_erasure():
+    disk, peer = Disk("abc"), Disk("abc")
+    disk.apply(erase(disk))
+    disk.change("bbbb")
+    erasure, *rows = disk.history.scan_all(None, ALL_BYTES)
+    peer.stored.lacking = MissingHistory(3, 5, b"")
+    pieces, after, _ = disk.stored.read_history(peer.stored.lacking, ALL_BYTES)
+    assert [piece for piece in pieces if piece != rows[-1]] == [erasure, *rows[1:4]]
+
+    with peer.turn() as turn:
+        peer.stored.write_history(pieces, after, turn)
+    first, *later = peer.history.scan_all(None, ALL_BYTES)
+    assert (first[0], later) == (erasure[0], [rows[0], *rows[2:4], rows[-1]])
 
 
 def test_an_earlier_row_is_stored_only_to_begin_a_history_that_the_shard_owns():

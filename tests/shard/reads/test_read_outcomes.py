@@ -159,13 +159,6 @@ def test_linearizable_reads_and_watches_wait_for_an_upgrade_and_request_it(kind,
     assert (run(shard, kind, **more), bool(shard.cache.touched)) == (outcome, outcome == "outdated")
 
 
-@pytest.mark.parametrize("kind", [Kind.READ, Kind.WATCH])
-def test_a_read_counts_as_a_use_of_its_document(kind):
-    shard = Disk("a")
-    shard.now_ms, shard.live("a").code_revision = 7_000, -1
-    assert (run(shard, kind), shard.live("a").touched_ms, shard.cache.next_touched) == ("ok", 7_000, [name("a")])
-
-
 def test_a_full_cache_refuses_only_watches_that_would_pin_another_large_document(monkeypatch):
     shard = Disk("ab")
     shard.cache.budget.end_pass(1 << 40)

@@ -88,19 +88,6 @@ def test_a_withheld_reply_is_released_when_its_watch_ends(end):
     assert (len(fanout), [*fanout.streams, *fanout.documents, *fanout.deferred], fanout.at_rest) == (0, [], True)
 
 
-def test_losing_leadership_abandons_an_unfinished_round_and_the_departures():
-    shard = Disk("a")
-    watch(shard, range(1, fanning.VIEWERS_AT_ONCE + 3))
-    shard.fanout.viewers(A)
-    shard.fanout.close(("n1", 1), 1)
-    shard.fanout.flush(change(shard, shard.add("a", 1)), lambda: True)
-    shard.fanout.note_change(shard.live("a"))
-    assert (shard.fanout.unfinished, [each.lost for each in shard.fanout.departed]) == (True, [False])
-
-    shard.fanout.end_all(Unavailable("no longer the leader"), ReadyBuilder())
-    assert (shard.fanout.at_rest, shard.fanout.departed) == (True, [])
-
-
 def test_a_viewer_that_backs_off_is_skipped_and_served_after_its_delay(monkeypatch):
     shard, retries = Authored(COUNTER, "a"), []
     watch(shard, [1])

@@ -173,6 +173,17 @@ def test_a_feed_repeats_an_unchanged_value_only_after_the_leader_has_lost_its_pi
     assert follow(leader, cursor)[1] == delivered
 
 
+def test_only_the_last_upgrade_wakes_a_live_query_whose_rows_do_not_change():
+    leader = Leader("ab")
+    leader.deploy(DOUBLED)
+    waiting = leader.stand(STREAM)
+    for key, due in ("a", []), ("b", [waiting]):
+        leader.now_ms += 30
+        leader.upgrade(key, leader.bundle)
+        leader.settle()
+        assert (leader.due, leader.totals.outdated) == (due, not due)
+
+
 # -- the search for outdated documents -------------------------------------------------------------------------------
 
 
