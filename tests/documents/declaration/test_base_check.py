@@ -17,7 +17,7 @@ from cluster.yjs.ydocument import YDocument
 from tests.documents.declaration.released_bases import with_released_bases
 from tests.documents.typescript.project import needs_node, project, with_packages
 from tests.node.membership.founding import a_cluster
-from tests.seeds import tiered
+from tests.seeds import extended, share
 from tests.upgrade.release import files, packed
 
 TESTS = Path(__file__).parents[2]
@@ -66,7 +66,8 @@ def policies_of(base):
 @pytest.mark.parametrize(
     "member",
     [
-        *tiered(POLICY.format(name, "False") for name in (*policies_of(YDocument), *policies_of(ChatDocument))),
+        *share([POLICY.format(name, "False") for name in policies_of(YDocument)], 1),
+        *share([POLICY.format(name, "False") for name in policies_of(ChatDocument)], 1),
         "last: int = field.private(0)",
         POLICY.format("nobody", "False") + "\n    @on.message(allow=nobody)\n    def push(self, ctx: Command) -> None: ...",
     ],
@@ -148,7 +149,7 @@ def test_a_policy_that_0_5_0_dropped_is_reported_and_no_longer_builds(packages, 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "code",
-    [NOTE % ("{ mayEdit }", "{}"), NOTE % ("all", "all"), CHAT % "all", CHAT % "{ mayChat: anyone }"],
+    [NOTE % ("{ mayEdit }", "{}"), extended(NOTE % ("all", "all")), CHAT % "all", extended(CHAT % "{ mayChat: anyone }")],
     ids=["default", "shared by a note", "shared by a chat", "open"],
 )
 def test_correct_options_are_accepted_and_not_reported(packages, code):
@@ -163,7 +164,7 @@ def test_edition_0_6_requires_the_readers(packages):
         built(packages[1], HEAD + NOTE % ("{ mayEdit }", "{}"), "0.6")
 
 
-@pytest.fixture(params=["python", pytest.param("typescript", marks=needs_node)])
+@pytest.fixture(params=["python", pytest.param("typescript", marks=[needs_node, pytest.mark.extended])])
 def versions(request, released):
     """The same note and chat, each with the base of 0.5.0 and with the current one."""
     if request.param == "python":

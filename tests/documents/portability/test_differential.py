@@ -1,7 +1,8 @@
 """Tests that every call available to document code has the same outcome on every supported Python, and in released formats.
 
 probes.py generates the calls. Each interpreter reports the attributes and keywords that it has, and all are probed with the
-union, so whatever a Python adds is tried on the others too. In CI, every name is called with a fixed share of the arguments.
+union, so whatever a Python adds is tried on the others too. CI compares new code under two Pythons, and calls every name with a
+fixed share of the arguments.
 """
 
 import functools
@@ -80,7 +81,7 @@ def differences(ours, theirs, *ignored):
     return [line for line in found if not any(pattern.search(line) for pattern in ignored)][:20]
 
 
-@pytest.mark.parametrize("version", share(OTHERS[::-1], 2))
+@pytest.mark.parametrize("version", share(OTHERS[::-1], 1))
 def test_new_code_has_the_same_outcomes_under_another_python(outcomes, version):
     ours, theirs = (outcomes(each, FORMAT, first_seed()) for each in (OWN, version))
     assert differences(ours, theirs) == []
@@ -88,6 +89,7 @@ def test_new_code_has_the_same_outcomes_under_another_python(outcomes, version):
     assert sorted(ours.keys() ^ theirs.keys())[:20] == []
 
 
+@pytest.mark.extended
 def test_released_code_has_the_outcomes_of_its_release(outcomes, request):
     (release,) = [each for each in packed() if each.version == "0.3.0"]
     code = unpacked(release, Path(request.config.cache.mkdir("releases")))

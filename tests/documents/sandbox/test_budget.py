@@ -25,7 +25,7 @@ Handler = Callable[..., Outcome]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", thinned(WITHOUT_END, 5))
+@pytest.mark.parametrize("name", thinned(WITHOUT_END, 10))
 def test_unbounded_work_exhausts_the_steps_and_is_rolled_back(
     handler: Handler, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

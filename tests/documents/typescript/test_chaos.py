@@ -59,10 +59,12 @@ def test_python_and_typescript_documents_follow_each_other_in_a_cluster_with_fau
     assert run_seed(adding(classes[tested], [classes[other]]), first_seed()) is None
 
 
+@pytest.mark.extended
 def test_a_class_in_beside_replaces_the_class_that_the_code_names(classes: Classes) -> None:
     assert single_node.run(adding(classes["python"], [classes["typescript"]]), 0) is None
 
 
+@pytest.mark.extended
 def test_beside_must_list_document_classes_of_other_spaces(classes: Classes) -> None:
     with pytest.raises(TypeError, match="a list of document classes"):
         adding(classes["python"], ["east"])

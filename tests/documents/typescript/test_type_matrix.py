@@ -125,12 +125,13 @@ def test_every_type_has_a_recipe() -> None:
     assert types - {"form"} == RECIPES.keys(), "only the body of a request can be a form"
 
 
-@pytest.mark.parametrize("last", [0, 1])
+@pytest.mark.parametrize("last", [0, pytest.param(1, marks=pytest.mark.extended)])
 @pytest.mark.parametrize("language", ["python", "typescript"])
 def test_every_value_arrives_unchanged_in_every_place(documents: dict[str, Versions], language: str, last: int) -> None:
     assert differences(documents[language], last) == {}
 
 
+@pytest.mark.extended
 def test_the_matrix_finds_a_host_that_lends_no_blobs(documents: dict[str, Versions], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(GuestFunction, "_as_call", lambda self, run, *arguments: run(*arguments))
     assert differences(documents["typescript"], 0).keys() == {("blob", place) for place in PLACES}

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 
 @at_both_sizes
 def test_random_flows_behave_like_coroutines(in_full: bool) -> None:
-    count = 200 if in_full else 60
+    count = 200 if in_full else 20
     found = compare(first_seed(), count)
     assert found["equal"] >= count * 0.8, found
     assert found["awaits"] >= 2 * count, found

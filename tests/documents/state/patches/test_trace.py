@@ -143,7 +143,7 @@ def newest_semantics(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", thinned(range(12), 4))
+@pytest.mark.parametrize("seed", thinned(range(12), 12))
 def test_a_patch_is_the_difference_of_the_committed_states(make_desk: Any, seed: int) -> None:
     """So all operations that lead from one state to another give the same patch."""
     draw, desk = random.Random(seed), make_desk(DECLARED)

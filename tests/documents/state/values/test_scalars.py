@@ -153,7 +153,7 @@ def test_the_typescript_library_has_every_type():
     assert [name for name in names if f"export declare const {name}:" not in declarations] == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_new_type_needs_only_a_class_a_row_and_an_allowed_import():
     command = [sys.executable, "-m", "tests.documents.state.values.new_scalar", __file__, "-q", "-k", "IPv4Address"]
     run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
