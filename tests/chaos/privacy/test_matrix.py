@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.mutants.privacy import MUTANTS
 from chaos.privacy.actions import ACTIONS
 from chaos.privacy.cases import Case
 from chaos.privacy.matrix import Matrix
@@ -13,13 +14,23 @@ from tests.seeds import first_seed
 CASE = Case.parse("list/record policy/plain/answer/hidden write/live")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_no_pair_leaks_hidden_values() -> None:
     matrix = Matrix(first_seed())
     matrix.run_cover(every_episode=False)
     assert not matrix.failures, f"moot chaos privacy --seed {matrix.seed} --quick\n{matrix.failures[0]}"
     assert {shape: reason for shape, reason in matrix.refused.items() if not shape.doubtful} == {}
     assert matrix.unreached == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", sorted({mutant.case for mutant in MUTANTS}))
+def test_the_case_of_a_known_leak_passes(case: str) -> None:
+    """These cases detect the mutants that reintroduce former leaks."""
+    matrix = Matrix(first_seed())
+    matrix.run_named(case)
+    assert not matrix.failures, f"moot chaos privacy --seed {matrix.seed} --case '{case}'\n{matrix.failures[0]}"
+    assert {shape: reason for shape, reason in matrix.refused.items() if not shape.doubtful} == {}
 
 
 def test_the_model_hides_what_no_committed_position_shows() -> None:
