@@ -27,7 +27,7 @@ from cluster.examples.visitors import Visitors
 from tests.chaos.authored import planted, planted_documents
 from tests.chaos.sim.scenarios import reaching
 from tests.cli.terminal import environment
-from tests.seeds import first_seed, share
+from tests.seeds import extended, first_seed, share
 
 pytestmark = pytest.mark.slow
 
@@ -50,10 +50,10 @@ def found(test: type[Chaos]) -> Failure:
     ("wrong", "check"),
     [
         (planted.ChattyPlayers, "cards_of_others_are_secret"),
-        (planted.PeopleWatching, "who_looks_on_is_here"),
-        (planted.ForgottenWriters, "what_was_written_is_there"),
+        extended((planted.PeopleWatching, "who_looks_on_is_here")),
+        extended((planted.ForgottenWriters, "what_was_written_is_there")),
         (planted.CountingListeners, "no_beat_is_missing"),
-        (planted.LateBidders, "no_bid_is_late"),
+        extended((planted.LateBidders, "no_bid_is_late")),
     ],
 )
 def test_a_planted_bug_is_found(wrong: type[Chaos], check: str) -> None:
@@ -64,7 +64,7 @@ SOUND = (planted.Players, planted.Watchers, planted.Writers, planted.Listeners, 
 """The corrected twins. tests/examples has the chaos tests of the examples."""
 
 
-@pytest.mark.parametrize("sound", share(SOUND, 2))
+@pytest.mark.parametrize("sound", share(SOUND, 1))
 def test_correct_documents_cause_no_false_positives(sound: type[Chaos]) -> None:
     declaration, seed = read_declaration(sound), first_seed()
     assert run_seed(declaration, seed) is None

@@ -39,6 +39,7 @@ def broken(test: type[Chaos]) -> str:
     return f"{failure.check}: {failure.what}"
 
 
+@pytest.mark.extended
 def test_a_card_game_satisfies_its_invariant() -> None:
     assert run(Table) is None
 

@@ -193,7 +193,7 @@ def test_a_principal_can_have_only_one_responder() -> None:
         read_declaration(Plain)
 
 
-@RUNNERS
+@pytest.mark.parametrize("runner", [single_node.run, pytest.param(run_seed, marks=pytest.mark.extended)])
 def test_an_ask_may_stay_unanswered_until_its_deadline(runner: Runner) -> None:
     class Lazy(Chaos[Shop]):
         lasts = timedelta(hours=3)

@@ -91,6 +91,7 @@ def gateway(reply: int, redirect: str = "") -> Handler:
         (None, "undelivered messages .*: 4"),
     ],
 )
+@pytest.mark.extended
 async def test_a_wrong_or_missing_value_fails_the_run(
     fault: dict[str, Any] | None, why: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

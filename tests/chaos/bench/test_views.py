@@ -14,6 +14,7 @@ def lines_of_a_change(source: str, size: int, viewers: int) -> int:
     return count_lines(lambda: bench.change(1))
 
 
+@pytest.mark.extended
 def test_every_case_is_measured() -> None:
     told: list[str] = []
     cases = {case["case"]: case for case in bench_views(told.append, commands=5)["cases"]}

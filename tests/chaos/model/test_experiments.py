@@ -10,6 +10,7 @@ from chaos.model.experiments import EXPERIMENTS, check
 
 pytestmark = [
     pytest.mark.slow,
+    pytest.mark.extended,
     pytest.mark.skipif(not (shutil.which("spin") and shutil.which("cc")), reason="needs Debian's spin and gcc"),
 ]
 QUICK = {name: experiment for name, experiment in EXPERIMENTS.items() if experiment.is_quick}

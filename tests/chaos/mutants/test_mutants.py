@@ -178,6 +178,7 @@ def test_the_command_fails_when_a_mutant_survives(tmp_path: Path, monkeypatch: p
 
 
 @pytest.mark.usefixtures("caught_at_once")
+@pytest.mark.extended
 def test_a_search_skips_seeds_that_cannot_trigger_its_mutant(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skipped seeds are not counted."""
     monkeypatch.setitem(

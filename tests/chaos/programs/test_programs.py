@@ -32,7 +32,7 @@ PLANTED = {
 
 
 @pytest.mark.parametrize("suite", SUITES)
-@pytest.mark.parametrize("seed", seeds(thinned(range(80), 40)))
+@pytest.mark.parametrize("seed", seeds(thinned(range(80), 80)))
 def test_generated_programs_pass_every_check(seed: int, suite: str) -> None:
     SUITES[suite](seed)
 

@@ -30,6 +30,7 @@ def test_a_leader_waits_only_for_the_fastest_quorum(replicas):
     assert outcome.marks["commits_timed"] == 1
 
 
+@pytest.mark.extended
 def test_a_leader_that_keeps_a_slow_follower_is_detected(replicas):
     with MUTANTS["followers_never_measured_again"].planted():
         _, outcome = failing(scenario(replicas, seed) for seed in range(1, 10))

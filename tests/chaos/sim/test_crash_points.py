@@ -49,7 +49,7 @@ def _story() -> Scenario:
     return replace(trimmed(scenario), limits=limits, work=work, faults=(Pause(150.0, 1_200.0, NodeId("n3")),))
 
 
-@pytest.mark.parametrize(("point", "keep"), share(CRASHES, 3))
+@pytest.mark.parametrize(("point", "keep"), share(CRASHES, 1))
 @at_both_sizes
 def test_a_node_recovers_from_a_crash_at_any_write(in_full: bool, point: str, keep: float) -> None:
     """Traps 4, 14, 24 and 25: votes, entries, records and snapshots are written in batches. The process may die

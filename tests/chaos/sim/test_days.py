@@ -43,6 +43,7 @@ def test_a_rolling_restart_barely_delays_writes(rolled: Outcome) -> None:
     assert rolled.availability.share > 0.9
 
 
+@pytest.mark.extended
 def test_the_unwell_scenario_fails_if_a_frozen_node_is_replaced(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

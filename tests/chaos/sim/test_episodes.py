@@ -122,7 +122,7 @@ def test_misdated_log_objects_are_not_reported_as_missing(offset, monkeypatch):
     assert problems == [{}, {}]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_random_seeds_reach_every_episode():
     unreached = set(SCRIPTED)
     for seed in range(1, 100 * len(SCRIPTED)):

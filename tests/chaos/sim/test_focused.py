@@ -74,6 +74,7 @@ def test_the_audit_fails_when_the_last_copy_of_a_command_is_lost(starved):
         check_survivors(world)
 
 
+@pytest.mark.extended
 def test_a_branch_that_passes_leaves_its_trunk_unchanged(monkeypatch):
     branched = run(writing())
     monkeypatch.setattr(branches, "_take_in_child", lambda world, moment: 0)
@@ -94,7 +95,7 @@ def test_a_branch_that_fails_becomes_the_outcome_of_its_seed(monkeypatch):
     assert any("destroyed" in line for line in outcome.log)
 
 
-@pytest.mark.parametrize("seeds", [len(MECHANISMS), pytest.param(60, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("seeds", [2, pytest.param(60, marks=pytest.mark.extended)])
 def test_one_fault_loses_nothing(seeds):
     totals = sweep(range(first_seed(), first_seed() + seeds), 1, drawn=draw_focused)
     assert not totals.failures, "\n".join(failure_lines(totals.failures[0], suite=FOCUSED))

@@ -55,7 +55,7 @@ def test_a_node_that_restarts_in_a_final_phase_dials_its_peers() -> None:
     assert world.run_until(5_000.0, lambda: all(world.network.links[node.name, peer.name].up for peer in peers))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_system_shard_that_depends_on_one_host_is_detected() -> None:
     assert hunt("placement_keeps_four_voters", first_seed()).caught
 

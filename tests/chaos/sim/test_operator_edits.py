@@ -29,6 +29,7 @@ def test_an_erasure_leaves_no_data_behind() -> None:
     assert reaching(only("counter", erasures=True), "erasures").marks["erasures"] == DOCUMENTS
 
 
+@pytest.mark.extended
 def test_some_seeds_have_operator_edits() -> None:
     drawn = sum(draw(seed).operator_edits for seed in range(200))
     assert 200 * 0.05 < drawn < 200 * 0.25

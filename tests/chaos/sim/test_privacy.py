@@ -21,7 +21,7 @@ from chaos.sim.report import failure_lines
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario
 from cluster.foundation.session.operations import Reply
-from tests.seeds import first_seed, fuzz_seed
+from tests.seeds import first_seed, fuzz_seed, share
 
 
 def only(scenario: Scenario, keeps: Callable[[Episode], bool]) -> Scenario:
@@ -48,7 +48,7 @@ def test_no_action_leaks_in_any_circumstance():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("seed", "interruption"), list(enumerate(Interruption, 1)))
+@pytest.mark.parametrize(("seed", "interruption"), share(list(enumerate(Interruption, 1)), 2))
 def test_no_action_leaks_across_an_interruption(seed, interruption):
     """A split leaves some documents behind, so it needs more of them."""
     played = [Circumstance.RESUMES_IN_A_BATCH, *[Circumstance.RESUMES_ALONE] * (interruption is Interruption.SPLIT)]

@@ -73,12 +73,23 @@ class Swept:
 
 @pytest.fixture(scope="module")
 def swept() -> Swept:
-    """The first seeds, run once for all tests that look at passing runs."""
+    """The first seeds, run once for the extended tests that look at passing runs."""
     outcomes: list[Outcome] = []
     totals = sweep(range(first_seed(), first_seed() + FRESH_SEEDS_MIN), PROCESSES, outcomes.append)
     return Swept(totals, {outcome.seed: outcome for outcome in outcomes})
 
 
+@pytest.fixture(scope="module")
+def first_outcome() -> Outcome:
+    """The only one of these seeds for which CI has time."""
+    return run(draw(first_seed()))
+
+
+def test_the_first_seed_upholds_every_guarantee(first_outcome: Outcome) -> None:
+    assert not first_outcome.failed, "\n".join(failure_lines(first_outcome))
+
+
+@pytest.mark.extended
 def test_the_first_seeds_uphold_every_guarantee(swept: Swept) -> None:
     assert not swept.totals.failures, "\n".join(failure_lines(swept.totals.failures[0]))
 
@@ -176,6 +187,7 @@ def test_shrinking_runs_no_scenario_twice(monkeypatch: pytest.MonkeyPatch) -> No
     assert Shrinker(scenario).shrink().scenario.work == calls
 
 
+@pytest.mark.extended
 def test_a_shrunk_scenario_replays_and_fails_only_with_the_bug() -> None:
     with MUTANTS["quorum_one_short"].planted():
         scenario, _ = failing(matching(lambda each: len(each.faults) > 3))
@@ -196,15 +208,16 @@ def test_a_failing_seed_reports_its_scenario_and_how_to_reproduce_it() -> None:
     assert set(outcome.ring) <= {line.removeprefix("  ") for line in whole}
 
 
-def test_events_that_no_seed_reached_are_listed(swept: Swept) -> None:
+def test_events_that_no_seed_reached_are_listed(first_outcome: Outcome) -> None:
     totals = Totals()
     assert summary(totals, 1, 1.0)["marks_unmet"] == sorted(MARKS)
-    totals.add(swept.outcomes[first_seed()])
+    totals.add(first_outcome)
     told = summary(totals, 3, 1.0)
     assert "answers" not in told["marks_unmet"]
     assert set(told["marks_unmet"]) == {mark for mark in MARKS if told["marks"][mark]["count"] == 0}
 
 
+@pytest.mark.extended
 def test_a_sweep_totals_its_results(swept: Swept) -> None:
     told = summary(swept.totals, 1, 1.0)
     assert told["seeds"] == FRESH_SEEDS_MIN

@@ -55,6 +55,7 @@ def test_acknowledged_objects_are_stored() -> None:
     assert world.marks.keys() == {"archive_names_taken", "archive_answers_lost"}
 
 
+@pytest.mark.extended
 def test_a_new_cluster_has_every_document_of_a_lost_one() -> None:
     archived = matching(lambda each: each.archive is not None and each.story is None and each.limits.nodes == 3)
     scenarios = (replace(trimmed(each, every=2), faults=(), archive=ENDING) for each in archived)
