@@ -128,7 +128,11 @@ def test_no_help_text_is_mistaken_for_markup() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("path", [(), *ALL], ids=lambda path: " ".join(path) or "moot")
+@pytest.mark.parametrize(
+    "path",
+    [pytest.param(path, marks=pytest.mark.extended if place % 8 else ()) for place, path in enumerate([(), *ALL])],
+    ids=lambda path: " ".join(path) or "moot",
+)
 def test_help_can_be_shown(path: tuple[str, ...]) -> None:
     shown = runner.invoke(app, [*path, "--help"])
     assert shown.exit_code == 0

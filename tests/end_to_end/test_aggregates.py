@@ -39,6 +39,7 @@ async def test_a_leaderboard_has_the_games_of_all_shards_also_after_a_leader_was
     assert unknown.code == Exit.REFUSED
 
 
+@pytest.mark.extended
 async def test_pages_of_an_index_have_the_documents_of_all_shards_in_order(live: LiveCluster) -> None:
     await live.deploy("offers", Path(cluster.examples.market.__file__))
 

@@ -72,6 +72,7 @@ async def _true(holds: bool) -> bool:
     return holds
 
 
+@pytest.mark.extended
 async def test_workers_share_asks_and_a_client_can_answer_one_by_hand(live: LiveCluster) -> None:
     keys = [f"shared-{number}" for number in range(12)]
     async with (

@@ -133,6 +133,7 @@ def asked(url: str, user: str, password: str, method: str = "GET") -> tuple[int,
             return refused.code, json.load(refused)
 
 
+@pytest.mark.extended
 def test_fastapi_acts_for_the_logged_in_user(shop: Path, client: Client) -> None:
     (shop / "accounts.py").write_text(ACCOUNTS)
     command = ["-m", "uvicorn", "shop:app", "--workers", "2", "--port", "0"]
@@ -170,6 +171,7 @@ def test_a_task_that_is_tried_again_sends_its_message_once(shop: Path, client: C
     assert said(client, "winners") == [("17@acme", "I won!")] * 2
 
 
+@pytest.mark.extended
 def test_a_worker_replies_to_documents_that_ask(shop: Path, client: Client) -> None:
     talk = client.acting_as("17@acme").document("assistant", "talk")
     talk.create({"assistant": "bot@acme"})
@@ -211,6 +213,7 @@ def test_tests_share_a_cluster_and_a_client(tmp_path: Path) -> None:
     assert "2 passed" in finished(tmp_path, "-m", "pytest", *options)
 
 
+@pytest.mark.extended
 def test_notebook_cells_run_in_sequence(shop: Path) -> None:
     cell = """from moot.sync import connect
 

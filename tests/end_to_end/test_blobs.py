@@ -21,6 +21,7 @@ PATIENT = Settings(operation_timeout_ms=20_000)
 PICTURE = Blob(bytes(range(256)) * 1000, "image/png")
 
 
+@pytest.mark.extended
 async def test_a_picture_survives_its_leader_and_is_readable_only_where_it_is_visible(
     live: LiveCluster, tmp_path: Path
 ) -> None:

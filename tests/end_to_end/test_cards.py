@@ -10,6 +10,8 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from chaos.live.processes import WITHIN_S, LiveCluster, until
 from cluster.client import Client, Watch
 from cluster.foundation.session.client_events import Settings
@@ -129,6 +131,7 @@ def second_version(folder: Path) -> Path:
     return path
 
 
+@pytest.mark.extended
 async def test_four_players_finish_a_game_across_a_dead_leader_an_upgrade_and_lost_connections(
     live: LiveCluster, tmp_path: Path
 ) -> None:

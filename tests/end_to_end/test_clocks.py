@@ -46,6 +46,7 @@ async def times_of(client: Client) -> list[int]:
     return [command.time_ms for command in history.commands]
 
 
+@pytest.mark.extended
 async def test_nodes_with_wrong_clocks_are_reported_lead_nothing_and_recover(folder: Path) -> None:
     async with LiveCluster(folder, 3, shards=3, secure=True) as live:
         first, _, wrong = live.nodes

@@ -33,6 +33,7 @@ SENDS = 30
 PATIENT = Settings(operation_timeout_ms=60_000)
 
 
+@pytest.mark.extended
 async def test_documents_that_diverge_on_one_node_are_reported_and_repaired(folder: Path) -> None:
     async with LiveCluster(folder, shards=4, settings={"divergence_hook": f"{VICTIM}:{MARKER}"}) as live:
         await live.deploy("counter", example("counter"))

@@ -18,6 +18,7 @@ SPINS = 24
 MESSAGES = 4
 
 
+@pytest.mark.extended
 async def test_a_client_that_always_exhausts_its_budget_does_not_starve_others(folder: Path) -> None:
     """Four messages of another user wait for a few of the endless ones, and not for all that were there before."""
     async with LiveCluster(folder, 1, shards=1) as live:

@@ -41,6 +41,7 @@ def first_node(tmp_path: Path) -> Iterator[Path]:
         yield tmp_path / "n1"
 
 
+@pytest.mark.extended
 def test_the_printed_command_starts_and_restarts_the_next_node(tmp_path: Path, first: Path) -> None:
     def invited() -> str:
         done = called("--node-data", str(first), "node", "invite", cwd=tmp_path)

@@ -29,6 +29,7 @@ async def test_an_unauthorized_client_is_rejected_before_a_large_message_is_deco
             await member.send("club", "gated", "write", unfit)
 
 
+@pytest.mark.extended
 async def test_windows_and_pages_of_history_show_their_part_of_a_long_document(live: LiveCluster) -> None:
     await live.deploy("club", Path(club.__file__))
     async with live.client(principal=MEMBER) as member:
@@ -49,6 +50,7 @@ async def test_a_class_with_too_many_fields_is_refused_with_the_limit(live: Live
         await live.deploy_bundle("wide", from_source(document(1_001)).encode())
 
 
+@pytest.mark.extended
 async def test_a_fast_reader_can_receive_a_burst_above_the_slow_reader_limit(live: LiveCluster) -> None:
     value = "v" * 1_000_000
     keys = [f"large{number}" for number in range(Limits().outgoing_bytes_max // len(value) + 2)]

@@ -77,6 +77,7 @@ async def fail_in_turn(live: LiveCluster, tabs: list[Tab]) -> None:
         await live.healthy()
 
 
+@pytest.mark.extended
 async def test_pages_lose_nothing_whatever_happens_to_the_nodes(folder: Path, tmp_path: Path) -> None:
     """They show each own message at once and once, and get a whole view only at the beginning and from new code."""
     older, newer = (shutil.copytree(NOTES, tmp_path / name / "notes") / "__init__.py" for name in ("older", "newer"))

@@ -9,6 +9,8 @@ import shutil
 import time
 from pathlib import Path
 
+import pytest
+
 from chaos.live.processes import LiveCluster, until
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.session.client_events import Settings
@@ -58,6 +60,7 @@ async def lose_all_but(live: LiveCluster, survivor: LocalNode, keys: list[str]) 
     await until(lambda: live.ask(survivor, "GetStatus"), "the survivor serves")
 
 
+@pytest.mark.extended
 async def test_one_of_three_nodes_recovers_all_shards_and_gets_new_replicas(tmp_path: Path) -> None:
     archive = tmp_path / "archive"
     archive.mkdir()

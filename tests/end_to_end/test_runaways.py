@@ -28,10 +28,13 @@ from cluster.tools.status.status import overview_data
 from cluster.v1 import documents_pb2
 from cluster.v1.documents_pb2_grpc import DocumentServiceStub
 from tests.cli.terminal import called
+from tests.seeds import at_both_sizes
 
 SOURCE = Path(runaway_document.__file__).read_text()
 LOW_LIMITS = {**SETTINGS, "runaway_cpu_ms": 100, "runaway_memory_bytes": 32 << 20}
 ENDINGS = {"handler": {"time", "memory"}, "gate": {"denied"}}
+SAMPLE = [Case("spin", "handler"), Case("branch", "handler"), *{case.place: case for case in CASES}.values()]
+"""The cases that the stock client calls again, and one in each place."""
 
 
 def line_of(text):
@@ -42,15 +45,17 @@ def places(live):
     return [live.place(node) for node in live.nodes]
 
 
-async def test_runaways_crash_no_node_and_halt_no_shard(folder, tmp_path):
+@at_both_sizes
+async def test_runaways_crash_no_node_and_halt_no_shard(folder, tmp_path, in_full):
     assert len(set(CASES)) == 50
+    cases = CASES if in_full else SAMPLE
     async with LiveCluster(folder, shards=1, settings=LOW_LIMITS | {"watchdog_ms": 60_000}) as live:
         await prepare(live)
-        rows = await run_away(live, CASES, lambda line: None)
+        rows = await run_away(live, cases, lambda line: None)
         assert [row for row in rows if row["ended"] not in ENDINGS.get(row["place"], {"hidden"})] == []
         logs = "".join(live.local.log_path(node).read_text() for node in live.nodes)
         assert "halted" not in logs
-        assert [case for case in CASES if f"{SPACE}/{case.key} is " not in logs] == [], "each is parked, or refused"
+        assert [case for case in cases if f"{SPACE}/{case.key} is " not in logs] == [], "each is parked, or refused"
         await a_stock_client_without_a_key_gets_the_error(live)
         await a_frozen_document_is_named_and_thawed(live, tmp_path)
 

@@ -21,6 +21,7 @@ def patiently(file: Path) -> connect:
     return connect(context=file, open_timeout_ms=20_000, call_timeout_ms=30_000)
 
 
+@pytest.mark.extended
 async def test_a_user_keeps_access_after_a_rotation_and_needs_a_new_file_after_a_theft(tmp_path: Path) -> None:
     acknowledged: list[int] = []
 

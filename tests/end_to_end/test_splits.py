@@ -33,6 +33,7 @@ async def settled(live: LiveCluster) -> bool:
     return False
 
 
+@pytest.mark.extended
 async def test_an_operator_splits_a_shard_while_clients_write_and_its_leader_is_killed(tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", 3, shards=1, settings={"placement": "off"}) as live:
         await live.deploy(SPACE, LEDGER)

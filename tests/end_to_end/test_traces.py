@@ -80,6 +80,7 @@ def collector() -> Iterator[Collector]:
     running.server.server_close()
 
 
+@pytest.mark.extended
 async def test_traces_of_applications_go_through_the_cluster_to_workers_and_back(collector: Collector, tmp_path: Path) -> None:
     """The application, its worker and all nodes have their spans in one trace."""
     (tmp_path / "shop.py").write_text(SHOP)

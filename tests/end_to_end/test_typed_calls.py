@@ -204,6 +204,7 @@ async def test_the_key_selects_the_code_in_a_gradual_rollout(secure, shop):
     assert "regenerate" in await new("Buy", "late", price=1, tip=2).details()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("gateway", ["router"])
 async def test_a_router_serves_a_class_in_rust(secure, shop):
     folder = Path(projects.__file__).parent / "templates" / "wasm"

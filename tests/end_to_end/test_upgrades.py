@@ -100,6 +100,7 @@ def test_documents_are_upgraded_while_clients_write_and_the_leader_is_killed(fol
     asyncio.run(scenario())
 
 
+@pytest.mark.extended
 def test_nodes_are_killed_while_code_is_deployed(folder: Path) -> None:
     """First the node that takes the deployment, then the leader, while the first node still catches up. No write fails."""
 

@@ -40,6 +40,7 @@ class Room(Document):
 """
 
 
+@pytest.mark.extended
 async def test_a_viewer_changes_its_arguments_on_an_open_watch_and_operators_find_failed_views(
     live: LiveCluster, tmp_path: Path
 ) -> None:

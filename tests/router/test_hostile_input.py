@@ -16,8 +16,10 @@ from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
 from tests.router.mutations import mutated, no_fault_of_ours
 from tests.router.serving import ADMIN, ALICE, EOF, SESSION, Caller, ask, ending_of, eventually, info_of, operation, serving
+from tests.seeds import at_both_sizes
 
 CASES = 300
+SAMPLED_CASES = 60
 ANSWERS = {
     grpc.StatusCode.OK,
     grpc.StatusCode.INVALID_ARGUMENT,
@@ -51,7 +53,8 @@ FRAME = wire.SessionRequest(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("method", CAPTURES)
-async def test_a_mutated_call_gets_a_typed_response(method: str, caplog: pytest.LogCaptureFixture) -> None:
+@at_both_sizes
+async def test_a_mutated_call_gets_a_typed_response(method: str, in_full: bool, caplog: pytest.LogCaptureFixture) -> None:
     randomness = random.Random(method)
     data = CAPTURES[method].SerializeToString()
     async with serving() as caller:
@@ -63,7 +66,7 @@ async def test_a_mutated_call_gets_a_typed_response(method: str, caplog: pytest.
                 return error.code(), info_of(error).metadata["applied"]
             return grpc.StatusCode.OK, "no"
 
-        results = {await attempt(mutated(data, randomness)) for _ in range(CASES)}
+        results = {await attempt(mutated(data, randomness)) for _ in range(CASES if in_full else SAMPLED_CASES)}
         assert {code for code, _ in results} <= ANSWERS
         assert {applied for _, applied in results} == {"no"}
         assert (grpc.StatusCode.INVALID_ARGUMENT, "no") in results, "the mutations were too mild to test anything"
@@ -93,11 +96,14 @@ async def one_stream(caller: Caller, case: bytes) -> str:
 
 
 @pytest.mark.slow
-async def test_mutated_frames_of_a_session_are_answered_and_the_next_stream_works(caplog: pytest.LogCaptureFixture) -> None:
+@at_both_sizes
+async def test_mutated_frames_of_a_session_are_answered_and_the_next_stream_works(
+    in_full: bool, caplog: pytest.LogCaptureFixture
+) -> None:
     randomness = random.Random(7)
     data = FRAME.SerializeToString()
     async with serving() as caller:
-        ends = [await one_stream(caller, mutated(data, randomness)) for _ in range(CASES)]
+        ends = [await one_stream(caller, mutated(data, randomness)) for _ in range(CASES if in_full else SAMPLED_CASES)]
         assert {"ended", "refused"} <= set(ends)
         call = await caller.session()
         assert not (await ask(call, [operation(1, "fresh", 1, create=wire.Create())]))[1].HasField("error")

@@ -180,6 +180,7 @@ TestReloadedPages = ReloadedPages.TestCase
 TestReloadedPages.settings = settings(max_examples=60 // stride(2), stateful_step_count=50, deadline=None)
 
 
+@pytest.mark.extended
 def test_a_mutant_that_renumbers_writes_after_a_reload_is_detected() -> None:
     search = settings(max_examples=500, stateful_step_count=50, deadline=None, derandomize=True, phases=[Phase.generate])
     with pytest.raises(AssertionError, match="a write ran twice"):

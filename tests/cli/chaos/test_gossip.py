@@ -12,6 +12,7 @@ from tests.cli.terminal import called
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.extended
 def test_a_small_cluster_meets_its_targets_and_equal_seeds_give_equal_runs(tmp_path: Path) -> None:
     arguments = ("chaos", "gossip", "--nodes", "4", "--seconds", "10", "--loss", "0.05", "--seeds", "2")
     first, second = (called(*arguments, "--json", cwd=tmp_path) for _ in range(2))

@@ -45,7 +45,7 @@ def made(folder: Path, name: str, template: Template, lang: Language = Language.
 @pytest.mark.parametrize(
     ("template", "lang"),
     [
-        *((template, Language.PYTHON) for template in Template if Language.PYTHON in template.languages),
+        *share([(template, Language.PYTHON) for template in Template if Language.PYTHON in template.languages], 1),
         *share([(Template.COUNTER, lang) for lang, guest in GUESTS.items() if not guest.install], 1),
     ],
 )
