@@ -28,7 +28,15 @@ from tests.manual.stages import entry
 from tests.seeds import extended
 
 TYPED = {page: found for page in PAGES if (found := list(commands(page)))}
-COSTLY_PAGES = ("deploy/README.md", "docs/rollback.md", "docs/authoring/dev.md", "docs/authoring/wasm.md")
+COSTLY_PAGES = (
+    "deploy/README.md",
+    "docs/rollback.md",
+    "docs/authoring/dev.md",
+    "docs/authoring/wasm.md",
+    "docs/authoring/browser.md",
+    "docs/authoring/tutorial.md",
+    "docs/authoring/typescript.md",
+)
 """The pages whose commands run only in the extended tier."""
 TIERED_PAGES = [extended(page) if str(page.relative_to(ROOT)) in COSTLY_PAGES else page for page in TYPED]
 LOOK_AGAIN_S = 30

@@ -120,14 +120,14 @@ def test_killing_the_leader_loses_no_acknowledged_write(shell: CloneShell, clien
     assert f"{leader} is back" in shell.paste(f"moot restart {leader}")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_simulated_clusters_survive_their_faults(shell: CloneShell) -> None:
     output = shell.paste(SIMULATE)
     assert re.search(r"^faults +\d+ \w+", output, re.MULTILINE), output
     assert re.search(r"^0 of \d+ seeds? failed", output, re.MULTILINE), output
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_real_cluster_survives_its_faults(shell: CloneShell) -> None:
     output = shell.paste(LIVE)
     assert re.search(r"[1-9]\d* messages, [1-9]\d* faults?", output), output
