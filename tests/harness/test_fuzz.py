@@ -66,7 +66,7 @@ def test_a_failure_is_reported_and_reproduces(tmp_path: Path) -> None:
     assert project.results().keys() == {planted}
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_the_deadline_interrupts_a_round_without_failing_it(tmp_path: Path) -> None:
     project = Project(tmp_path)
     project.write("test_endless.py", ENDLESS)

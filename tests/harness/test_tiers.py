@@ -38,7 +38,7 @@ def test_the_slow_directories_exist() -> None:
     assert [name for name in SLOW_DIRECTORIES if not (ROOT / name).is_dir()] == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("tier", "tests"),
     [
@@ -52,14 +52,14 @@ def test_a_tier_runs_only_its_own_tests(project: Project, tier: str, tests: set[
     assert project.results().keys() == tests
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("marks", ["pytest.mark.slow", "[\n    pytest.mark.timeout(9),\n    pytest.mark.slow,\n]"])
+@pytest.mark.extended
+@pytest.mark.parametrize("marks", ["pytest.mark.extended", "[\n    pytest.mark.timeout(9),\n    pytest.mark.extended,\n]"])
 def test_the_fast_tier_does_not_import_a_slow_file(project: Project, marks: str) -> None:
     project.write("tests/test_all_slow.py", f"import pytest\n\npytestmark = {marks}\nraise ImportError")
     assert project.pytest("--tier=fast").returncode == pytest.ExitCode.OK
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_slow_test_that_the_slow_tier_would_miss_fails_in_the_fast_tier(project: Project) -> None:
     project.write("tests/test_hidden.py", "from pytest import mark as m\n\n@m.slow\ndef test_hidden(): pass")
     assert project.pytest("--tier=fast").returncode == pytest.ExitCode.TESTS_FAILED

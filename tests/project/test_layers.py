@@ -1,4 +1,7 @@
-"""Tests that the import contracts hold, and that a planted violation of each is detected."""
+"""Tests that the import contracts hold, and that a planted violation of each is detected.
+
+In CI, `make check` checks the contracts.
+"""
 
 from __future__ import annotations
 
@@ -42,16 +45,19 @@ def skeleton(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.extended
 def test_imports_keep_the_contracts() -> None:
     run = lint_imports(ROOT)
     assert run.returncode == 0, run.stdout
 
 
+@pytest.mark.extended
 def test_a_tree_without_imports_keeps_the_contracts(skeleton: Path) -> None:
     run = lint_imports(skeleton)
     assert run.returncode == 0, run.stdout
 
 
+@pytest.mark.extended
 def test_every_upward_or_sideways_import_is_found(skeleton: Path) -> None:
     planted = {
         "shard.replica": "cluster.router",
@@ -72,6 +78,7 @@ def test_every_upward_or_sideways_import_is_found(skeleton: Path) -> None:
     assert found == planted.keys()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "planted",
     [
@@ -89,6 +96,7 @@ def test_a_cycle_between_inner_packages_is_found(skeleton: Path, planted: dict[s
     assert "No two packages import each other, at any depth BROKEN" in lint_imports(skeleton).stdout
 
 
+@pytest.mark.extended
 def test_a_package_that_no_layer_names_is_found(skeleton: Path) -> None:
     (skeleton / "cluster" / "helpers").mkdir()
     (skeleton / "cluster" / "helpers" / "__init__.py").touch()
@@ -97,6 +105,7 @@ def test_a_package_that_no_layer_names_is_found(skeleton: Path) -> None:
     assert "helpers" in run.stdout
 
 
+@pytest.mark.extended
 def test_real_engines_harnesses_and_generated_code_inside_the_cluster_are_found(skeleton: Path) -> None:
     (skeleton / "cluster" / "shard" / "replica.py").write_text("import cluster.shard.storage.rocks\n")
     (skeleton / "cluster" / "node" / "node.py").write_text("import chaos.live\n")
@@ -108,6 +117,7 @@ def test_real_engines_harnesses_and_generated_code_inside_the_cluster_are_found(
     assert "Generated protobuf code stays at the edges BROKEN" in run.stdout
 
 
+@pytest.mark.extended
 def test_a_harness_that_imports_the_command_line_is_found(skeleton: Path) -> None:
     (skeleton / "chaos" / "live" / "processes.py").write_text("def late():\n    import cluster.cli.output\n")
     run = lint_imports(skeleton)
@@ -116,6 +126,7 @@ def test_a_harness_that_imports_the_command_line_is_found(skeleton: Path) -> Non
     assert "chaos.live.processes -> cluster.cli.output (l.2)" in run.stdout
 
 
+@pytest.mark.extended
 def test_a_client_that_needs_more_packages_is_found(skeleton: Path) -> None:
     (skeleton / "cluster" / "foundation" / "session" / "client.py").write_text("import sortedcontainers\n")
     (skeleton / "cluster" / "client" / "client.py").write_text("import cluster.foundation.session.client\n")
@@ -124,6 +135,7 @@ def test_a_client_that_needs_more_packages_is_found(skeleton: Path) -> None:
     assert "The client needs few packages BROKEN" in run.stdout
 
 
+@pytest.mark.extended
 def test_every_pure_layer_that_does_io_is_found(skeleton: Path) -> None:
     planted = {
         "raft.core": "asyncio",
@@ -144,6 +156,7 @@ def test_every_pure_layer_that_does_io_is_found(skeleton: Path) -> None:
     assert found == planted.keys()
 
 
+@pytest.mark.extended
 def test_a_pure_layer_may_name_random_in_its_annotations(skeleton: Path) -> None:
     text = "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    import random\n"
     (skeleton / "cluster" / "raft" / "messages.py").write_text(text)

@@ -9,7 +9,6 @@ import pytest
 from chaos.live.load import LEDGER
 from chaos.live.processes import until
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
-from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, same_record
 from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release, earlier_releases, peer_releases
@@ -19,7 +18,8 @@ pytestmark = pytest.mark.slow
 OLDER = [release for release in earlier_releases() if release not in peer_releases()]
 
 
-@pytest.mark.parametrize("release", share(OLDER, 1), indirect=True, ids=lambda release: release.version)
+@pytest.mark.extended
+@pytest.mark.parametrize("release", OLDER, indirect=True, ids=lambda release: release.version)
 async def test_a_cluster_restarts_with_its_data_and_rejects_a_node_until_it_is_upgraded(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

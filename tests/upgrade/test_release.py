@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.seeds import share
 from tests.upgrade.record import SAMPLES
 from tests.upgrade.release import ROOT, TOOLS, Release, files, packed, released, released_tools
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("release", share(packed()[::-1], 1), indirect=True, ids=lambda release: release.version)
+@pytest.mark.extended
+@pytest.mark.parametrize("release", packed()[::-1], indirect=True, ids=lambda release: release.version)
 def test_a_packed_release_is_its_commit(release: Release) -> None:
     try:
         original = released(release.commit)
@@ -27,7 +27,8 @@ def test_a_packed_release_is_its_commit(release: Release) -> None:
         assert files(tools.read_bytes()) == files(released_tools(release.commit))
 
 
-@pytest.mark.parametrize("release", share(packed()[::-1], 1), indirect=True, ids=lambda release: release.version)
+@pytest.mark.extended
+@pytest.mark.parametrize("release", packed()[::-1], indirect=True, ids=lambda release: release.version)
 def test_the_samples_are_what_the_release_records(tmp_path: Path, release: Release, code: Path) -> None:
     recorded = tmp_path / "recorded"
     command = [sys.executable, "-m", "tests.upgrade.record", str(recorded)]

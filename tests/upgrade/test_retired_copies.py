@@ -8,7 +8,6 @@ from chaos.live.processes import until
 from cluster.foundation.command_errors import Exit
 from cluster.node.core.replicas.custody import KEPT_MS
 from tests.end_to_end.clusters import moot_tells, run_moot
-from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster
 from tests.upgrade.release import packed, peer_releases
 
@@ -39,7 +38,8 @@ def start(live, node, code):
     live.local.start(node)
 
 
-@pytest.mark.parametrize("release", share(peer_releases(), 1), indirect=True, ids=lambda release: release.version)
+@pytest.mark.extended
+@pytest.mark.parametrize("release", peer_releases(), indirect=True, ids=lambda release: release.version)
 async def test_a_node_is_decommissioned_once_witnesses_of_both_releases_cover_its_copies(live):
     n1, n2, _, _ = live.nodes
     for node in (n1, n2):
