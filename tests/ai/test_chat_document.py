@@ -148,7 +148,7 @@ def test_each_open_approval_is_decided_once(chat):
     "scenario",
     [
         test_an_expired_lease_restarts_the_reply_and_fences_the_worker,
-        test_users_edit_and_remove_only_their_own_messages,
+        pytest.param(test_users_edit_and_remove_only_their_own_messages, marks=pytest.mark.extended),
         test_each_open_approval_is_decided_once,
     ],
 )

@@ -19,7 +19,7 @@ from cluster.tools.projects.npm_package import NAME, write_package
 from tests.documents.typescript.project import needs_node
 from tests.editors.comparison.assistant import ASSISTANT, workers
 from tests.foreign import packages
-from tests.seeds import at_both_sizes, first_seed
+from tests.seeds import at_both_sizes, extended, first_seed
 
 pytestmark = needs_node
 
@@ -33,7 +33,7 @@ STOP_TIMEOUT_S = 5
 RERUN = "CHAT_SEEDS={seed} .venv/bin/pytest tests/editors/comparison -k 'sample and sdk{version}'"
 
 
-@pytest.fixture(params=PACKAGES, ids="sdk{}".format)
+@pytest.fixture(params=[6, extended(7)], ids="sdk{}".format)
 def version(request):
     return request.param
 

@@ -26,7 +26,7 @@ pytestmark = needs_node
 HERE = Path(__file__).parent
 SPACES = ("nodejs", "nodejs", "nodejs", "python")
 """A seed selects one of these. Each space is named after its compactor."""
-SEEDS_IN_CI, SEEDS_IN_FULL = len(SPACES), 200
+SEEDS_IN_SAMPLE, SEEDS_IN_FULL = len(SPACES), 200
 SESSIONS_AT_ONCE = 12
 STOP_TIMEOUT_S = 60
 RERUN = "EDITOR_SEEDS={seed} .venv/bin/pytest tests/editors/generated -k sample"
@@ -64,10 +64,11 @@ async def site(tmp_path):
             await workers.stop(STOP_TIMEOUT_S)
 
 
+@pytest.mark.extended
 @at_both_sizes
 async def test_what_editors_enter_is_stored_and_shown_unchanged(project, site, in_full):
     seeds = [int(seed) for seed in os.environ.get("EDITOR_SEEDS", "").split(",") if seed]
-    seeds = seeds or range(first_seed(), first_seed() + (SEEDS_IN_FULL if in_full else SEEDS_IN_CI))
+    seeds = seeds or range(first_seed(), first_seed() + (SEEDS_IN_FULL if in_full else SEEDS_IN_SAMPLE))
     sessions = [{"seed": seed, "space": SPACES[seed % len(SPACES)]} for seed in seeds]
     job = json.dumps({"site": site, "sessions": sessions, "atOnce": SESSIONS_AT_ONCE})
     run = await asyncio.create_subprocess_exec("node", "--expose-gc", "run.mjs", job, cwd=project, stdout=PIPE)

@@ -9,6 +9,7 @@ from cluster.foundation.command_errors import WrongUsage
 from cluster.tools.projects.node_workers import NodeWorkers
 from cluster.tools.projects.npm_package import NAME, write_package
 from tests.foreign.packages import install
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -94,7 +95,7 @@ def error_of(project, source):
     return str(raised.value)
 
 
-@pytest.mark.parametrize("name", WORKERS)
+@pytest.mark.parametrize("name", [*AS_IN_NODEJS, *thinned(AS_IN_A_BUNDLE, 4)])
 def test_a_worker_loads(project, name):
     error = error_of(project, WORKERS[name] + "export {}; throw new Error(`result ${result}`);")
     assert "result 42\n" in error

@@ -18,6 +18,7 @@ from tests.cli.terminal import called
 from tests.editors.nodejs.processes import running, succeeds
 from tests.end_to_end.clusters import kept_running
 from tests.foreign.packages import install
+from tests.seeds import extended
 
 pytestmark = pytest.mark.slow
 
@@ -64,15 +65,15 @@ def scenario(script: Path, names: str, live: LiveCluster):
     return running("node", script, names, json.dumps(settings))
 
 
-def test_a_snapshot_has_exactly_the_content_of_the_valid_updates(project: Path) -> None:
-    with running("node", project / "snapshots.mjs", "60") as process:
+@pytest.mark.parametrize("seed_count", [12, extended(60)])
+def test_a_snapshot_has_exactly_the_content_of_the_valid_updates(project: Path, seed_count: int) -> None:
+    with running("node", project / "snapshots.mjs", str(seed_count)) as process:
         succeeds(process)
 
 
-@pytest.mark.parametrize(
-    "name", ["edits", "versions", "compaction", "feed", "tokens", pytest.param("renewal", marks=pytest.mark.extended)]
-)
+@pytest.mark.parametrize("name", ["versions", *map(extended, ["edits", "compaction", "feed", "tokens", "renewal"])])
 def test_a_backend_of_a_secure_cluster(secure: LiveCluster, project: Path, name: str) -> None:
+    """In CI, the test of the bundles runs most of these scenarios."""
     with scenario(project / "backend.mjs", name, secure) as process:
         succeeds(process)
 

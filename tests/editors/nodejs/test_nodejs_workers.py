@@ -25,6 +25,7 @@ from tests.cli.terminal import called, environment
 from tests.editors.nodejs.processes import running, succeeds
 from tests.end_to_end.clusters import kept_running
 from tests.foreign.packages import install
+from tests.seeds import extended
 from tests.workers import crashes, parcels
 
 pytestmark = pytest.mark.slow
@@ -80,7 +81,7 @@ async def access(live: LiveCluster) -> dict[str, object]:
     return {"url": url, "ca": secrets.authority, "tokens": {**tokens, "elsewhere": scoped.token}}
 
 
-@pytest.mark.parametrize("name", ["outcomes", "concurrency", "iteration", "denied"])
+@pytest.mark.parametrize("name", ["outcomes", extended("concurrency"), extended("iteration"), "denied"])
 async def test_a_worker_of_a_secure_cluster(secure: LiveCluster, project: Path, name: str) -> None:
     with scenario(project, name, **await access(secure)) as process:
         succeeds(process)
@@ -194,7 +195,7 @@ async def test_moot_worker_replaces_a_crashed_process_and_finishes_started_work(
             assert (await document.read()).value["log"] == ["a15"]
 
 
-@pytest.mark.parametrize("has_ca", [False, True])
+@pytest.mark.parametrize("has_ca", [extended(False), True])
 async def test_moot_worker_trusts_the_system_store(
     secure: LiveCluster, shop: Path, tmp_path: Path, monkeypatch, has_ca
 ) -> None:

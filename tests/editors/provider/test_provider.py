@@ -20,6 +20,7 @@ from tests.foreign import packages
 from tests.project.code_blocks import ROOT, blocks
 from tests.seeds import extended
 from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.yjs import base_scenarios
 from tests.yjs.base_scenarios import LONG_SCENARIO, SCENARIOS, check
 
 pytestmark = needs_node
@@ -36,6 +37,13 @@ INDEXEDDB_FLUSHED = """new Promise((done) => {
   };
 })"""
 """A read waits for the writes that were started before it."""
+EXTENDED_SCENARIOS = (
+    base_scenarios.the_threshold_grows_with_the_snapshot,
+    base_scenarios.an_outdated_or_impossible_snapshot_is_ignored,
+    base_scenarios.a_log_that_grew_during_a_compaction_is_compacted_again,
+    base_scenarios.an_update_costs_the_same_however_long_the_log_is,
+    LONG_SCENARIO,
+)
 
 
 def run(project, *command):
@@ -70,7 +78,9 @@ def cluster(project, tmp_path_factory):
     yield from kept_running(LiveCluster(tmp_path_factory.mktemp("cluster") / "data", 1, shards=1, http=True), spaces)
 
 
-@pytest.mark.parametrize("scenario", [*SCENARIOS, pytest.param(LONG_SCENARIO, marks=pytest.mark.extended)])
+@pytest.mark.parametrize(
+    "scenario", [extended(each) if each in EXTENDED_SCENARIOS else each for each in (*SCENARIOS, LONG_SCENARIO)]
+)
 def test_the_typescript_base(typescript_note, scenario):
     check(typescript_note, scenario)
 
