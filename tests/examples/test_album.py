@@ -43,7 +43,7 @@ def picture(me: Actor) -> Blob:
     return Blob(f"picture {me.random.randint(1, 3)}".encode(), "text/plain")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_wall_shows_only_what_its_owners_have_opened(chaos: RunChaos) -> None:
     chaos(Wall)
 

@@ -26,7 +26,7 @@ class Readers(Chaos[Article]):
         assert article.likes == sum(call.parameters["by"] for call in run.calls("likes") if call.applied)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_no_reader_is_forgotten_or_counted_twice(chaos: RunChaos) -> None:
     chaos(Readers)
 

@@ -60,7 +60,7 @@ class Talk(Chaos[Conversation]):
         assert all(turn.done for turn in talk.turns)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_every_question_gets_its_own_answer(chaos: RunChaos) -> None:
     chaos(Talk)
 

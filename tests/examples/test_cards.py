@@ -12,7 +12,7 @@ from cluster.simulate import Simulation, Visitor
 from tests.examples.players import NAMES, Table, fits
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_game_keeps_its_rules_and_its_secrets(chaos: RunChaos) -> None:
     chaos(Table)
 

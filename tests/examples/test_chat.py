@@ -42,7 +42,7 @@ class Tea(Chaos[Room]):
             assert said.count(call.parameters["text"]) == call.applied, call
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_room_loses_no_message_and_shows_none_to_outsiders(chaos: RunChaos) -> None:
     chaos(Tea)
 

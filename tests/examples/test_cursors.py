@@ -22,7 +22,7 @@ class PageWriters(Writers, Chaos[Page]):
         assert view["cursors"] == {}
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_no_letter_of_a_page_is_lost_or_doubled(chaos: RunChaos) -> None:
     chaos(PageWriters)
 

@@ -24,7 +24,7 @@ class Rollers(Chaos[Dice]):
             assert sixes <= sum(call.applied for call in run.calls("roll") if call.who == who)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_no_player_has_more_sixes_than_rolls(chaos: RunChaos) -> None:
     chaos(Rollers)
 

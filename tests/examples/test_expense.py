@@ -14,7 +14,10 @@ MANAGER, DEPUTY = "mia@acme", "dan@acme"
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("day", "says", "status"), [(3, True, f"approved by {MANAGER}"), (9, False, f"refused by {DEPUTY}")])
+@pytest.mark.parametrize(
+    ("day", "says", "status"),
+    [pytest.param(3, True, f"approved by {MANAGER}", marks=pytest.mark.extended), (9, False, f"refused by {DEPUTY}")],
+)
 def test_the_approver_decides_and_reminders_stop(upset: Upset, day: int, says: bool, status: str) -> None:
     expense = Expense.simulate(by=None)
     expense.visitor("ann@acme").create(purpose="tea", euros=12, manager=MANAGER, deputy=DEPUTY)

@@ -31,7 +31,7 @@ class Guests(Chaos[Lobby]):
         assert Counter(str(seat.who) for seat in lobby.seats) == watching
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_every_viewer_has_a_seat(chaos: RunChaos) -> None:
     chaos(Guests)
 

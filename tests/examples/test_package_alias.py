@@ -11,6 +11,7 @@ import pytest
 import cluster.examples
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -22,7 +23,7 @@ EXAMPLES = [
 ]
 
 
-@pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: path.name)
+@pytest.mark.parametrize("path", thinned(EXAMPLES, 7), ids=lambda path: path.name)
 def test_an_example_is_the_same_under_both_package_names(path: Path) -> None:
     bundle = from_path(path)
     files = tuple((name, content.replace(b"from moot import", b"from cluster import")) for name, content in bundle.files)

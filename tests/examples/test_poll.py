@@ -43,7 +43,7 @@ class Voters(Chaos[Poll]):
             assert poll.mine(actor.who) in (given or {""})
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_poll_is_secret_and_its_result_final(chaos: RunChaos) -> None:
     chaos(Voters)
 

@@ -16,7 +16,7 @@ from cluster.pytest_plugin import RunChaos
 from tests.examples.players import Writers
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_no_letter_is_lost_or_doubled(chaos: RunChaos) -> None:
     chaos(Writers)
 

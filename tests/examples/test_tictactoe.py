@@ -40,6 +40,7 @@ class Players(Chaos[Game]):
             self.reached("somebody won")
 
 
+@pytest.mark.extended
 def test_players_take_turns(chaos: RunChaos) -> None:
     chaos(Players)
 

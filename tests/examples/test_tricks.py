@@ -98,6 +98,6 @@ class Table(Chaos[Tricks]):
             assert game.winner
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_game_ends_whatever_fails(chaos: RunChaos) -> None:
     chaos(Table)

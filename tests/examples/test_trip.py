@@ -63,7 +63,7 @@ def test_a_payment_is_tried_again_and_the_seat_is_taken(upset: Upset) -> None:
     assert ann.trip.replay().equal
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_the_payment_is_refunded_if_no_seat_is_left(upset: Upset) -> None:
     ann = Traveller(upset, seats=0)
     ann.pay("r17")
@@ -74,7 +74,7 @@ def test_the_payment_is_refunded_if_no_seat_is_left(upset: Upset) -> None:
     assert ann.trip.replay().equal
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_traveller_can_cancel_and_gets_a_refund(upset: Upset) -> None:
     ann = Traveller(upset)
     ann.pay("r17")

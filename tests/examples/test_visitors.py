@@ -13,7 +13,7 @@ from tests.examples.players import Guests
 SCRIPT = "<script>alert('x')</script>"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_no_guest_entry_is_lost_or_duplicated(chaos: RunChaos) -> None:
     chaos(Guests)
 
