@@ -15,7 +15,7 @@ from tests.simulate.files import Locker
 FILM = hashlib.shake_128(b"film").digest(20 * 1024 * 1024 + 5)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_large_file_is_readable_by_viewers_of_the_field_that_holds_it() -> None:
     album = Album.simulate(by="alice@acme")
     alice, bob = album.visitor("alice@acme"), album.visitor("bob@acme")

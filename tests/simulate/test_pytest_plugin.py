@@ -149,6 +149,7 @@ def test_modules_of_a_package_are_those_of_the_bundle(simulate):
 """
 
 
+@pytest.mark.extended
 def test_a_package_is_imported_from_its_bundle(project: Path) -> None:
     shop = project / "shop"
     shop.mkdir()
@@ -275,6 +276,7 @@ def test_it_draws(simulate):
 """
 
 
+@pytest.mark.extended
 def test_a_seed_chooses_everything_random_and_the_same_seed_the_same(project: Path) -> None:
     """The run is compared with two simulations in this process."""
     code, told = run_pytest(project, SEEDS, "--moot-seed", "1", "--moot-replay")
@@ -283,6 +285,7 @@ def test_a_seed_chooses_everything_random_and_the_same_seed_the_same(project: Pa
     assert (project / "drawn.txt").read_text() == str(same) != str(other)
 
 
+@pytest.mark.extended
 def test_a_document_that_could_not_be_deployed_can_not_be_imported(project: Path) -> None:
     (project / "duel.py").write_text("import time\n" + DUEL)
     code, told = run_pytest(project, CLASSES)
@@ -309,7 +312,7 @@ def test_runs_without_simulations_load_only_one_module(tmp_path: Path) -> None:
     assert code == 0, told
 
 
-@pytest.mark.parametrize("found_by_pytest", [True, False])
+@pytest.mark.parametrize("found_by_pytest", [True, pytest.param(False, marks=pytest.mark.extended)])
 def test_the_plugin_can_be_named_by_both_names(project: Path, found_by_pytest: bool) -> None:
     """pytest loads what it finds and what is named, and refuses one plugin with two names. Other tests name it as `cluster`."""
     settings = ALL_PLUGINS if found_by_pytest else {}

@@ -237,7 +237,7 @@ def test_a_gate_that_closes_ends_the_screens(book: Simulation) -> None:
         alice.sign(text="too late")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_time_moves_only_when_the_test_moves_it(guestbook: ModuleType) -> None:
     began = datetime(2031, 5, 1, tzinfo=UTC)
     book = guestbook.Guestbook.simulate(by="alice@acme", now=began)
