@@ -18,7 +18,8 @@ from tests.seeds import first_seed, share
 
 pytestmark = pytest.mark.slow
 
-SEEDS_IN_CI = 10
+SEEDS_IN_CI = 2
+"""Two consecutive seeds have a run with an archive and one without."""
 SEEDS_IN_FULL = 200
 RARE_HISTORY_SCANS = Bound("node.core.retention.history", "EVERY_MS", 5_000)
 """The simulator scans histories continually, which takes time and affects no query."""

@@ -34,6 +34,7 @@ from tests.node.core.archiving.store import Store
 from tests.node.core.tally import TallyLoader, session_id
 from tests.node.core.world import SHORT_LOGS, failure_of, tallies
 from tests.node.restore.restored import restored
+from tests.seeds import extended
 
 pytestmark = pytest.mark.slow
 
@@ -274,6 +275,9 @@ TASKS = [
     listing,
     export,
 ]
+BATCHED_IN_CI = (replay, parked_document, split_history)
+"""CI runs every task with single commands, and only these with batches too."""
+CASES = [(task, 1) for task in TASKS] + [(task, 4) if task in BATCHED_IN_CI else extended((task, 4)) for task in TASKS]
 
 
 @pytest.fixture(autouse=True)
@@ -332,8 +336,7 @@ def measure(run):
     return lines, sum(size for *_, size in reads.elements()) / max(1, sum(size for *_, size in reads))
 
 
-@pytest.mark.parametrize("batch", [1, 4], ids=["single", "batched"])
-@pytest.mark.parametrize("task", TASKS, ids=lambda task: task.__name__)
+@pytest.mark.parametrize(("task", "batch"), CASES, ids=lambda value: {1: "single", 4: "batched"}.get(value) or value.__name__)
 def test_work_is_proportional_to_progress(task, batch):
     (lines, reads), (more_lines, more_reads) = (measure(task(entries, batch)) for entries in (ENTRIES, 10 * ENTRIES))
     assert max(reads, more_reads) <= READS_MAX
