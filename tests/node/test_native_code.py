@@ -34,6 +34,7 @@ def padding(size: int) -> bytes:
     return b"\0" + length + b"\0" + bytes(size - 1)
 
 
+@pytest.mark.extended
 async def test_a_document_in_c_is_deployed_and_used(tmp_path: Path) -> None:
     """It is as large as code with an interpreter in it, so it comes in parts."""
     files = [{"path": "document.json", "content": example.block("json").encode()}]

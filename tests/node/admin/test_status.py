@@ -296,7 +296,7 @@ async def test_an_operator_can_speed_up_the_correction_of_documents_that_are_ahe
             await set_document_speed(contexts[0], {"speed_percent": speed})
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_node_with_an_archive_reports_its_lag() -> None:
     world, store, client = archived(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     leader = leader_in(world, shard_of(world))

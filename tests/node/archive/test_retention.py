@@ -158,6 +158,7 @@ def test_an_erased_key_leaves_the_archive(monkeypatch: pytest.MonkeyPatch, tmp_p
     assert traces <= {name for name, is_outdated in verdicts if is_outdated}
 
 
+@pytest.mark.extended
 def test_unneeded_packs_are_deleted_and_cold_documents_can_be_restored(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """One document rests from the first day on, the others are used each day and left to the archive again."""
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)

@@ -191,7 +191,7 @@ def test_a_watch_waits_for_a_round_even_with_leases() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", tiered(share(range(4), 2)))
+@pytest.mark.parametrize("seed", tiered(share(range(4), 1)))
 def test_a_leader_presumed_dead_never_serves_a_stale_read(seed: int) -> None:
     """Trap 39: its port is closed, but its process still answers. The other nodes wait until their promises have expired."""
     leased = Leased(seed=seed)

@@ -41,6 +41,7 @@ def settled_bytes(shards: int) -> int:
         tracemalloc.stop()
 
 
+@pytest.mark.extended
 def test_an_idle_group_needs_little_memory() -> None:
     settled_bytes(FEW)  # fills what the whole process shares
     more = settled_bytes(MANY) - settled_bytes(FEW)

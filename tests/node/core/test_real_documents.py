@@ -10,7 +10,7 @@ from cluster.foundation.session.operations import Kind
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.example_clients import EXAMPLES, Speaker, Viewer, through_a_storm
 from tests.node.core.world import SHORT_LOGS, World
-from tests.seeds import seeds
+from tests.seeds import seeds, share
 
 SEEDS = 3
 
@@ -25,7 +25,7 @@ def deployed(seed: int, name: str, **arguments: object) -> World:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(SEEDS)))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 1)))
 def test_concurrent_edits_of_a_text_converge_under_random_faults(seed: int) -> None:
     world = deployed(seed, "text", content="start ")
 
@@ -46,7 +46,7 @@ def test_concurrent_edits_of_a_text_converge_under_random_faults(seed: int) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(SEEDS)))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 1)))
 def test_member_messages_never_leak_under_random_faults(seed: int) -> None:
     world = deployed(seed, "chat", title="lobby", members=["bob@acme"])
     secret = b"between us"

@@ -20,7 +20,7 @@ STORM_STEPS = 1_200
 SEEDS = 12
 
 
-@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 4)))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 1)))
 def test_acknowledged_writes_survive_random_faults(seed: int) -> None:
     cache_bytes_max = 1 << 24 if seed % 3 else 16_000
     watch_group_limits = WatchGroupLimits(1, 1, 1) if seed % 2 else DEFAULT_GROUP_LIMITS

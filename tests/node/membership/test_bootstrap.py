@@ -42,6 +42,7 @@ from cluster.shard.map import nodes as registry
 from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.tools.local.ports import choose_ports
 from tests.node.membership.founding import PORTS, STEADY, a_cluster, boot, comes, configured, known
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -285,13 +286,16 @@ async def test_a_release_without_a_common_protocol_is_refused_and_the_numbers_ar
 
 @pytest.mark.parametrize(
     "fields",
-    [
-        {"directory": "xy"},
-        {"directory": ""},
-        {"node": "N 2"},
-        {"peer_port": 0},
-        {"host": ""},
-    ],
+    thinned(
+        [
+            {"directory": "xy"},
+            {"directory": ""},
+            {"node": "N 2"},
+            {"peer_port": 0},
+            {"host": ""},
+        ],
+        3,
+    ),
 )
 async def test_an_invalid_introduction_changes_nothing(tmp_path: Path, fields: dict[str, Any]) -> None:
     async with a_cluster(tmp_path) as (n1, address):

@@ -142,6 +142,7 @@ async def test_a_join_that_was_interrupted_may_use_its_invitation_again(tmp_path
         assert [each.node for each in n1.core.metadata.current.nodes] == ["n1", "n2"]
 
 
+@pytest.mark.extended
 async def test_unauthenticated_nodes_and_late_or_foreign_invitations_change_nothing(tmp_path: Path) -> None:
     async with a_cluster(tmp_path, init="secure") as (n1, address):
         late, foreign = await invite(n1, 1), Invitation.create(bytes(32)).text
@@ -155,6 +156,7 @@ async def test_unauthenticated_nodes_and_late_or_foreign_invitations_change_noth
         assert load_credentials(tmp_path / "d") is None
 
 
+@pytest.mark.extended
 async def test_all_nodes_of_a_list_get_the_same_secrets_from_a_file_and_one_may_join_later(tmp_path: Path) -> None:
     file = tmp_path / "moot.secrets"
     file.write_bytes(b"\xef\xbb\xbf" + Secrets.create().encode().replace("\n", "\r\n").encode())

@@ -12,11 +12,12 @@ from cluster.node.transport.introduction import fetch_authority, introduce
 from cluster.node.transport.peer_wire import NameClaim
 from tests.node.membership.founding import comes, rotate, secrets_of
 from tests.node.membership.starts import Machines, Start
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("security", ["plain", "secrets_file"])
+@pytest.mark.parametrize("security", thinned(["plain", "secrets_file"], 2))
 async def test_a_first_node_that_lost_its_disk_stops_and_stays_stopped(tmp_path, security):
     async with Machines(tmp_path, security) as machines:
         await machines.create("grown")
@@ -67,7 +68,10 @@ async def test_a_claim_without_a_node_certificate_stops_nothing(tmp_path):
 
 @pytest.mark.parametrize(
     ("existing", "new"),
-    [("plain", "plain"), ("plain", "secrets_file"), ("secrets_file", "plain"), ("secrets_file",) * 2, ("invitation",) * 2],
+    thinned(
+        [("plain", "plain"), ("plain", "secrets_file"), ("secrets_file", "plain"), ("secrets_file",) * 2, ("invitation",) * 2],
+        2,
+    ),
 )
 async def test_an_empty_node_recommends_join_if_a_listed_peer_has_a_cluster(tmp_path, monkeypatch, existing, new):
     monkeypatch.setattr(start_check, "CHECK_S", 20.0)

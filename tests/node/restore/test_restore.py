@@ -33,6 +33,7 @@ from tests.node.core.tally import session_id
 from tests.node.core.world import World
 from tests.node.restore.archives import KEYS, fill, forget_bases, forget_deployments, lose, recover_from_the_first
 from tests.node.restore.restored import NODE, comparable, record, restored
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -119,6 +120,7 @@ def begins_with_record(world: World, document: DocumentId) -> bool:
     return bool(record)
 
 
+@pytest.mark.extended
 def test_other_nodes_join_and_get_equal_replicas() -> None:
     _, store, client = started()
     fill(client, store, 3)
@@ -173,6 +175,7 @@ def test_alarms_and_asks_are_held_until_they_are_released() -> None:
     assert view(client, "a")["answers"] == ["bob:7", "bob:8"]
 
 
+@pytest.mark.extended
 def test_missed_alarms_fire_at_the_configured_rate_and_later_ones_on_time() -> None:
     world, client = clocks(core=CoreConfig(archive=ArchiveConfig(every_ms=100)), shards=1)
     store = Store(world)
@@ -297,7 +300,7 @@ def split(world: World, store: Store) -> None:
     raise AssertionError("the shard was not split")
 
 
-@pytest.mark.parametrize("lost", ["", "its base", "what the system shard heard of it"])
+@pytest.mark.parametrize("lost", thinned(["", "its base", "what the system shard heard of it"], 3))
 def test_a_shard_that_was_split_off_is_restored(lost: str) -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=10))
     fill(client, store, 3)
@@ -422,7 +425,7 @@ def crash_and_recover(world: World, store: Store, *, dated: bool = True) -> None
     recover(world, "n2", "n3", dated=dated)
 
 
-@pytest.mark.parametrize("based", [True, False], ids=["with a base of the new timeline", "without one"])
+@pytest.mark.parametrize("based", thinned([True, False], 2), ids=["with a base of the new timeline", "without one"])
 def test_a_shard_that_was_recovered_before_is_restored_in_a_later_epoch(based: bool) -> None:
     world, store, client = started()
     fill(client, store, 3)

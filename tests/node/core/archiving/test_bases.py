@@ -21,6 +21,7 @@ from tests.node.core.archiving.store import Store, add, leader_of, shard_of, sta
 from tests.node.core.recoveries import recover
 from tests.node.core.tally import BUNDLE
 from tests.node.core.world import World
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -134,6 +135,7 @@ def test_the_end_marker_of_a_base_is_stored_last(late: str) -> None:
     assert store.bases(shard)[-1][2]
 
 
+@pytest.mark.extended
 def test_bases_are_written_one_at_a_time() -> None:
     world, store, _ = started(SLOW)
     write_until(store, lambda: all(len(store.bases(shard)) > 1 for shard in SHARDS[1:]))
@@ -211,7 +213,7 @@ def test_a_gap_is_reported_until_a_base_follows_it() -> None:
     assert leader.core.archiver.cut == []
 
 
-@pytest.mark.parametrize("based", [True, False], ids=["behind a base", "behind one that is being written"])
+@pytest.mark.parametrize("based", thinned([True, False], 2), ids=["behind a base", "behind one that is being written"])
 def test_a_gap_triggers_a_new_base(based: bool) -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     shard = shard_of(world)
@@ -289,6 +291,7 @@ def test_a_bundle_that_is_damaged_in_the_store_can_be_deleted_there() -> None:
     assert archiver.without_base == []
 
 
+@pytest.mark.extended
 def test_a_replica_that_got_a_snapshot_knows_the_archive() -> None:
     world, store, client = started()
     shard = shard_of(world)

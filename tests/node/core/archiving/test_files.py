@@ -61,6 +61,7 @@ def test_each_file_is_archived_once_by_the_leader() -> None:
     assert len(names(store)) == 1, "the next leader knows that the archive has it"
 
 
+@pytest.mark.extended
 def test_a_new_leader_archives_the_files_that_its_predecessor_did_not() -> None:
     world, store, client = archived()
     store.refuses = lambda name: name.startswith(FILES)
@@ -100,6 +101,7 @@ def test_a_large_file_is_in_several_objects(monkeypatch: pytest.MonkeyPatch) -> 
     assert read(again.client(), "wall", hash, len(data)) == data
 
 
+@pytest.mark.extended
 def test_a_restored_cluster_serves_documents_first_and_prioritizes_requested_files() -> None:
     _, store, client = archived()
     films = dict(hung(client, seed) for seed in range(6))
@@ -257,6 +259,7 @@ def test_a_restored_cluster_finds_a_file_that_is_copied_to_the_archive_later(mon
     assert has(node, hash)
 
 
+@pytest.mark.extended
 def test_an_idle_shard_audits_the_files_that_arrived_after_its_base() -> None:
     _, store, client = archived()
     hash, _ = hung(client)

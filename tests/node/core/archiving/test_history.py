@@ -64,6 +64,7 @@ def older(store: Store, node: SimulatedNode, first: int, limit: int) -> OlderPag
     return read_older("", A, own(node), 1, first, limit, store)
 
 
+@pytest.mark.extended
 def test_history_deleted_from_disk_can_be_read_page_by_page() -> None:
     store, client = started()
     for _ in range(3):
@@ -81,6 +82,7 @@ def test_history_deleted_from_disk_can_be_read_page_by_page() -> None:
         assert all(before.after == after.before for before, after in pairwise(decoded))
 
 
+@pytest.mark.extended
 def test_an_archive_outage_defers_deletion_and_expired_history_is_not_archived() -> None:
     store, client = started()
     store.away = True

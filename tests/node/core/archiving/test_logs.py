@@ -29,6 +29,7 @@ from cluster.shard.storage.keys import log_entry
 from tests.node.core import moving
 from tests.node.core.archiving.store import SMALL, Store, add, leader_of, shard_of, started
 from tests.node.core.world import SimulatedNode, World
+from tests.seeds import thinned
 from tests.shard.apply.operations import erase, with_forgotten_secret
 from tests.shard.parts import SHARD
 
@@ -44,6 +45,7 @@ def check_no_gap(store: Store) -> None:
     assert sorted(store.entries(shard)) == list(range(1, leader_of(store.world, shard).core.replicas[shard].applied + 1))
 
 
+@pytest.mark.extended
 def test_all_entries_are_archived_without_a_gap() -> None:
     world, store, client = started()
     add(client, store, 50)
@@ -199,6 +201,7 @@ def test_logs_are_truncated_once_archived() -> None:
     assert all(node.core.replicas[shard].raft.snapshot.index > 16 for node in world.nodes.values())
 
 
+@pytest.mark.extended
 def test_a_long_store_outage_causes_only_a_gap() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     shard = shard_of(world)
@@ -395,7 +398,7 @@ def test_a_node_barred_from_archiving_retains_no_extra_log() -> None:
     assert leader.core.replicas[shard].raft.snapshot.index > 60
 
 
-@pytest.mark.parametrize("object_bytes", [1, 300])
+@pytest.mark.parametrize("object_bytes", thinned([1, 300], 2))
 def test_entries_that_overflow_an_object_go_into_the_next(object_bytes: int) -> None:
     _, store, client = started(ArchiveConfig(every_ms=50, object_bytes=object_bytes))
     store.away = True

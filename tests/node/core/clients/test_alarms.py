@@ -118,6 +118,7 @@ def test_an_alarm_fires_at_the_next_leader_with_or_without_a_checkpoint(saved: b
     assert view(client, "a")["rung"] == ["x"]
 
 
+@pytest.mark.extended
 def test_alarms_of_documents_that_are_not_in_memory_fire_after_all_nodes_restarted() -> None:
     world, client = clocks(cache_bytes_max=1, compaction=CompactionConfig(every_entries=8, kept_entries=2))
     for number in range(20):
@@ -149,6 +150,7 @@ def test_a_snapshot_includes_pending_alarms_and_asks() -> None:
     assert replica.cache.due(b"", 1 << 60, 9) != []
 
 
+@pytest.mark.extended
 def test_many_alarms_that_are_due_at_once_are_paced_and_others_are_served_meanwhile() -> None:
     world, client = clocks(shards=1)
     make(client, "busy")
@@ -169,6 +171,7 @@ def test_many_alarms_that_are_due_at_once_are_paced_and_others_are_served_meanwh
     assert all(len(view(client, f"d{number}")["rung"]) == 8 for number in range(40))
 
 
+@pytest.mark.extended
 def test_a_truncated_heap_loses_no_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(alarms, "HEAP_MAX", 4)
     world, client = clocks(shards=1, cache_bytes_max=1)

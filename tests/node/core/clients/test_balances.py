@@ -316,6 +316,7 @@ def test_many_alarms_that_wait_for_a_payment_delay_no_other_space(monkeypatch: p
     assert [shops.client.result(Kind.READ, key, "", None, space=SPACE)["sold"] // 100 for key in keys] == [1] * 8
 
 
+@pytest.mark.extended
 def test_a_restart_grants_nothing_extra_and_loses_one_lease_per_node() -> None:
     shops = Shops()
     shops.fund(100 * shops.cost)

@@ -179,7 +179,7 @@ def test_a_dead_gateway_is_distinguished_from_a_briefly_partitioned_one() -> Non
     assert view(client)["here"] == [name_of(blinks, blinking, "bob")]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_no_connection_remains_in_unloaded_documents_after_all_nodes_crash() -> None:
     world, client = lobbies(cache_bytes_max=1, compaction=CompactionConfig(every_entries=8, kept_entries=2))
     keys = [f"d{number}" for number in range(90)]
@@ -284,7 +284,7 @@ def test_a_watch_also_ends_at_a_gateway_that_cannot_reach_the_leader() -> None:
     assert view(client)["here"] == []
 
 
-@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 3)))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 1)))
 def test_after_random_faults_the_document_knows_exactly_its_viewers(seed: int) -> None:
     world, client = with_lobby(seed=seed, compaction=SHORT_LOGS, cache_bytes_max=1 << 24 if seed % 2 else 16_000)
     guests = [Guest(world, number) for number in range(5)]

@@ -53,6 +53,7 @@ def test_documents_are_followed_only_while_their_copies_differ():
     assert not office.cache.totals.counted_links(SPACE).followed
 
 
+@pytest.mark.extended
 def test_a_policy_decides_for_each_document():
     policy = "@read.policy\n    def admits(self, who: Principal) -> bool:\n        return who.agent not in self.notes\n\n    "
     office = Tickets(SOURCE.replace("@read.export", policy + "@read.export(to=admits)", 1))
@@ -70,6 +71,7 @@ def test_a_source_of_an_older_release_confirms_each_document(monkeypatch):
     assert len(office.cache.totals.counted_links(SPACE).followed) == TICKETS
 
 
+@pytest.mark.extended
 def test_a_silent_source_withholds_its_documents_until_a_later_leader_hears_it(monkeypatch):
     office = Tickets()
     with monkeypatch.context() as patch:
@@ -81,6 +83,7 @@ def test_a_silent_source_withholds_its_documents_until_a_later_leader_hears_it(m
     assert office.count() == (TICKETS, True)
 
 
+@pytest.mark.extended
 def test_documents_that_wait_too_long_for_their_update_are_withheld(monkeypatch):
     office = Tickets()
     office.count()
@@ -108,6 +111,7 @@ def test_a_query_leaves_unchanged_documents_in_the_archive(monkeypatch):
     assert b'"agents":1' in office.client.reply_to(number).payload
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", share(range(first_seed(), first_seed() + 2), 1))
 def test_no_query_counts_an_agent_long_after_the_dismissal(seed):
     office, draw, asked = Tickets(seed=seed, **APART), random.Random(seed), {}

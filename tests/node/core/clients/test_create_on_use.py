@@ -11,7 +11,7 @@ from cluster.raft.messages import AppendEntriesReply
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.example_clients import Speaker, Viewer, through_a_storm
 from tests.node.core.world import SHORT_LOGS, World, failure_of
-from tests.seeds import seeds
+from tests.seeds import seeds, share
 
 SOURCE = """
 from cluster import Command, Document, Principal, anyone, field, on
@@ -38,7 +38,7 @@ def deployed(seed: int) -> World:
     return world
 
 
-@pytest.mark.parametrize("seed", seeds(range(SEEDS)))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 1)))
 def test_concurrent_first_uses_under_random_faults_create_one_document(seed: int) -> None:
     world = deployed(seed)
 

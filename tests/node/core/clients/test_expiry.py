@@ -22,7 +22,7 @@ from cluster.shard.storage.engine import Family
 from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.replicas.splitting import divided
 from tests.node.core.world import Client, World, tallies
-from tests.seeds import at_both_sizes, stride
+from tests.seeds import at_both_sizes, stride, thinned
 
 pytestmark = pytest.mark.slow
 
@@ -67,7 +67,7 @@ def split(world: World) -> None:
     world.run_until(lambda: divided(world))
 
 
-@pytest.mark.parametrize("disturb", [fail_over, split])
+@pytest.mark.parametrize("disturb", thinned([fail_over, split], 2))
 def test_a_viewer_on_another_node_keeps_its_document(disturb: Callable[[World], None]) -> None:
     world, client = started()
     for key in ("room", "idle"):
@@ -159,6 +159,7 @@ def hold_parties(world: World, client: Client, keys: list[str]) -> None:
     gc.collect()
 
 
+@pytest.mark.extended
 @at_both_sizes
 def test_expired_rooms_leave_nothing_behind(in_full: bool) -> None:
     world, client = started()

@@ -82,7 +82,7 @@ def test_changes_that_arrive_during_a_scan_are_not_skipped(monkeypatch: pytest.M
         assert follower.catch_up() == dict.fromkeys(KEYS, 10 * number + 3)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_token_is_valid_after_a_split_with_other_leaders_and_after_a_restart() -> None:
     world, client = started(shards=1)
     early, late = Follower(client), Follower(client)

@@ -13,10 +13,11 @@ from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import ShardId
 from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, GRACE_MS, Freshness, LinkFreshness
 from tests.node.core.clients.office import AL, CHECKING_HANDLER, DI, SOURCE, SPACE, Office
+from tests.seeds import thinned
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("length", [2, 4])
+@pytest.mark.parametrize("length", thinned([2, 4], 2))
 @pytest.mark.parametrize(
     ("kind", "more"),
     [(Kind.READ, {}), (Kind.READ, {"consistency": Consistency.ANY}), (Kind.SEND, {}), (Kind.WATCH, {"index": -1})],

@@ -18,7 +18,7 @@ from cluster.raft.events import Transfer
 from cluster.shard.reads import fanout, reader
 from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
 from tests.node.core.world import Client, SimulatedNode, World, tallies
-from tests.seeds import share
+from tests.seeds import share, thinned
 
 pytestmark = pytest.mark.slow
 
@@ -48,7 +48,9 @@ def check_order(client: Client, *, moved: bool) -> None:
 
 
 @pytest.mark.parametrize("moved", [False, True])
-@pytest.mark.parametrize("watch_group_limits", [DEFAULT_GROUP_LIMITS, WatchGroupLimits(2, 1, 1), WatchGroupLimits(1, 1, 500)])
+@pytest.mark.parametrize(
+    "watch_group_limits", thinned([DEFAULT_GROUP_LIMITS, WatchGroupLimits(2, 1, 1), WatchGroupLimits(1, 1, 500)], 3)
+)
 @pytest.mark.parametrize("seed", share(range(3), 1))
 def test_each_clients_view_is_consistent_with_its_responses(
     seed: int, watch_group_limits: WatchGroupLimits, moved: bool, monkeypatch: pytest.MonkeyPatch

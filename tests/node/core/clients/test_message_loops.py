@@ -9,6 +9,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.shard.model import message_chains
 from cluster.shard.model.message_chains import REPORTED_MS, MessageChains
 from tests.node.core.clients.purses import Purses
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -81,7 +82,7 @@ def short_loops(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(message_chains, "LOOP_HOPS", LOOP_HOPS)
 
 
-@pytest.mark.parametrize("ring", ["a", "ab", "abcdef"])
+@pytest.mark.parametrize("ring", thinned(["a", "ab", "abcdef"], 2))
 def test_a_message_cycle_is_reported_until_it_ends(ring: str) -> None:
     relays = Relays(ring)
     if len(ring) > 2:
@@ -118,6 +119,7 @@ def test_exchanges_that_clients_and_alarms_cause_are_not_reported() -> None:
     assert not relays.looping()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("discounts", [True, False])
 def test_a_backlog_that_clients_keep_filling_is_not_reported(discounts: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without discounts it is reported, which shows that the messages form one chain."""

@@ -24,6 +24,7 @@ from cluster.shard.reads.subscribers import SubscribeOrder, Subscribers
 from cluster.shard.reads.totals import Totals
 from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.world import World
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -111,7 +112,7 @@ REVOCATIONS = {
 }
 
 
-@pytest.mark.parametrize("cause", REVOCATIONS)
+@pytest.mark.parametrize("cause", thinned(REVOCATIONS, 3))
 def test_a_revocation_ends_an_idle_live_query(cause):
     desk = Desk(cache_bytes_max=1)
     watch = desk.watch(ANN)

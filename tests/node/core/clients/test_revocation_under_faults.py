@@ -92,6 +92,7 @@ def run(seed: int, source: str = SOURCE) -> Turnover:
     return turnover
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("offset", share(range(3), 1))
 def test_a_dismissed_agent_loses_access_in_time_and_the_ticket_recovers(offset: int) -> None:
     office = run(first_seed() + offset).office

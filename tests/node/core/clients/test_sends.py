@@ -21,6 +21,7 @@ from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.replica import ShardReplica
 from tests.node.core.clients.purses import BELL, DIARY, FULL, SPACE, Purses
 from tests.node.core.recoveries import recover
+from tests.seeds import thinned
 
 
 def test_coins_arrive_once_and_refused_ones_are_returned() -> None:
@@ -109,7 +110,7 @@ def test_documents_with_more_targets_than_lanes_take_turns(monkeypatch: pytest.M
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("senders_max", [1, 4])
+@pytest.mark.parametrize("senders_max", thinned([1, 4], 2))
 def test_a_document_forgets_senders_with_nothing_in_flight(senders_max: int) -> None:
     purses = Purses("bank", *"abcdefgh", settings=Settings(senders_max=senders_max))
     for _ in range(3):

@@ -243,7 +243,7 @@ def test_every_increment_counts_exactly_once_while_its_node_lives(seed: int) -> 
     assert songs.view()["plays"] == added
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", seeds(share(range(4), 2)))
 def test_each_acknowledged_increment_counts_once_and_every_other_at_most_once(seed: int) -> None:
     """Nodes die with what their clients have on its way, leaders change, and frames are lost."""

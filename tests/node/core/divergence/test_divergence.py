@@ -289,7 +289,7 @@ def test_a_healed_record_survives_a_crash_of_all_nodes() -> None:
     assert len(set(world.records("a", "board"))) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_many_shards_and_documents_that_do_not_differ_are_never_suspected() -> None:
     """Sums of healthy replicas are equal, also after crashes, replay and snapshots, and with tiny caches."""
     for seed in range(3):

@@ -100,6 +100,7 @@ def test_a_new_leader_asks_the_others_for_an_upload_that_it_does_not_know() -> N
     assert hang(world.client(new.name), "wall", "a", sent).failure is None
 
 
+@pytest.mark.extended
 def test_an_unused_upload_expires_after_an_hour() -> None:
     world, client, sent = with_upload()
     later(world, HOLD_MS - MINUTE_MS)
@@ -134,6 +135,7 @@ def test_a_copy_that_references_an_erased_file_is_refused() -> None:
     assert failure_of(refused).reason == FileGone.reason
 
 
+@pytest.mark.extended
 def test_a_file_is_retained_while_it_is_referenced() -> None:
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)

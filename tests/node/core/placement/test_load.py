@@ -62,6 +62,7 @@ def test_a_shard_with_too_many_documents_is_split_in_the_middle() -> None:
     assert cuts(world) == [at], "neither half holds too much"
 
 
+@pytest.mark.extended
 def test_a_shard_within_the_limits_is_not_split_and_rarely_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     read: list[int] = []
     really = StoredShard.read
@@ -106,6 +107,7 @@ def test_a_shard_that_stays_busy_is_split_where_its_load_is_halved() -> None:
     assert halves == {True: 4, False: 4}
 
 
+@pytest.mark.extended
 def test_a_pause_restarts_the_measurement_of_a_busy_shard() -> None:
     world = grown(0)
     create(world, list("abcdefgh"))
@@ -115,6 +117,7 @@ def test_a_pause_restarts_the_measurement_of_a_busy_shard() -> None:
     assert not cuts(world)
 
 
+@pytest.mark.extended
 def test_a_shard_with_one_hot_document_is_not_split_and_the_document_is_named() -> None:
     world = grown(0)
     create(world, list("ab"))

@@ -46,7 +46,7 @@ def mapped(world: World) -> bool:
     )
 
 
-@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 2)))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 1)))
 def test_acknowledged_writes_survive_random_replica_moves(seed: int) -> None:
     world, client = tallies(nodes=NODES, shards=SHARDS, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     assert {client.node.core.routing.shard_of("tally", key) for key in KEYS} == {1, 2}

@@ -27,6 +27,7 @@ from tests.node.core.moving import (
 )
 from tests.node.core.tally import session_id
 from tests.node.core.world import SHORT_LOGS, World, failure_of
+from tests.seeds import thinned
 
 STAGES = 5
 """Steps of a move after which something is made to happen: learner, wait, voters swapped, removal, and one more."""
@@ -78,7 +79,7 @@ def test_the_leader_of_an_idle_shard_hands_over_to_the_voter_that_is_running(is_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("stage", range(STAGES))
+@pytest.mark.parametrize("stage", thinned(range(STAGES), 2))
 @pytest.mark.parametrize("leader_leaves", [False, True])
 def test_the_move_continues_when_the_leader_dies_in_the_middle(stage: int, leader_leaves: bool) -> None:
     world = started()

@@ -188,6 +188,7 @@ def test_a_node_that_rejoins_after_its_replicas_were_rebuilt_gets_new_ones() -> 
     assert counts(world)[victim.name] == 3
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", tiered(share(range(4), 2)))
 def test_another_controller_takes_over_when_the_first_dies_in_the_middle_of_moves(seed: int) -> None:
     world = balanced(nodes=5, shards=6, seed=seed, compaction=SHORT_LOGS)

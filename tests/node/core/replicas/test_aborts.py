@@ -17,7 +17,7 @@ from tests.node.core.replicas.aborting_cluster import SHARD, A, Cluster, replica
 from tests.node.core.tally import TallyInstance
 from tests.node.core.world import SHORT_LOGS, failure_of
 from tests.node.restore.restored import restored
-from tests.seeds import seeds
+from tests.seeds import seeds, share
 
 
 def assert_aborted(reply, limit="time"):
@@ -180,7 +180,7 @@ def test_under_older_rules_the_guard_does_not_interrupt_a_command():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(3)))
+@pytest.mark.parametrize("seed", seeds(share(range(3), 1)))
 def test_no_acknowledged_command_is_aborted_whatever_fails_during_the_decision(seed):
     chance, cluster = random.Random(seed), Cluster(compaction=SHORT_LOGS)
     world, told, added = cluster.world, [], []

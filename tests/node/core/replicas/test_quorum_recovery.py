@@ -44,6 +44,7 @@ from cluster.tools.admin.recovery_messages import fields_of
 from tests.node.core.recoveries import command, go_on, names, planned, recover, recovered_epoch, surveys
 from tests.node.core.replicas.losses import listed, lose, lose_store
 from tests.node.core.world import World, failure_of, tallies
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -193,7 +194,7 @@ def test_a_majority_that_continued_elsewhere_cannot_affect_the_survivor() -> Non
     assert world.client("n1").insist(Kind.READ, "a").payload == b'{"numbers":[0,1,2]}'
 
 
-@pytest.mark.parametrize("steps", range(7))
+@pytest.mark.parametrize("steps", thinned(range(7), 3))
 def test_an_interrupted_recovery_command_can_be_rerun(steps: int) -> None:
     world = bereft()
     recover(world, "n2", "n3", steps=steps)
@@ -361,6 +362,7 @@ def test_of_several_survivors_the_newest_log_counts_and_the_others_are_rebuilt_f
     world.run_until(lambda: all(len(world.holders(ShardId(shard))) == 1 for shard in (1, 2)))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "compaction", [CompactionConfig(), CompactionConfig(every_entries=6, kept_entries=2, lagging_entries=4)]
 )

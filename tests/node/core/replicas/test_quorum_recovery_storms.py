@@ -97,7 +97,7 @@ class Returning(Actor):
                 node.boot()
 
 
-@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 2)))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 1)))
 def test_the_recovered_state_is_exactly_what_a_survivor_had(seed: int) -> None:
     copies = 5 if seed % 2 else 3  # with five there are two survivors, and their logs differ
     world, _ = tallies(

@@ -82,6 +82,7 @@ def strangers(world: World) -> list[tuple[str, int, str]]:
     return found
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 1)))
 def test_acknowledged_writes_survive_split_storms(seed: int) -> None:
     world, client = tallies(*KEYS, nodes=NODES, shards=1, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)

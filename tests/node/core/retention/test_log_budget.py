@@ -17,6 +17,7 @@ from cluster.shard.compaction import CompactionConfig
 from cluster.shard.storage.engine import Family
 from tests.node.core.archiving.store import Store
 from tests.node.core.world import tallies
+from tests.seeds import thinned
 
 SHARD = ShardId(1)
 KEYS = [f"key-{number}" for number in range(12)]
@@ -52,7 +53,7 @@ def test_the_fair_limit_is_the_largest_that_fits(sizes, total):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("shards", "every_entries"), [(1, 2048), (1, 4), (6, 4)])
+@pytest.mark.parametrize(("shards", "every_entries"), thinned([(1, 2048), (1, 4), (6, 4)], 2))
 def test_the_budget_holds_for_any_number_of_shards_and_loses_nothing_in_a_restart(shards, every_entries):
     world, _ = tallies(*KEYS, shards=shards, compaction=replace(BUDGET, every_entries=every_entries))
     assert BUDGET.bytes_max * 3 // 4 < write(world, 120) <= LIMIT
@@ -97,7 +98,7 @@ def test_a_stalled_snapshot_does_not_retain_the_log(receiver_fails):
     converge(world)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_snapshot_that_is_larger_than_the_budget_may_retain_as_much_of_the_log():
     keys = [f"key-{number}" for number in range(100)]
     slow = CoreConfig(snapshot_bytes_per_second=2_000, snapshot_chunk_bytes=400)

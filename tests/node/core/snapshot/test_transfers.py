@@ -37,6 +37,7 @@ from tests.node.core.recoveries import recover, recovered_epoch
 from tests.node.core.snapshot.laggards import CUT, KEYS, SHARD, SMALL_CHUNKS, TIGHT, Tap, leader_replica, with_laggard, write
 from tests.node.core.tally import session_id
 from tests.node.core.world import SimulatedNode, World, tallies
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -224,6 +225,7 @@ def test_writes_during_an_interrupted_transfer_arrive_once_and_in_order() -> Non
     assert [number for number in numbers if number > 1000] == [1000 + sequence for sequence in range(1, 40)]
 
 
+@pytest.mark.extended
 def test_a_transfer_restarts_when_the_log_no_longer_reaches_back_to_its_point() -> None:
     """The stored records would need entries that no replica has any more."""
     world, late = with_laggard(CUT)
@@ -326,7 +328,7 @@ def without_history() -> tuple[World, SimulatedNode, Tap]:
     return world, late, tap
 
 
-@pytest.mark.parametrize("interrupt", [interrupt_connection, interrupt_receiver, interrupt_sender])
+@pytest.mark.parametrize("interrupt", thinned([interrupt_connection, interrupt_receiver, interrupt_sender], 3))
 def test_missing_history_is_requested_again_after_any_interruption(
     interrupt: Callable[[World, SimulatedNode], None],
 ) -> None:
@@ -579,6 +581,7 @@ def test_history_is_complete_for_records_that_are_newer_than_the_snapshots_point
 # -- rates and bounds ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.extended
 def test_the_rate_limits_snapshots_and_does_not_delay_writes() -> None:
     rate = 1_000
     world, late = with_laggard(core=CoreConfig(snapshot_bytes_per_second=rate, snapshot_chunk_bytes=400))
@@ -601,6 +604,7 @@ def test_the_rate_limits_snapshots_and_does_not_delay_writes() -> None:
     world.run_until(lambda: well(world), within_ms=200_000)
 
 
+@pytest.mark.extended
 def test_all_receivers_get_a_snapshot_although_few_transfers_run_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """One transfer runs at a time and four replicas need one. A busy receiver refuses some of them."""
     monkeypatch.setattr(snapshot_sending, "TRANSFERS_MAX", 1)

@@ -63,7 +63,7 @@ class Watch:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", tiered(share(range(6), 2)))
+@pytest.mark.parametrize("seed", tiered(share(range(6), 1)))
 def test_the_log_is_never_truncated_beyond_what_a_live_follower_needs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     compaction = CompactionConfig(every_entries=6, kept_entries=3, lagging_entries=LAGGING)
     rate = 1 << 20 if seed % 2 else 4_000

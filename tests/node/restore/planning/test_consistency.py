@@ -42,7 +42,7 @@ def naive_ends(bank, plan, at_ms):
     return {shard: len(log) for shard, log in kept.items()}
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", tiered(share((1, 2), 1)))
 def test_the_sum_of_all_coins_is_constant_at_every_moment(seed: int) -> None:
     chance, keys = random.Random(seed), list("abcdefgh")
@@ -184,7 +184,7 @@ def test_a_base_that_was_read_while_commands_ran_needs_their_entries(monkeypatch
         assert "was taken while commands ran" in bank.plan(latest=latest).unverified[0]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("missing", ["a cause of the parent", "the split"])
 def test_a_split_after_the_cut_is_undone(missing: str) -> None:
     bank = Bank()
