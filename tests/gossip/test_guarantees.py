@@ -17,6 +17,7 @@ from cluster.gossip.config import GossipConfig
 from cluster.gossip.effects import Leave, Removed
 from cluster.gossip.messages import State
 from tests.gossip.cores import node
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -24,6 +25,7 @@ CONFIG = GossipConfig()
 LIGHT = settings(max_examples=12)
 
 
+@pytest.mark.extended
 @LIGHT
 @given(
     nodes=st.integers(3, 12),
@@ -47,7 +49,7 @@ def test_dead_nodes_are_detected_without_false_positives(
     assert simulation._false_deaths() == []
 
 
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", thinned([3, 5], 2))
 def test_a_small_cluster_keeps_its_guarantees_over_seeds(nodes: int) -> None:
     """Trap 28: tests that say ten and run forty."""
     found = simulate(Plan(nodes=nodes, seconds=20.0, loss=0.1), seeds=3)

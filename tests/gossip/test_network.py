@@ -15,7 +15,7 @@ from cluster.gossip.effects import Datagram, Leave, Removed
 from cluster.gossip.messages import Ping, State
 from tests.gossip.cores import dead, node
 from tests.gossip.cores import packet as packet_of
-from tests.seeds import share
+from tests.seeds import extended, share, thinned
 
 pytestmark = pytest.mark.slow
 
@@ -45,7 +45,7 @@ def test_all_nodes_converge_in_time_and_only_a_crashed_node_is_declared_dead(cou
         assert {subject for _, _, subject in network.deaths()} == {node(count - 1)}
 
 
-@pytest.mark.parametrize("count", [10, 30])
+@pytest.mark.parametrize("count", thinned([10, 30], 2))
 def test_several_crashes_at_once_are_all_detected_under_loss(count: int) -> None:
     network = joined(count, 5, loss=0.1)
     crashed = range(count - count // 3, count)
@@ -56,7 +56,7 @@ def test_several_crashes_at_once_are_all_detected_under_loss(count: int) -> None
 
 
 @pytest.mark.parametrize("count", share([3, 10, 5, 30], 2))
-@pytest.mark.parametrize("streams", [True, False], ids=["with streams", "datagrams only"])
+@pytest.mark.parametrize("streams", thinned([True, False], 2), ids=["with streams", "datagrams only"])
 def test_no_false_positives_at_ten_percent_loss(count: int, streams: bool) -> None:
     """Trap 24: probes without dissemination give false deaths although unit fixtures pass. Test on a lossy cluster."""
     network = joined(count, 2, loss=0.1)
@@ -95,7 +95,7 @@ def test_a_pause_shorter_than_the_suspicion_timeout_causes_no_false_positive(see
     assert network.everybody_sees_everybody()
 
 
-@pytest.mark.parametrize("move", [False, True], ids=["same address", "new address"])
+@pytest.mark.parametrize("move", thinned([False, True], 2), ids=["same address", "new address"])
 @pytest.mark.parametrize("down_ms", [0, 20_000])
 def test_a_restarted_node_is_alive_again_as_its_new_process(move: bool, down_ms: int) -> None:
     """Traps 2, 4, 11, 12 and 21: stale records, old timers and old news must not touch the new process."""
@@ -123,7 +123,7 @@ def test_a_restart_in_the_middle_of_a_suspicion_survives_it() -> None:
     assert network.deaths() == []
 
 
-@pytest.mark.parametrize(("count", "lasting_ms"), [(4, 20_000), (4, 600_000), (10, 120_000), (20, 20_000)])
+@pytest.mark.parametrize(("count", "lasting_ms"), [(4, 20_000), (4, 600_000), extended((10, 120_000)), extended((20, 20_000))])
 def test_the_halves_of_a_partition_merge_after_it_heals(count: int, lasting_ms: int) -> None:
     """Trap 6: a dead node that is never contacted again keeps both halves apart until a restart."""
     network = joined(count, 3)
@@ -218,6 +218,7 @@ def test_an_idle_cluster_sends_less_than_a_kilobyte_per_second_per_node(count: i
     assert all(host.core.updates_waiting == 0 for host in network.hosts.values())
 
 
+@pytest.mark.extended
 def test_a_run_is_determined_by_its_seed() -> None:
     def run(seed: int) -> list[object]:
         network = Network(6, seed, loss=0.2, boot_spread_ms=300)

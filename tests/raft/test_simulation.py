@@ -135,7 +135,7 @@ def storm(seed: int, *, changes: bool = False) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize("first", seeds(share(range(0, SEEDS, SEEDS_PER_TEST), 2)))
+@pytest.mark.parametrize("first", seeds(share(range(0, SEEDS, SEEDS_PER_TEST), 1)))
 def test_cluster_is_safe_under_faults_and_converges_once_they_end(first: int) -> None:
     """Figure 3 after every event; then no faults, everybody up, and a new write reaches everybody."""
     for seed in range(first, first + SEEDS_PER_TEST):
@@ -158,7 +158,7 @@ def accepted(cluster: Cluster, write: bytes) -> bool:
     return cluster.leader is not None and cluster.propose(write).ticket is not None
 
 
-@pytest.mark.parametrize("first", seeds(range(0, CHANGE_SEEDS, SEEDS_PER_TEST)))
+@pytest.mark.parametrize("first", seeds(share(range(0, CHANGE_SEEDS, SEEDS_PER_TEST), 1)))
 def test_cluster_changes_its_replicas_under_faults_and_converges_once_they_end(first: int) -> None:
     """Paper figure 3; traps 12, 23, 36, 38 and 40 to 49 at once: replicas are added, promoted, demoted and removed,
     and leadership is handed over, while messages get lost, replicas crash, processes stand still and disks hang. After every
@@ -216,7 +216,7 @@ def disturb(cluster: Cluster, chance: random.Random) -> None:
         cluster.heal()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("first", range(0, LEASE_SEEDS, SEEDS_PER_TEST))
 def test_leases_never_serve_stale_reads_however_processes_stall(first: int) -> None:
     """Thesis 6.4.1, traps 37, 38 and 39. Every answer by lease is compared with what anybody has committed, at the
@@ -245,7 +245,7 @@ def test_leases_never_serve_stale_reads_however_processes_stall(first: int) -> N
     assert leaders > 2 * SEEDS_PER_TEST, "elections did succeed"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_terms_have_one_leader_when_replicas_crash_during_elections() -> None:
     """Paper 5.2, election safety; traps 1 and 5: with slow disks, crashes between a vote and its fsync are the common
     case here."""

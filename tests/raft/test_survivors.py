@@ -11,6 +11,7 @@ from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.messages import HardState
 from tests.raft.network import Cluster
 from tests.raft.solo import entry
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -43,7 +44,7 @@ def takes(cluster: Cluster, write: bytes) -> bool:
     return cluster.leader is not None and cluster.propose(write).ticket is not None
 
 
-@pytest.mark.parametrize("dead", MEMBERS)
+@pytest.mark.parametrize("dead", thinned(MEMBERS, 2))
 def test_survivors_elect_a_leader_whichever_voters_their_logs_list(dead: int) -> None:
     """Two of three voters are left, before the change and after it. Whose log is the longest may know of no vote of its own,
     while another's counts on that vote (thesis 4.2.2)."""

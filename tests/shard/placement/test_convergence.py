@@ -93,6 +93,7 @@ def test_at_the_fixpoint_no_single_swap_would_improve_the_spread(cluster: Execut
                     assert crowding(cluster.nodes, replace_voter(shard.voters, leaving, joining)) >= now
 
 
+@pytest.mark.extended
 @given(clusters(labels=False))
 @settings(max_examples=30 // stride(2), deadline=None, phases=PHASES)
 def test_at_the_fixpoint_replicas_and_leaders_differ_by_one_at_most(cluster: Executor) -> None:
@@ -110,6 +111,7 @@ def test_at_the_fixpoint_replicas_and_leaders_differ_by_one_at_most(cluster: Exe
         assert max(leads) - min(leads) <= 1
 
 
+@pytest.mark.extended
 @given(clusters(labels=False))
 @settings(max_examples=30 // stride(2), deadline=None, phases=PHASES)
 def test_the_number_of_moves_is_bounded(cluster: Executor) -> None:
@@ -122,6 +124,7 @@ def test_the_number_of_moves_is_bounded(cluster: Executor) -> None:
     assert cluster.moves["transfers"] <= 4 * len(cluster.shards) * len(cluster.nodes)
 
 
+@pytest.mark.extended
 @given(st.permutations(NAMES[:6]), st.integers(1, 20))
 @settings(max_examples=20 // stride(2), deadline=None, phases=PHASES)
 def test_a_rolling_decommission_never_leaves_a_shard_short(order: list[str], shards: int) -> None:
@@ -137,6 +140,7 @@ def test_a_rolling_decommission_never_leaves_a_shard_short(order: list[str], sha
     assert all(len(shard.voters) == 3 for shard in cluster.shards.values())
 
 
+@pytest.mark.extended
 @given(clusters(labels=True))
 @settings(max_examples=40 // stride(2), deadline=None, phases=PHASES)
 def test_the_plan_is_stable_while_nothing_changes(cluster: Executor) -> None:

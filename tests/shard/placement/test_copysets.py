@@ -11,7 +11,7 @@ import pytest
 from cluster.ids import NodeId, ShardId
 from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement.view import Liveness
-from tests.seeds import seeds
+from tests.seeds import seeds, share
 from tests.shard.placement.executor import Executor, node
 
 pytestmark = pytest.mark.slow
@@ -62,6 +62,7 @@ def test_copysets_do_not_grow_with_the_shards(shards: int, zones: int) -> None:
     assert max(cluster.counts().values()) <= shards // 6
 
 
+@pytest.mark.extended
 def test_a_join_costs_a_few_times_the_share_of_the_new_node() -> None:
     cluster = grown(18, 48)
     for _ in range(3):
@@ -70,6 +71,7 @@ def test_a_join_costs_a_few_times_the_share_of_the_new_node() -> None:
         assert min(cluster.counts().values()) >= 6
 
 
+@pytest.mark.extended
 def test_a_scattered_cluster_is_not_reshuffled_by_an_upgrade_or_a_join() -> None:
     cluster = scattered(30, 6)
     assert moves_to_settle(cluster) == 0
@@ -77,6 +79,7 @@ def test_a_scattered_cluster_is_not_reshuffled_by_an_upgrade_or_a_join() -> None
     assert set(cluster.counts().values()) == {5, 6}
 
 
+@pytest.mark.extended
 def test_a_drain_moves_no_replica() -> None:
     cluster = grown(14, 24, zones=3)
     for name in cluster.nodes:
@@ -92,7 +95,7 @@ def test_new_nodes_get_replicas_while_every_shard_has_one_on_a_full_disk() -> No
     assert min(cluster.counts().values()) == 2
 
 
-@pytest.mark.parametrize("seed", seeds(range(2)))
+@pytest.mark.parametrize("seed", seeds(share(range(2), 1)))
 def test_rebalancing_terminates_after_any_interruptions(seed: int) -> None:
     source = random.Random(seed)
     zones, hosts, factor = source.randint(1, 4), source.randint(3, 12), source.choice((3, 3, 5))

@@ -53,7 +53,7 @@ def test_a_node_without_labels_separates_voters_only_once_it_has_registered(regi
     assert sorted(cluster.voters(1)) == list(voters)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @given(
     st.lists(st.integers(0, 4), min_size=3, max_size=len(NAMES)), st.integers(1, 4), st.sampled_from([1, 3, 5, 7]), st.data()
 )

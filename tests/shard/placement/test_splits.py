@@ -213,7 +213,7 @@ def test_a_busy_shard_that_cannot_be_relieved_is_not_moved() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", tiered(share(range(6), 2)))
+@pytest.mark.parametrize("seed", tiered(share(range(6), 1)))
 def test_load_is_spread_over_leaders_and_converges(seed: int) -> None:
     source = random.Random(seed)
     places = {number: source.sample("abcde", 3) for number in range(1, 13)}

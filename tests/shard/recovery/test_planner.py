@@ -109,7 +109,7 @@ def disasters() -> Iterator[tuple[int, Disaster]]:
     return iter(planned)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_every_hash_gets_one_owner_under_an_id_of_its_own() -> None:
     origins = set()
     for seed, made in disasters():

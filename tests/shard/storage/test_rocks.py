@@ -30,6 +30,7 @@ from cluster.shard.storage.reserve import RESERVE_FILE, Reserve
 from cluster.shard.storage.rocks import SCRUB_PAUSE_MS, SHRINK_PAUSE_MS, RocksEngine, RocksSettings, _convert_error
 from tests.preloading import preload_library
 from tests.router.serving import eventually
+from tests.seeds import thinned
 
 LAST = b"\xff" * 16
 SHARD = ShardId(5)
@@ -678,7 +679,7 @@ USES: dict[Family, Callable[[Engine], object]] = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("family", list(Family))
+@pytest.mark.parametrize("family", thinned(list(Family), 3))
 def test_a_corrupt_table_file_is_detected_and_never_shortens_a_read(tmp_path: Path, family: Family) -> None:
     """A cursor over a corrupt block ends without an error of its own; only the cursor's status tells it from the end."""
     engine = RocksEngine.open(tmp_path)

@@ -11,6 +11,7 @@ import pytest
 from cluster.errors import StorageError
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.rocks import RocksEngine
+from tests.seeds import thinned
 
 FAMILIES = (Family.LOG, Family.RECORDS)
 
@@ -92,7 +93,7 @@ def test_synced_writes_survive_a_cleaner(tmp_path, steps):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", thinned(range(3), 3))
 def test_synced_writes_survive_any_sequence(tmp_path, seed):
     running = ["write", "write", "idle", "switch_log", "flush", "clean"]
     steps = random.Random(seed).choices([*running * 3, "crash start", "crash clean start", "stop clean start"], k=60)

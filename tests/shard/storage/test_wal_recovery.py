@@ -19,6 +19,7 @@ from cluster.errors import StorageDamaged
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.rocks import SYNCED_FILE, RocksEngine
 from cluster.shard.storage.wal_recovery import find_cuts, walk_log
+from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
 
@@ -137,7 +138,7 @@ def test_a_truncated_end_loses_whole_batches_from_the_end_only(crashed: Path, tm
 
 
 @pytest.mark.parametrize("record", [0, 8, 28, 29])
-@pytest.mark.parametrize("field", [0, 3, 4, 5, 6, 7, 30])
+@pytest.mark.parametrize("field", thinned([0, 3, 4, 5, 6, 7, 30], 3))
 def test_one_flipped_bit_anywhere_in_a_record_is_corruption(crashed: Path, tmp_path: Path, record: int, field: int) -> None:
     """Trap 10: never a shorter log. Bits of every field of a record's header and of its payload, in the first record, the
     middle, and the last one.
@@ -168,6 +169,7 @@ def test_rocksdb_alone_opens_a_damaged_log_as_a_shorter_one(
     database.close()
 
 
+@pytest.mark.extended
 def test_random_flips_are_detected_or_lose_nothing(crashed: Path, tmp_path: Path) -> None:
     data, source = the_log(crashed).read_bytes(), random.Random(7)
     told = 0
