@@ -188,6 +188,7 @@ def _only_n2_is_dead(status: Finished) -> bool:
     return alive == {"n1", "n3"} and status.json["nodes_alive"] == 2
 
 
+@pytest.mark.extended
 def test_a_killed_node_is_detected_and_rejoins(typed: Typed) -> None:
     assert typed("kill", "2", "--json").json == {"node_id": "n2", "killed": True, "state": "stopped"}
     assert typed("kill", "n2").code == Exit.NO

@@ -153,6 +153,7 @@ def stored_of_shard(live: LiveCluster, node: LocalNode) -> list[tuple[Family, by
         engine.close()
 
 
+@pytest.mark.extended
 async def test_a_voter_is_replaced_under_load_and_its_data_is_erased(live: LiveCluster) -> None:
     written = await documents(live, "replace")
     async with Load(live, written, clients=2) as load:
@@ -299,6 +300,7 @@ async def test_the_replica_of_a_dead_leader_moves_and_is_erased_after_a_restart(
         await check_moved(live, load, written, leaving, joining)
 
 
+@pytest.mark.extended
 async def test_invalid_moves_are_refused_with_a_reason(live: LiveCluster) -> None:
     shard = await shard_of(live)
     holder, stranger = shard.followers[0].node_id, shard.others[0].node_id
@@ -328,6 +330,7 @@ async def test_invalid_moves_are_refused_with_a_reason(live: LiveCluster) -> Non
     assert (system.code, system.json["error"]["reason"]) == (Exit.REFUSED, "INVALID_MOVE")
 
 
+@pytest.mark.extended
 async def test_a_dead_node_gets_a_replica_only_with_force_and_the_move_can_be_reverted(live: LiveCluster) -> None:
     shard = await shard_of(live)
     leaving, joining = shard.followers[0], shard.others[0]

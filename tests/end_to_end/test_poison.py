@@ -51,6 +51,7 @@ async def test_a_command_that_crashes_every_node_is_aborted(folder: Path) -> Non
         assert max(deaths.values()) == ENDINGS_TO_SUSPECT, "no node dies a third time"
 
 
+@pytest.mark.extended
 async def test_a_command_halts_its_shard_until_an_operator_isolates_it(folder: Path) -> None:
     async with LiveCluster(folder, shards=SHARDS, settings={"halt_hook": MARKER}) as live:
         await live.deploy("counter", example("counter"))

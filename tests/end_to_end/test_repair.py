@@ -17,6 +17,7 @@ from tests.cli.terminal import called
 from tests.end_to_end.clusters import moot_prints
 
 
+@pytest.mark.extended
 async def test_a_repair_reaches_viewers_and_the_log_and_a_fork_can_undo_it(live: LiveCluster, tmp_path: Path) -> None:
     key, patch = "chat/repaired", '[{"op": "replace", "path": "/title", "value": "coffee"}]'
     async with live.client(principal="ann@acme") as ann:
@@ -65,6 +66,7 @@ async def test_a_repair_reaches_viewers_and_the_log_and_a_fork_can_undo_it(live:
     assert len({each.record_hash for each in inspected.values()}) == 1
 
 
+@pytest.mark.extended
 async def test_a_restore_starts_an_epoch_and_indexes_stay_usable_across_it(live: LiveCluster) -> None:
     key = "chat/restored"
 

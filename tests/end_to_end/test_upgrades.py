@@ -154,6 +154,7 @@ async def check_history_across_upgrades(live: LiveCluster) -> None:
     assert len({answer.record_hash for answer in inspected}) == 1
 
 
+@pytest.mark.extended
 def test_a_version_without_a_needed_hook_is_refused_and_failed_upgrades_are_listed(folder: Path) -> None:
     async def scenario() -> None:
         live = LiveCluster(folder, shards=1)
