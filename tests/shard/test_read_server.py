@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.errors import CodeMissing, StorageDamaged
+from cluster.errors import CodeMissing, StorageDamaged, Unavailable
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.raft.core import Raft
 from cluster.raft.effects import Effects
@@ -15,6 +15,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.proposals.connections import Connections
 from cluster.shard.proposals.leader_tasks import LeaderTasks
+from cluster.shard.proposals.proposer import Proposer
 from cluster.shard.reads import reader
 from cluster.shard.reads.reader import Reader
 from cluster.shard.replica import ShardReplica
@@ -111,7 +112,8 @@ def test_a_command_that_has_become_valid_is_proposed_instead_of_rejected(replica
 
 
 @pytest.mark.parametrize(
-    ("ending", "reason"), [("created", ""), ("halted", "NOT_LEADER"), ("code missing", CodeMissing.reason)]
+    ("ending", "reason"),
+    [("created", ""), ("refused", "UNAVAILABLE"), ("halted", "NOT_LEADER"), ("code missing", CodeMissing.reason)],
 )
 def test_reads_of_a_missing_document_wait_for_its_creation(replica, ending, reason, monkeypatch):
     monkeypatch.setattr(TallyProgram, "creates_missing", True)
@@ -124,6 +126,9 @@ def test_reads_of_a_missing_document_wait_for_its_creation(replica, ending, reas
         commit(replica)
         assert (replica.read_server.watched, replica.at_rest) == (True, False)
         take_turn(replica, take_turn(replica, turn))
+    elif ending == "refused":
+        monkeypatch.setattr(Proposer, "refusal", lambda proposer: Unavailable("cannot propose"))
+        take_turn(replica, turn)
     elif ending == "halted":
         replica.health = WELL.after(HealthEvent.APPLY_FAILED, "bad")
         replica.read_server.refuse_reads(turn)

@@ -25,9 +25,9 @@ PUBLIC = replace(ACCESS, authorities=(*ACCESS.authorities, Authority("public", "
 VISITOR, ORIGIN = {"open": HELLO["open"]}, "https://app.example"
 
 
-def serve(identity=None, sites=None, is_further=False, **limits):
+def serve(identity=None, sites=None, is_further=False, names=None, **limits):
     at = build_port(Backend(), identity, Dependencies(gateways=["other:1"], sites=sites or {}), **limits)
-    options = at.limits, at.identity, at.clock_ms, at.dependencies, Site(80), RequestBudget(1000)
+    options = at.limits, at.identity, at.clock_ms, at.dependencies, Site(80, names), RequestBudget(1000)
     return WebSocketSessions(Backend(), *options, is_further=is_further)
 
 
@@ -198,6 +198,16 @@ async def test_a_worker_shares_the_socket_and_ends_with_it():
     page.connection.connection_lost()
     await advance()
     assert [stream.closed for stream in sessions.backend.streams] == [True, False, True]
+
+
+@pytest.mark.parametrize(("names", "audited"), [(None, []), (["localhost"], [(ORIGIN, "PERMISSION_DENIED site")])])
+async def test_a_refused_origin_is_audited_only_with_tls_and_a_full_node_never(names, audited, caplog):
+    caplog.set_level(logging.INFO, "cluster.audit")
+    sessions = serve(names=names, sockets_max=1)
+    Page(sessions, None, origin=ORIGIN)
+    Page(sessions, None)
+
+    assert [(line["target"], line["outcome"]) for line in read_audit_log(caplog)] == audited
 
 
 async def test_a_token_is_tracked_only_while_its_socket_is_open_and_a_bad_one_is_audited(caplog):

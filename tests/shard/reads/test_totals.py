@@ -79,6 +79,12 @@ def test_a_query_for_other_code_another_range_or_an_unknown_aggregate_is_rejecte
             leader.ask(query)
 
 
+def test_a_stale_route_names_the_last_hash_of_the_range_that_was_asked_for():
+    leader = Leader()
+    with pytest.raises(StaleRoute, match="000000ff"):
+        leader.ask(leader.make_query(end=0x100))
+
+
 def test_live_queries_wake_after_a_change_but_not_more_often_than_the_interval():
     leader = Leader()
     first = leader.stand(STREAM)

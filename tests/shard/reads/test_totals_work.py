@@ -156,6 +156,22 @@ def test_documents_with_unknown_code_are_left_out_only_after_a_wait():
     assert leader.count() == 0
 
 
+def test_each_unknown_code_version_gets_a_full_wait():
+    leader = Leader()
+    leader.deploy(DOUBLED)
+    leader.upgrade("a", leader.bundle)
+    leader.deploy(DOUBLED.replace("number: int\n", "number: int\n    size: int = 0\n").replace('sum("number")', 'sum("size")'))
+    for forgotten, waited_ms in (1, 0), (2, 10), (2, totals.CODE_WAIT_MS - 1):
+        space = Space("tally", leader.code_hash, 3 + forgotten, "operator@moot", 0, leader.timeline[forgotten:])
+        leader.metadata.absorb(ClusterMetadata(leader.metadata.current.version + 1, None, (space,)))
+        leader.now_ms += waited_ms
+        with pytest.raises(Unavailable, match="code of some documents"):
+            leader.count()
+
+    leader.now_ms += 1
+    assert leader.count() == 0
+
+
 @pytest.mark.parametrize(("event", "delivered"), [("nothing", ""), ("idle", "a"), ("rebuild", "a")])
 def test_a_feed_repeats_an_unchanged_value_only_after_the_leader_has_lost_its_pins(event, delivered, monkeypatch):
     monkeypatch.setattr(totals, "FORGOTTEN_AFTER", 0)

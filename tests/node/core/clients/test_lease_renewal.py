@@ -13,7 +13,7 @@ from tests.node.core.lone_node import ANN, LoneNode, refuse
 
 
 class Tenant(LoneNode):
-    """A node that spends the balances of the spaces a and b."""
+    """A node that spends the balances of the spaces a, b and c."""
 
     def __init__(self, daily=0):
         super().__init__()
@@ -21,7 +21,7 @@ class Tenant(LoneNode):
         self.set_quota(daily)
 
     def set_quota(self, daily):
-        self.usage.adopt_balances(Balance(space, 500, daily=daily) for space in "ab")
+        self.usage.adopt_balances(Balance(space, 500, daily=daily) for space in "abc")
 
     def spend(self, steps, space="a"):
         self.usage.charge_read(space, "", ANN, steps)
@@ -68,6 +68,15 @@ def test_each_account_that_grants_nothing_is_asked_again_after_a_pause(failure):
     assert node.grant(0, failure=failure) == node.spend(1) == node.wait(10) == node.grant(0, space="b", failure=failure) == {}
 
     assert [list(node.wait(duration_ms)) for duration_ms in (RETRY_MS - 11, 1, 9, 1, RETRY_MS)] == [[], ["a"], [], ["b"], []]
+
+
+def test_a_retry_does_not_delay_those_that_are_due_after_it():
+    node = Tenant()
+    for space in "abc":
+        node.spend(1, space)
+        assert node.grant(0, space=space) == node.wait(10) == {}
+
+    assert [list(node.wait(duration_ms)) for duration_ms in (RETRY_MS - 30, 10, 10)] == [["a"], ["b"], ["c"]]
 
 
 def test_a_late_response_takes_no_steps_back():

@@ -292,6 +292,14 @@ def test_a_watch_is_reopened_with_the_newest_arguments_that_were_not_rejected(no
     assert (again.epoch, again.index) == ((0, -1) if version else (2, 5))
 
 
+def test_arguments_for_an_unknown_watch_are_rejected_without_a_position(node):
+    stream = node.streams.open()
+    change(node, stream, 2, version=1)
+
+    (reply,) = node.take_events(stream)
+    assert (reply, reply.failure.reason, node.take_forwarded()) == (Reply(2, failure=reply.failure), "INVALID_REQUEST", [])
+
+
 def test_rejected_arguments_end_a_watch_only_if_they_are_its_current_ones(node):
     stream = start_watch(node, confirmed=False)
     change(node, stream, 2, version=1)

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
 from cluster.node.core.node_metadata import ReplicaRecord
-from cluster.node.core.replicas.labels import labels_after_replay
+from cluster.node.core.replicas.labels import labels_after_replay, within
 from cluster.node.core.replicas.retired_replays import STALLS_MAX, RetiredReplays
 from cluster.node.core.snapshot.retired_history import ReplayStatus
 from cluster.raft.messages import Configuration
@@ -96,3 +96,13 @@ def test_a_replay_extends_the_history_of_a_range_up_to_its_split(applied, expect
     labels = replace(LABEL, end=50, index=12), replace(LABEL, start=50, index=8), replace(LABEL, start=100, end=200)
 
     assert [each.history_through for each in labels_after_replay(labels, SHARD, applied)] == expected
+
+
+@pytest.mark.parametrize(
+    ("start", "end", "parts"),
+    [(0, 10, []), (0, 11, [(10, 11)]), (20, 60, [(20, 50), (50, 60)]), (50, 200, [(50, 90)]), (90, 200, [])],
+)
+def test_labels_are_cut_to_a_range_and_those_outside_it_are_dropped(start, end, parts):
+    labels = replace(LABEL, start=10, end=50), replace(LABEL, start=50, end=90)
+
+    assert within(labels, start, end) == [replace(LABEL, start=low, end=high) for low, high in parts]
