@@ -42,12 +42,10 @@ class Account(Document, version=1, on_missing="create"):
             self.processes[node], self.granted[node] = process, 0  # what an earlier process had left is lost with it
         if process < self.processes[node]:
             return 0, self.left()
-
         self.paid = max(self.paid, paid)
         if daily and ctx.now.toordinal() > self.day:
             self.day = ctx.now.toordinal()
             self.given += max(0, daily - self.left())
-
         before = self.granted[node]
         owed = max(0, used - before)
         self.drawn += owed
