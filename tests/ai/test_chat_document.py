@@ -64,6 +64,7 @@ def test_an_expired_lease_restarts_the_reply_and_fences_the_worker(chat):
     assert chat.replay().equal
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("claims", "wait"), [(0, timedelta(minutes=1)), (3, timedelta())])
 def test_a_reply_fails_without_a_worker_that_survives(chat, claims, wait):
     ann, _, assistant = visitors(chat)
@@ -105,6 +106,7 @@ def test_only_readers_see_the_conversation(chat):
     assert not any(b"secret" in received for received in other.received)
 
 
+@pytest.mark.slow
 def test_users_edit_and_remove_only_their_own_messages(chat):
     ann, bob, assistant = visitors(chat)
     reply = ann.say(id="1", text="first")["id"]
@@ -127,6 +129,7 @@ def test_users_edit_and_remove_only_their_own_messages(chat):
     ]
 
 
+@pytest.mark.slow
 def test_each_open_approval_is_decided_once(chat):
     ann, bob, assistant = visitors(chat)
     reply = ann.say(id="1", text="pay")["id"]
@@ -164,6 +167,7 @@ def test_a_chat_continues_from_a_restore_and_a_fork_of_each_step(chat, source, s
     assert chat.errors == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replies", [0, 1])
 def test_the_alarm_of_a_reply_that_a_restore_undid_changes_nothing(chat, replies):
     ann, _, assistant = visitors(chat)

@@ -317,6 +317,7 @@ def test_long_values_are_truncated_so_that_their_difference_shows() -> None:
     assert shortened_apart("a" * 70, "b", 48) == ("a" * 47 + "…", "b")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rows", [LONG_ROWS, 3 * LONG_ROWS], ids=["short", "long"])
 def test_a_table_of_any_length_has_all_its_rows(rows: int, capsys: pytest.CaptureFixture[str]) -> None:
     made = table("name", ">place", "what", title="all")

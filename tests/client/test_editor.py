@@ -66,6 +66,7 @@ async def test_closing_the_client_releases_callers_waiting_on_an_editor() -> Non
         await editor.__aexit__(Unavailable, raised.value, None)
 
 
+@pytest.mark.slow
 def test_a_web_page_tracks_the_text_of_a_row_too() -> None:
     assert script_output("row_text.mjs", json.dumps(FIRST), json.dumps([patch for patch, _ in STEPS])) == [
         text for _, text in STEPS

@@ -68,6 +68,7 @@ def test_only_members_speak_and_invite_and_only_the_owner_expels(deploy: Callabl
     assert room.refusal("invite", "mallory", who="mallory@acme") == "NotAMember"
 
 
+@pytest.mark.slow
 def test_the_oldest_messages_are_removed(deploy: Callable[..., Any]) -> None:
     room = deploy("chat", title="lobby")
     for number in range(1_003):

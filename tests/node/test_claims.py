@@ -185,6 +185,7 @@ async def test_a_retry_with_a_newer_token_gets_the_first_outcome(tmp_path):
         assert first.position == retry.position
 
 
+@pytest.mark.slow
 async def test_the_python_client_identifies_with_each_new_token(tmp_path, monkeypatch):
     monkeypatch.setattr(token_refresh, "RENEWED_AT", 0)
     monkeypatch.setattr(token_refresh, "PAUSE_S", 0.02)

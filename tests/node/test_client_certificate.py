@@ -65,6 +65,7 @@ def test_new_connections_get_a_renewed_certificate_also_with_another_type_of_key
     assert seen_by_a_client(context) == second
 
 
+@pytest.mark.slow
 def test_an_expired_certificate_is_named(config: NodeConfig, caplog: pytest.LogCaptureFixture) -> None:
     key = ec.generate_private_key(ec.SECP256R1())
     write(config, key)
@@ -77,6 +78,7 @@ def test_an_expired_certificate_is_named(config: NodeConfig, caplog: pytest.LogC
     assert "has expired" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("listed", "of_site", "of_cluster"),
     [

@@ -75,6 +75,7 @@ def test_a_message_to_a_space_that_is_never_deployed_bounces() -> None:
     assert giver.errors == ["NotDelivered: receive to purse/bob: there is no such document: UNKNOWN_SPACE"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("heard", [True, False])
 def test_operators_are_notified_of_messages_that_the_target_code_does_not_accept(heard: bool) -> None:
     giver = Giver.simulate()
@@ -100,6 +101,7 @@ def test_a_class_sends_to_its_own_space_whatever_its_name_is() -> None:
     assert [ann.state["coins"], bob.state["coins"]] == [99, 101]
 
 
+@pytest.mark.slow
 def test_an_inherited_message_goes_to_the_class_that_is_named() -> None:
     giver = Giver.simulate()
     till, purse = giver.beside(Till, key="bob"), giver.beside(Purse, key="bob")

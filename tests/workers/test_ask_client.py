@@ -45,6 +45,7 @@ def test_a_function_sends_reads_and_transfers_files_in_a_simulation():
     assert ordered(scope["paint"]).items() >= PAINTED.items()
 
 
+@pytest.mark.slow
 async def test_a_function_sends_reads_and_transfers_files_in_the_development_server(tmp_path):
     (tmp_path / "studio.py").write_text(Path(__file__).with_name("studio.py").read_text())
     (tmp_path / "painter.py").write_text(PAINTER)

@@ -135,6 +135,7 @@ def test_the_compactor_merges_files_and_skips_invalid_updates(note):
     assert asyncio.run(read_text(document)) == "a" * 200_000 + "b" * 300_000 + "c"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "principal"),
     [

@@ -98,6 +98,7 @@ def test_an_update_waits_in_the_snapshot_for_its_predecessor():
     assert text_of(snapshot) == "ac"
 
 
+@pytest.mark.slow
 def test_an_unreadable_snapshot_is_never_replaced():
     assert not merge_with_pycrdt([b"not Yjs", *typed("a")[1]])
 

@@ -42,6 +42,7 @@ async def test_links_find_the_given_documents_on_real_nodes(tmp_path):
     assert record.violations == []
 
 
+@pytest.mark.slow
 def test_a_document_that_is_not_given_does_not_exist():
     assert single_node.run(declare(Signing.given[1:]), 1).check == "only_the_staff_has_signed"
 

@@ -173,6 +173,7 @@ def test_an_impossible_repair_is_refused_before_the_cluster_is_asked(home: Path)
         assert (refused.code, why in refused.err) == (Exit.USAGE, True), (patch, reason, more, refused.err)
 
 
+@pytest.mark.slow
 def test_missing_positions_and_commands_are_reported(home: Path) -> None:
     for arguments in (
         ("show", "table.json", "--at", "99"),

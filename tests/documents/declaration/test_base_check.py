@@ -85,6 +85,7 @@ def test_super_must_not_reach_the_default_in_place_of_the_authors_policy():
         choose(mixed(POLICY.format("may_read", "False"), own=own), load)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bases", "own"), [("Page, YDocument", "pass"), ("YDocument, Page", POLICY.format("may_read", "False"))]
 )

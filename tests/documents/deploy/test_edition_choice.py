@@ -173,6 +173,7 @@ def test_no_later_edition_reaches_unpinned_code(code, monkeypatch):
     assert seen == {5}
 
 
+@pytest.mark.slow
 def test_no_further_rule_depends_on_the_format_of_a_bundle():
     """A rule that compares the format with 6 or more reaches unpinned code. A new one has to read `Bundle.semantics`."""
     comparison = re.compile(r"(?:\bformat|format_of\(\w+\)) *[<>]=? *([A-Z_0-9]+)")

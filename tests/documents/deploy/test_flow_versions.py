@@ -185,6 +185,7 @@ def test_objects_of_the_state_are_found_again_after_their_fields_were_renamed(sh
     assert simulation.replay().equal
 
 
+@pytest.mark.slow
 def test_a_failed_segment_reruns_as_soon_as_the_document_has_new_code(shop: Deploy) -> None:
     simulation = waiting(shop(ASKS.replace("answer.value)", "answer.value[9])")))
     (ask,) = simulation.visitor(BOB).asks()

@@ -103,6 +103,7 @@ def test_a_search_counts_like_one_charge_for_each_item_and_each_comparison(seman
         assert counters(is_among, budget) == counters(plainly, budget)
 
 
+@pytest.mark.slow
 def test_an_endless_search_with_its_allowance_does_no_more_work_than_endless_writes():
     def instructions(body):
         stage = Stage(handler_source(body), Settings(steps_max=1_000), format=5)

@@ -177,6 +177,7 @@ anything = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(channel=st.sampled_from(CHANNELS), name=st.sampled_from(["x", "\udc00"]), value=anything)
 def test_any_payload_is_logged_as_canonical_json_or_rejected(channel: str, name: str, value: Any) -> None:
     try:

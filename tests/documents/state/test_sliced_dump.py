@@ -82,6 +82,7 @@ def test_slices_give_the_bytes_of_a_whole_dump(make_desk, seed, slice_bytes):
         assert dump.finish() == desk.root.dump()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("length", [15, 16, 65_535, 65_536])
 def test_headers_have_their_shortest_form(make_desk, length):
     desk = make_desk({"list": (list[int], [0] * length), "dict": (dict[int, int], dict.fromkeys(range(length), 0))})

@@ -320,6 +320,7 @@ async def test_a_silent_connection_is_closed(monkeypatch: pytest.MonkeyPatch) ->
         writer.close()
 
 
+@pytest.mark.slow
 async def test_tls_with_alpn(certificate: tuple[Path, bytes]) -> None:
     trusted = grpc.ssl_channel_credentials(certificate[1])
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)

@@ -108,6 +108,7 @@ class _Held:
         return analysis.analyse(code)
 
 
+@pytest.mark.slow
 async def test_a_deployment_whose_code_takes_long_to_compile_can_be_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -37,6 +37,7 @@ def test_a_batch_of_cheap_commands_is_bounded_by_its_age():
     assert max(found) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader_crashes", [False, True])
 def test_the_last_batch_is_applied_without_another_write(leader_crashes):
     world, follower, found = backlogs(0.0, 5)

@@ -67,6 +67,7 @@ def test_timestamps_stay_near_the_median_of_the_voters_clocks() -> None:
     assert abs(shard_ahead_ms(world) - CLOCK_OFF_MS_MAX) <= TOLERANCE_MS
 
 
+@pytest.mark.slow
 def test_a_leader_with_a_slow_clock_follows_the_median() -> None:
     world, leader = started()
     leader.clock_ahead_ms = -(int(RESIGN_OFF_MS) - 100)
@@ -77,6 +78,7 @@ def test_a_leader_with_a_slow_clock_follows_the_median() -> None:
     assert abs(shard_ahead_ms(world) + CLOCK_OFF_MS_MAX) <= TOLERANCE_MS
 
 
+@pytest.mark.slow
 def test_a_leader_whose_clock_is_far_off_hands_over_and_time_keeps_advancing() -> None:
     world, leader = started()
     before = world.leader("a").core.replicas[SHARD].time_ms
@@ -210,6 +212,7 @@ def test_alarms_fire_under_a_new_leader_after_all_clocks_were_ahead() -> None:
     leader.boot()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("away", [0, 1])
 def test_a_leader_with_a_wrong_clock_hands_over_to_a_voter_that_responds(away: int) -> None:
     world, _ = tallies("a", nodes=5, shards=1, replication_factor=5)

@@ -99,6 +99,7 @@ def test_one_shard_may_use_the_whole_budget_until_another_needs_its_share():
     assert library.size_bytes <= 2 * MB
 
 
+@pytest.mark.slow
 def test_eviction_does_not_wait_for_housekeeping_once_the_budget_is_overrun(monkeypatch):
     monkeypatch.setattr(budget, "OVERRUN_BYTES", MB)
     library = Library(MB)

@@ -139,6 +139,7 @@ def test_without_leases_a_read_waits_for_a_round() -> None:
     assert not answered_at_once(leased)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_a_deposed_lease_holder_never_serves_a_stale_read(when: str) -> None:
     """Traps 37 and 38: the lease was valid when the read was admitted. Then the process was paused around the computation of

@@ -68,6 +68,7 @@ def test_a_pipelined_session_survives_its_leader_in_order_exactly_once() -> None
     assert view["numbers"] == [0, *range(1, 201)]
 
 
+@pytest.mark.slow
 def test_a_watcher_follows_by_patches_alone_across_a_leader_death() -> None:
     world, _ = tallies("a", seed=3)
     third = next(name for name in world.names if world.nodes[name] is not world.leader("a"))
@@ -108,6 +109,7 @@ def test_the_delta_for_a_position_never_arrives_after_its_response() -> None:
                 assert event.index <= seen
 
 
+@pytest.mark.slow
 def test_everything_synced_survives_the_crash_of_all_nodes() -> None:
     """Trap 8: an entry is acknowledged only after a majority has synced it."""
     world, client = tallies("a")

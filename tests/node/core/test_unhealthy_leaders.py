@@ -190,6 +190,7 @@ def test_a_node_that_cannot_run_a_document_does_not_compare_it() -> None:
 # -- disks that hang -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_leader_whose_disk_hangs_steps_down_within_an_election_timeout_and_rejoins() -> None:
     """Trap 21: if it still sent heartbeats, all clients would wait for its disk."""
     world = started()

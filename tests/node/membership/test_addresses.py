@@ -77,6 +77,7 @@ async def test_a_node_keeps_its_address_when_later_starts_do_not_name_it(tmp_pat
     assert again.config.advertised_host == "two"
 
 
+@pytest.mark.slow
 async def test_a_newcomer_is_registered_under_its_advertised_address(tmp_path: Path) -> None:
     async with a_cluster(tmp_path, host="0.0.0.0", insecure="on", advertise="127.0.0.1") as (n1, address):
         assert known(n1, "n1").host == "127.0.0.1"
@@ -95,6 +96,7 @@ async def test_a_single_node_on_a_wildcard_address_serves_and_tells_joiners_what
         assert [each.node for each in n1.core.metadata.current.nodes] == ["n1"]
 
 
+@pytest.mark.slow
 async def test_a_newcomer_waits_until_a_restored_node_has_registered_its_address(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, _):
         own = known(n1, "n1")
@@ -120,6 +122,7 @@ def test_clients_are_sent_to_the_address_that_a_node_announces_for_them() -> Non
     assert found == ["10.0.0.1:7400", "[fd00::2]:7400", "moot.example:443", ""]
 
 
+@pytest.mark.slow
 async def test_an_old_list_of_initial_nodes_does_not_replace_what_the_registry_said(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, _):
         ports = n1.config.client_port, n1.config.peer_port, n1.config.gossip_port
@@ -128,6 +131,7 @@ async def test_an_old_list_of_initial_nodes_does_not_replace_what_the_registry_s
     assert [each.host for each in found.cluster_file.peers] == ["127.0.0.1"]
 
 
+@pytest.mark.slow
 async def test_a_client_address_is_registered_while_another_node_is_offline(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         await boot(configured(tmp_path / "n2", join=(address,)))

@@ -74,6 +74,7 @@ def test_a_directory_keeps_its_name_and_counts_its_boots(tmp_path: Path) -> None
     assert not blank
 
 
+@pytest.mark.slow
 def test_a_damaged_store_is_set_aside_and_the_node_begins_blank_under_its_name_in_a_later_boot(tmp_path: Path) -> None:
     """It must not vote as if it remembered, and need not pass for somebody else (trap 11)."""
     path = tmp_path / "d"
@@ -170,6 +171,7 @@ def test_the_identity_of_another_node_does_not_justify_an_empty_store(tmp_path: 
     engine.close()
 
 
+@pytest.mark.slow
 def test_a_log_that_ends_cleanly_below_what_was_durable_is_damage(tmp_path: Path) -> None:
     """Traps 11 and 14: such an end looks like one that a crash tore, and votes may have been behind it."""
     path = tmp_path / "store"
@@ -215,6 +217,7 @@ def waiting(engine):
     return [key for key, _ in engine.scan(Family.WAITS, b"", keys.WAITS_END)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [None, "release", "INDEX_FORMAT", "TERMS_VERSION"])
 def test_indexes_survive_a_restart_only_if_the_last_process_maintained_them(tmp_path, monkeypatch, change):
     store_postings(tmp_path)

@@ -227,6 +227,7 @@ def test_an_alarm_joins_the_trace_and_a_repeating_alarm_only_once():
         assert tree(shops.spans())["moot.apply"] == logged(leader)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crashes", [False, True])
 def test_the_next_leader_continues_the_trace(crashes):
     """And a node that starts again exports nothing that it has exported before."""
@@ -296,6 +297,7 @@ def test_a_sample_of_the_calls_is_recorded():
     assert Sampler(0, random.Random(1)).choose(10_000) == []
 
 
+@pytest.mark.slow
 def test_a_document_is_the_same_with_a_trace_and_without():
     """Both clusters have the same seed, so they log the same but for the contexts."""
     traced, plain = Shops(), Shops()

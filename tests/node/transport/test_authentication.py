@@ -276,6 +276,7 @@ async def test_a_plain_node_has_no_ca_to_present() -> None:
             await introduce(HOST, plain.port, NEWCOMER, without_certificate())
 
 
+@pytest.mark.slow
 async def test_unauthenticated_connections_leave_capacity_for_nodes_with_a_certificate() -> None:
     waiting = asyncio.Event()
 

@@ -39,6 +39,7 @@ async def test_every_method_of_the_proto_file_reaches_the_backend_by_its_name(me
     assert set(fields) == set(descriptor.input_type.fields_by_name)
 
 
+@pytest.mark.slow
 async def test_only_a_recovery_may_send_the_log_entry_of_the_largest_import() -> None:
     entry = base64.b64encode(bytes(imports.STATE_BYTES_MAX))
     async with serving() as caller:

@@ -88,6 +88,7 @@ async def test_a_retry_with_a_key_trusts_only_a_stored_outcome(caller):
     assert await write(caller, "Send", *ALICE, RETRY, idempotency_key=b"k") == "unknown"
 
 
+@pytest.mark.slow
 async def test_a_rejection_by_the_gateway_proves_nothing_about_earlier_attempts(caller):
     for metadata, fields in [((), {}), (ALICE, {"channel": ""}), (ALICE, {"payload": bytes(2 * Limits().frame_bytes_max)})]:
         assert await write(caller, "Send", *metadata, **fields) == "no"

@@ -286,6 +286,7 @@ async def test_an_undecodable_frame_ends_the_stream_with_a_typed_error(caller: C
     assert (code, info.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_REQUEST")
 
 
+@pytest.mark.slow
 async def test_users_behave_as_on_dedicated_streams() -> None:
     """Random users send random operations in random frames. Each gets the same answers in the same order either way."""
     randomness = random.Random(5)

@@ -109,6 +109,7 @@ async def test_shared_caches_may_keep_only_public_files_with_a_hash(browser: Sec
         assert b"vary: authorization" in browser.received
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("space", ["quiz", "vault"])
 async def test_text_is_compressed_unless_a_range_is_requested(browser: SecureBrowser, space: str) -> None:
     path = f"/{space}/a/static/large.txt"

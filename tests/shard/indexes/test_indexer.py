@@ -79,6 +79,7 @@ def test_a_corrupt_index_is_rebuilt(kind, finder):
     assert (replica.cache.indexer.failures, bool(replica.health.damaged)) == (1, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("index", ["complete", "unbuilt", "corrupt"])
 @pytest.mark.parametrize("is_staged", [True, False])
 def test_each_document_counts_once_before_and_after_the_cleanup_of_a_split(is_staged, index, monkeypatch):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from unittest.mock import patch
 
 import msgspec
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -60,6 +61,7 @@ def test_a_gap_is_filled_with_its_rows_and_the_row_before_them(runs, row_bytes, 
     assert before | {name for _, name in rows[first:last]} <= set(names) <= {name for _, name in rows[:last]}
 
 
+@pytest.mark.slow
 @given(RUNS.filter(bool), st.sampled_from([1, 500, 20_000]), st.integers(1, 3), st.data())
 def test_the_list_of_changed_documents_yields_their_rows_and_no_others(runs, bytes_max, requested_max, data):
     history, rows = stored(runs)

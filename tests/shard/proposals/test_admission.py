@@ -282,6 +282,7 @@ def test_many_cheap_commands_after_expensive_ones_are_not_rejected():
     assert leader.now_ms - began_ms < 2_000
 
 
+@pytest.mark.slow
 def test_many_cheap_commands_after_a_pause_are_not_rejected():
     leader = Leader()
     for user in range(100):

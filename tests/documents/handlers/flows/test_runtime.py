@@ -235,6 +235,7 @@ def test_a_flow_receives_the_outcome_of_its_message() -> None:
     assert document.state["said"] == ["None Wrong", "1 "]
 
 
+@pytest.mark.slow
 def test_a_message_outcome_is_retained_if_the_next_segment_fails() -> None:
     stage = Stage("tell", 1)
     stage.wait(3 * HOUR)

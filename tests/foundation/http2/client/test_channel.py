@@ -115,6 +115,7 @@ async def test_messages_of_any_size_go_both_ways(by: str) -> None:
             assert await unary(to, "Echo", bytes(size)) == bytes(size)
 
 
+@pytest.mark.slow
 @BOTH
 async def test_many_calls_share_a_connection(by: str) -> None:
     async with served(by) as (_, to, _):
@@ -334,6 +335,7 @@ async def test_a_call_that_the_server_did_not_process_is_retried_once() -> None:
         assert (error.code, "refused the call" in error.details) == (StatusCode.UNAVAILABLE, True)
 
 
+@pytest.mark.slow
 def test_a_response_that_arrived_while_the_process_was_busy_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     """uvloop calls timers before it reads."""
     monkeypatch.setattr(client_link, "STOOD_STILL_S", 0.01)

@@ -84,6 +84,7 @@ def test_a_session_that_resends_runs_each_message_once_and_in_order():
     assert stock.log() == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.slow
 def test_messages_from_documents_are_limited_and_delivered_once(monkeypatch):
     stock, run, entries = Stock(), CommandRunner.run, []
     stock.send([stock.message(-1, 0, f"sender-{number}") for number in range(4)])
@@ -100,6 +101,7 @@ def test_messages_from_documents_are_limited_and_delivered_once(monkeypatch):
     assert max(logged for logged, _ in entries) > max(ran for _, ran in entries) == 2
 
 
+@pytest.mark.slow
 def test_cheap_messages_and_creations_do_not_count():
     stock = Stock()
     assert set(stock.send([stock.message(number, CHEAP_STEPS_MAX - 100) for number in range(100)])) == {"OK"}

@@ -46,6 +46,7 @@ def test_operations_in_flight_are_scanned_once_however_many_shards_change_leader
     assert owed.looked_at == count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [4, 40])
 def test_an_ask_affects_only_the_workers_that_it_addresses(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     world, client = with_clock(shards=1)

@@ -79,6 +79,7 @@ def test_idle_documents_are_upgraded_exactly_if_their_exports_change(seed):
         assert doubled in changes or codes(world) == before
 
 
+@pytest.mark.slow
 def test_totals_survive_unrelated_changes_and_their_rollback():
     world, client = started(shards=1, nodes=1)
     total(world, client)

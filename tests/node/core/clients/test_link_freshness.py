@@ -103,6 +103,7 @@ def test_a_document_that_cannot_store_an_update_fails_closed_until_the_source_ma
     assert (office.outcome(AL), office.agents()) == ("", 1)
 
 
+@pytest.mark.slow
 def test_an_aggregate_follows_the_sources_of_documents_that_are_not_in_memory() -> None:
     office = Office(3, cache_bytes_max=1)
     office.evict()

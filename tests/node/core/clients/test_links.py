@@ -128,6 +128,7 @@ def test_a_link_continues_when_the_leader_of_either_side_dies(side: int) -> None
     comes_to_see(world, client, keys[0], 9)
 
 
+@pytest.mark.slow
 def test_an_evicted_document_is_up_to_date_soon_after_its_next_use() -> None:
     world, client = mirrors("a", "b", cache_bytes_max=1)
     ask(client, Kind.SEND, "a", "look", keys=["b"])
@@ -190,6 +191,7 @@ def heard(world: World, key: str) -> int | None:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crashes", [False, True])
 def test_an_idle_document_with_a_link_handler_is_notified(crashes: bool) -> None:
     world, client = echoes("a", near="m", shards=1)
@@ -374,6 +376,7 @@ def test_a_message_that_finds_a_link_out_of_rotation_succeeds_when_it_is_retried
     assert retried
 
 
+@pytest.mark.slow
 def test_links_continue_after_a_split() -> None:
     world, client = mirrors("a", "b", "c", "d", shards=1)
     for one, other in ("ab", "bc", "cd", "da"):

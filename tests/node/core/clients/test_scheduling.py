@@ -121,6 +121,7 @@ def test_a_senders_commands_overtake_only_those_for_other_documents(game):
     assert game.log() == [*"01234567"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("log_version", "runs"), [(4, 8), (5, 1)])
 def test_messages_after_an_exhausted_budget_in_their_entry_are_rejected_for_a_retry(monkeypatch, log_version, runs):
     monkeypatch.setattr(cluster_metadata, "SEMANTICS", log_version)

@@ -44,6 +44,7 @@ def test_a_message_to_a_missing_document_bounces_unless_it_creates_its_target() 
     assert purses.coins("a", "new") == [FULL - 10, FULL + 10]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("side", [0, 1])
 def test_sends_continue_when_the_leader_of_either_side_dies(side: int) -> None:
     purses = Purses()
@@ -147,6 +148,7 @@ def refused_by_its_health(replica: ShardReplica, event: Read, turn: ReadyBuilder
     replica.read_server.refuse_reads(turn)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refuse", [refused_by_raft, refused_by_its_health])
 def test_sends_continue_after_a_leader_could_not_confirm_that_it_leads(
     refuse: Callable[[ShardReplica, Read, ReadyBuilder], None], monkeypatch: pytest.MonkeyPatch

@@ -171,6 +171,7 @@ def test_a_gateway_partitioned_from_the_system_shard_still_serves_documents() ->
     assert not elsewhere.sends_away
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarted", [False, True], ids=["has answered before", "has never answered"])
 @pytest.mark.parametrize("nodes", [3, 4], ids=["with a replica", "without one"])
 def test_a_leader_that_can_send_but_not_receive_is_unreachable(nodes: int, restarted: bool) -> None:
@@ -193,6 +194,7 @@ def test_a_leader_that_can_send_but_not_receive_is_unreachable(nodes: int, resta
     assert caller.call(Kind.SEND, "a", "add", {"amount": 1}).failure is None
 
 
+@pytest.mark.slow
 def test_a_slow_leader_counts_as_reachable() -> None:
     """They are too old to confirm anything, but they come."""
     world, _ = tallies("a", nodes=4, shards=1)

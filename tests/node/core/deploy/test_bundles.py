@@ -80,6 +80,7 @@ def test_the_last_part_of_a_bundle_is_refused_without_the_earlier_ones() -> None
         BundleFetch(BundleStore(MemoryEngine()), Mock(), programs).install(b"two", [bundle_hash(b"one")], ReadyBuilder().batch)
 
 
+@pytest.mark.slow
 def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
     """The other voter with the entry is offline, and could skip it by a snapshot from a node that lacks the code."""
     world, _ = tallies(compaction=SHORT_LOGS, core=CoreConfig(log_kept_ms=2_000))

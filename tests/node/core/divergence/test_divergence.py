@@ -117,6 +117,7 @@ def test_corrupt_history_does_not_mark_a_compared_replica_as_diverged() -> None:
     assert reply.differing == [], "what is not known any more counts as equal"
 
 
+@pytest.mark.slow
 def test_the_first_of_many_commands_of_one_entry_is_named() -> None:
     world, victim, _ = with_one_that_differs()
     client = world.client(leader_of(world).name)
@@ -164,6 +165,7 @@ def test_a_replica_is_healthy_once_a_split_removes_its_diverged_document() -> No
     assert replica.health.may_lead
 
 
+@pytest.mark.slow
 def test_a_diverged_replica_applies_a_split_and_is_healed_afterwards() -> None:
     """The replica is cut off before it can be healed."""
     world, wrong = led_by_one_that_differs()
@@ -330,6 +332,7 @@ def test_log_line_names_no_key_of_a_private_table() -> None:
         assert "its-own-host" not in line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [0.0, 0.2])
 def test_a_replica_is_healed_despite_message_loss(lost: float) -> None:
     world, _, _ = with_one_that_differs(seed=11)
@@ -391,6 +394,7 @@ def test_invalid_peer_input_is_counted_and_changes_nothing() -> None:
     assert follower.core.replica_set.divergences.reports.all() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replaced", [True, False])
 def test_a_report_is_settled_when_the_replica_that_diverged_is_moved_away(replaced: bool) -> None:
     """It cannot be repaired any more. Neither the remaining replicas nor the node that it left keep the report open."""

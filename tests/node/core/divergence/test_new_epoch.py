@@ -104,6 +104,7 @@ def test_the_successor_of_an_outvoted_leader_answers_in_the_new_epoch_before_it_
     assert successor.core.replica_set.divergences.reports.all() == []
 
 
+@pytest.mark.slow
 def test_an_outvoted_replica_stays_in_the_old_epoch_until_it_is_repaired(monkeypatch: pytest.MonkeyPatch) -> None:
     """So its reads have no position of the new epoch, and repeated attempts to repair it raise the epoch only once."""
     monkeypatch.setattr(FollowerComparer, "_take_over", lambda *given: None)

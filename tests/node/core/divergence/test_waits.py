@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.documents.deploy.bundle import Bundle
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.peers.lanes import Lane
@@ -46,6 +48,7 @@ def test_a_follower_that_missed_the_freeze_does_not_delay_the_thaw() -> None:
     assert client.call(Kind.THAW, "a", "", order(unaware, 2), space="board", principal="root@acme").failure is None
 
 
+@pytest.mark.slow
 def test_a_decision_stands_when_a_member_of_the_majority_has_become_a_copy() -> None:
     """That member counts no less than if it were offline."""
     world, victim, _ = with_one_that_differs()
@@ -62,6 +65,7 @@ def test_a_decision_stands_when_a_member_of_the_majority_has_become_a_copy() -> 
     assert report_on(third).remedy is Resolution.HEALING
 
 
+@pytest.mark.slow
 def test_a_report_that_is_open_since_an_earlier_epoch_repairs_the_present_history() -> None:
     world, victim, _ = with_one_that_differs(nodes=5, replication_factor=5)
     next(node for node in followers_of(world) if node is not victim).crash()
@@ -77,6 +81,7 @@ def test_a_report_that_is_open_since_an_earlier_epoch_repairs_the_present_histor
     assert stored[0] == stored[1]
 
 
+@pytest.mark.slow
 def test_a_replica_that_alone_ran_the_last_command_is_repaired() -> None:
     """The others have deleted the document, so their record looks older."""
     world, _, _ = with_one_that_differs()

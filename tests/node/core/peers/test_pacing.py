@@ -153,12 +153,14 @@ def test_a_partitioned_gateway_redirects_its_clients(world: Counting, others: tu
     assert world.now_ms - began_ms < 3 * ELECTION_MS
 
 
+@pytest.mark.slow
 def test_a_probe_is_answered_immediately(world: Counting) -> None:
     core, began_ms = world.nodes[SPARE].core, world.now_ms
     core.network.probe(OTHER, began_ms)
     world.run_until(lambda: core.liveness.alive_ms(OTHER) >= began_ms, 5)
 
 
+@pytest.mark.slow
 def test_a_new_connection_costs_one_heartbeat(world: Counting) -> None:
     core = world.nodes[NodeId("n1")].core
     world.beats.clear()
@@ -170,6 +172,7 @@ def test_a_new_connection_costs_one_heartbeat(world: Counting) -> None:
     assert core.liveness.list_sent
 
 
+@pytest.mark.slow
 def test_only_neighbors_exchange_compilations(world: Counting) -> None:
     world.items.clear()
     world.client("n1").deploy("tally", SECOND)

@@ -127,6 +127,7 @@ def test_the_move_continues_when_the_target_dies_in_the_middle(stage: int) -> No
     assert "n4" in holders(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", range(STAGES))
 def test_another_driver_finishes_the_move_of_a_dead_one(stage: int) -> None:
     """Trap 46: the configuration alone shows how far a move is."""
@@ -155,6 +156,7 @@ def test_a_learner_catches_up_by_snapshot_while_the_log_is_compacted() -> None:
     finish(world, writers)
 
 
+@pytest.mark.slow
 def test_a_snapshot_records_the_entry_of_its_configuration() -> None:
     """Trap 47: later leaders need this index to compare changes, prove removals and correct the map, even if they do not have
     the entry.
@@ -171,6 +173,7 @@ def test_a_snapshot_records_the_entry_of_its_configuration() -> None:
     assert newcomer.configured_index == status(world).index
 
 
+@pytest.mark.slow
 def test_sessions_and_configuration_travel_inside_snapshots() -> None:
     """A command from before the snapshot does not run again after it, and the new replica knows all members."""
     world = started(compaction=SHORT_LOGS)
@@ -244,6 +247,7 @@ def test_a_quiescent_shard_is_moved_and_quiesces_again() -> None:
     assert all(SHARD not in node.core._schedule.moved for node in world.nodes.values())
 
 
+@pytest.mark.slow
 def test_a_restart_opens_the_stored_replicas_not_those_of_the_initial_map() -> None:
     world = started()
     leaving = followers(world)[0]
@@ -334,6 +338,7 @@ def test_a_new_leader_uses_a_learner_for_a_move_only_after_its_node_confirms_it(
     assert leaving not in holders(world)
 
 
+@pytest.mark.slow
 def test_an_uncommitted_configuration_is_rolled_back_by_a_new_leader_with_its_placement() -> None:
     world = started()
     old = leader_of(world)

@@ -94,6 +94,7 @@ def test_a_command_that_a_replica_has_finished_is_not_aborted(leader, followers)
     cluster.settle()
 
 
+@pytest.mark.slow
 def test_an_abort_without_a_follower_raises_the_epoch_and_overrules_it():
     cluster = Cluster()
     away = cluster.followers[0]
@@ -132,6 +133,7 @@ def test_only_the_document_waits_for_a_former_leader_that_may_have_acknowledged_
     assert cluster.settle() == [0, 1]
 
 
+@pytest.mark.slow
 def test_an_operator_can_isolate_the_command_without_the_former_leader():
     cluster = Cluster()
     session = cluster.park()
@@ -144,6 +146,7 @@ def test_an_operator_can_isolate_the_command_without_the_former_leader():
     assert (failure_of(reply).reason, reply.epoch > 1) == ("POISONED", True)
 
 
+@pytest.mark.slow
 def test_a_command_that_crashed_the_processes_is_aborted_without_running_again():
     cluster = Cluster()
     index, session = replica_of(cluster.leader).raft.last_index + 1, cluster.new_session()
@@ -212,6 +215,7 @@ def test_no_acknowledged_command_is_aborted_whatever_fails_during_the_decision(s
             break
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("needs", [3, math.inf])
 def test_a_restored_cluster_does_not_abort_what_the_lost_one_has_acknowledged(needs):
     world, store, client = started()

@@ -212,6 +212,7 @@ def test_an_exception_in_the_work_for_a_peer_resets_its_lane(monkeypatch, caplog
     assert not halts(caplog)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at_leader", [True, False])
 def test_an_exception_in_the_work_for_a_client_fails_its_stream(monkeypatch, caplog, at_leader):
     world, leader, _ = cluster()

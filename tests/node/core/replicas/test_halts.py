@@ -76,6 +76,7 @@ def test_a_halt_is_listed_even_if_its_entry_is_unreadable(monkeypatch):
 # -- a replica has applied the command -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("who", [(1,), (0,), (1, 2), (0, 1)], ids=["follower", "leader", "followers", "leader and follower"])
 def test_halted_replicas_are_rebuilt_from_one_that_has_applied_the_command(who):
     world, _ = tallies("a", "b", shards=1)
@@ -103,6 +104,7 @@ def test_a_command_that_a_replica_has_applied_is_not_isolated(unsafe):
 # -- no replica has ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "asked"), [(1, 0), (3, 0), (3, 1), (3, 2)])
 def test_the_log_isolates_a_command_that_halts_all_replicas(nodes, asked):
     world, index = all_halted(nodes=nodes)
@@ -120,6 +122,7 @@ def test_the_log_isolates_a_command_that_halts_all_replicas(nodes, asked):
     assert_isolated(world)
 
 
+@pytest.mark.slow
 def test_a_promise_outlasts_a_restart():
     world, index = all_halted()
     asked, other, _ = world.others()
@@ -136,6 +139,7 @@ def test_a_promise_outlasts_a_restart():
     assert_isolated(world)
 
 
+@pytest.mark.slow
 def test_the_others_commit_an_isolation_whose_proposer_has_crashed():
     world, index = all_halted()
     asked, *others = world.others()
@@ -161,6 +165,7 @@ def test_a_restore_does_not_run_an_isolated_command():
     assert_isolated(again)
 
 
+@pytest.mark.slow
 def test_a_new_learner_does_not_run_an_isolated_command():
     """It replays the whole log, one entry to a message, and could run the command."""
     world, index = all_halted(registry=True, raft=RaftConfig(invariants_checked=True, append_bytes_max=1))
@@ -173,6 +178,7 @@ def test_a_new_learner_does_not_run_an_isolated_command():
     assert (SHARD, index, 1) not in joined.marker.ran
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["overruled", "corrupt"])
 def test_a_learner_is_rebuilt_before_it_replaces_the_only_voter(fault, monkeypatch):
     world, client = tallies("a", "b", shards=1, nodes=2, replication_factor=1)
@@ -223,6 +229,7 @@ def test_an_isolation_that_release_0_3_recorded_in_the_system_document_is_valid(
 # -- a replica may have ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 def test_without_a_replica_isolation_needs_agreement_and_raises_the_epoch(restarts):
     world, _ = tallies("a", "b", shards=1)
@@ -255,6 +262,7 @@ def test_without_a_replica_isolation_needs_agreement_and_raises_the_epoch(restar
     assert histories[0] == histories[1] == histories[2]
 
 
+@pytest.mark.slow
 def test_a_replica_that_passed_the_document_on_in_a_split_is_rebuilt():
     world, _ = tallies("a", "b", "c", "d", shards=1)
     key = max("acd", key=lambda each: key_hash("tally", each))
@@ -335,6 +343,7 @@ def test_an_isolated_creation_leaves_its_key_usable():
     client.result(Kind.SEND, "new", "add", {"amount": 1})
 
 
+@pytest.mark.slow
 def test_a_command_that_was_acknowledged_before_it_halted_all_replicas_needs_agreement():
     world, client = tallies("a", "b", shards=1, checkpoints=False)
     client.result(Kind.SEND, "b", "add", {"amount": 100})
@@ -352,6 +361,7 @@ def test_a_command_that_was_acknowledged_before_it_halted_all_replicas_needs_agr
     assert assert_isolated(world).epoch > acknowledged.epoch
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("again", [False, True], ids=["at once", "after another restart"])
 @pytest.mark.parametrize("logged", [True, False], ids=["history lost", "entry lost too"])
 def test_a_command_that_was_acknowledged_before_a_power_loss_needs_agreement(logged, again):
@@ -383,6 +393,7 @@ def test_a_command_that_was_acknowledged_before_a_power_loss_needs_agreement(log
     assert assert_isolated(world).epoch > acknowledged.epoch
 
 
+@pytest.mark.slow
 def test_a_power_loss_before_the_command_needs_no_agreement():
     world, _ = tallies("a", "b", shards=1)
     world.restart_all()

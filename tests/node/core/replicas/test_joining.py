@@ -111,6 +111,7 @@ def test_an_offline_node_catches_up_on_metadata() -> None:
     assert n4.core.metadata.find_space("later") is not None, "it is on its disk"
 
 
+@pytest.mark.slow
 def test_moves_to_a_node_that_joined_continue_under_load() -> None:
     world, _, _ = grown()
     writers = [Writer(world, KEY, number, 40) for number in range(2)]
@@ -128,6 +129,7 @@ def test_the_map_is_corrected_on_nodes_without_the_system_shard_too() -> None:
     assert n4.core.routing.map.shard(SHARD).replica_on(NodeId(leaving)) is None
 
 
+@pytest.mark.slow
 def test_the_system_shard_moves_like_any_other() -> None:
     """Otherwise a first node could never be removed."""
     world, client, n4 = grown()

@@ -121,6 +121,7 @@ def test_a_vote_request_from_a_removed_replica_gets_a_removal_notice() -> None:
     assert SHARD not in victim.core.replicas, "nobody invites it again"
 
 
+@pytest.mark.slow
 def test_an_invitation_for_a_newer_replica_removes_the_current_one_first() -> None:
     """A leader invites only replicas of a committed configuration. So the present replica was removed."""
     world = started()
@@ -194,6 +195,7 @@ def test_a_replica_that_missed_its_removal_is_kept_until_its_shard_is_fully_repl
     world.run_until(lambda: stored(world, away) == 0)
 
 
+@pytest.mark.slow
 def test_an_invited_replica_that_is_never_contacted_stays_passive() -> None:
     """It knows no configuration, so it does not campaign. It still exists after a restart."""
     world = started()
@@ -308,6 +310,7 @@ def test_a_wiped_target_never_becomes_a_voter_and_another_one_takes_its_place() 
     assert sorted(member.node for member in status(world).members) == sorted({"n1", "n2", "n3", "n5"} - {leaving})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_node_does_not_acknowledge_a_leader_whose_successor_removed_its_replica(restarts: bool) -> None:
     """Traps 36 and 53: a leader that slept while it was replaced would count nodes that have no replica any more, and answer a
@@ -351,6 +354,7 @@ def test_a_node_does_not_acknowledge_a_leader_whose_successor_removed_its_replic
     assert reply.failure is not None, "the read would miss what was acknowledged before it began"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("entries", [0, 40], ids=["by_log", "by_snapshot"])
 def test_a_replica_follows_a_leader_that_its_uncommitted_entry_puts_on_another_node(entries: int) -> None:
     """The next leader gives the same replica ID to another node."""

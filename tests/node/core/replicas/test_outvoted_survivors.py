@@ -94,6 +94,7 @@ def test_a_base_replaces_an_outvoted_survivor_only_if_the_archive_has_its_last_e
     assert (order.origin, order.caution[: len(caution)]) == (origin, caution)
 
 
+@pytest.mark.slow
 def test_a_repair_clears_the_record_of_a_rejected_heal(uninformed):
     world, odd = uninformed
     odd.crash(lose_unsynced=False)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
 from cluster.node.core.config import CoreConfig
@@ -35,6 +37,7 @@ def test_an_idle_log_is_eventually_empty() -> None:
     assert world.client(world.names[0]).insist(Kind.SEND, "a", "add", {"amount": 1}).payload == b"4"
 
 
+@pytest.mark.slow
 def test_logs_are_truncated_immediately_when_disk_space_is_low() -> None:
     """A full disk takes no commands, so its logs do not grow, and would never be cut for their length."""
     world, _ = tallies("a", shards=1, core=CoreConfig(log_kept_ms=1e9))
@@ -46,6 +49,7 @@ def test_logs_are_truncated_immediately_when_disk_space_is_low() -> None:
     assert in_logs(world) == [0, 0, 0]
 
 
+@pytest.mark.slow
 def test_a_leader_keeps_what_a_missing_follower_needs() -> None:
     world = started()
     leader = world.leader("a")

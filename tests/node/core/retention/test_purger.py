@@ -92,6 +92,7 @@ def test_an_erased_key_leaves_the_store_and_the_usage() -> None:
     assert Family.HISTORY in traces(world, "other")
 
 
+@pytest.mark.slow
 def test_neither_a_position_nor_a_command_repeats_after_a_purge_and_a_restart() -> None:
     world, client = started(CoreConfig(tombstones_kept_ms=1_000))
     first = {"session": new_identity(world.wall_ms, bytes(10)), "sequence": 1}
@@ -130,6 +131,7 @@ def test_a_creation_in_flight_is_not_purged() -> None:
     assert client.insist(Kind.SEND, KEY, "add", {"amount": 1}).index == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reused", [False, True])
 def test_a_replica_that_skips_a_purge_loses_the_history_and_learns_the_floor(reused: bool) -> None:
     world, client = started()
@@ -168,6 +170,7 @@ def test_history_that_arrives_behind_a_running_sweep_is_swept() -> None:
     assert Family.HISTORY not in traces(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("purged_first", [False, True])
 def test_a_child_shard_inherits_tombstones_and_floors(purged_first: bool) -> None:
     world, client = started()
@@ -193,6 +196,7 @@ def test_a_step_pays_for_the_tombstones_that_it_cannot_purge(monkeypatch: pytest
     assert len(read) == 1
 
 
+@pytest.mark.slow
 def test_a_feed_that_missed_a_purged_document_must_start_over() -> None:
     world, client = feed_cluster.started(shards=1, core=QUICK)
     feed_cluster.put(client, KEY, 5)
@@ -339,6 +343,7 @@ def test_a_replica_with_a_corrupt_record_of_purges_is_not_offered_for_salvage() 
     assert isinstance(read_salvage(node.engine, SHARD, replica.raft.configuration), Unsalvageable)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Kind.CREATE, Kind.IMPORT])
 async def test_a_document_that_starts_above_a_floor_is_verified_by_replay(kind: Kind) -> None:
     world, client = feed_cluster.started(shards=1, core=QUICK)

@@ -80,6 +80,7 @@ def test_a_repair_by_snapshot_keeps_the_replay_point():
     assert replica.stored.replay_point >= WRITES - 2 * EVERY
 
 
+@pytest.mark.slow
 def test_restarts_do_not_extend_the_age_of_retained_entries():
     kept_ms = 20_000
     world = started(nodes=1, core=CoreConfig(log_kept_ms=kept_ms))
