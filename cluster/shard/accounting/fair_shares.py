@@ -48,9 +48,14 @@ def payer_of(key: str) -> str:
     return f"/{key}"
 
 
+def usage_ms(level_ms: float, now_ms: float) -> float:
+    """Return what is left of the usage of an account with this level."""
+    return math.pow(2.0, (level_ms - now_ms) / HALF_LIFE_MS)
+
+
 def raise_level(level_ms: float, now_ms: float, by_ms: float) -> float:
     """Return an account's level after it has used another `by_ms`."""
-    return now_ms + HALF_LIFE_MS * math.log2(2.0 ** ((level_ms - now_ms) / HALF_LIFE_MS) + by_ms)
+    return now_ms + HALF_LIFE_MS * math.log2(usage_ms(level_ms, now_ms) + by_ms)
 
 
 class Account:

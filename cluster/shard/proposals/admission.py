@@ -20,6 +20,7 @@ Invariants
 from __future__ import annotations
 
 import heapq
+import math
 from collections import deque
 from collections.abc import Iterable
 from itertools import groupby
@@ -30,7 +31,7 @@ from cluster.documents.http.webhooks import webhook_of
 from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Operation
 from cluster.ids import MOOT_AUTHORITY, LogIndex, Name, ShardId
-from cluster.shard.accounting.fair_shares import LEAST_MS, UNKNOWN_MS, Account, SpaceAccount, payer_of
+from cluster.shard.accounting.fair_shares import LEAST_MS, UNKNOWN_MS, Account, SpaceAccount, payer_of, usage_ms
 from cluster.shard.messages.ready import NOBODY, StreamKey
 from cluster.shard.scheduling.fair_queue import FairQueue, Flow
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, HandlerCost
@@ -146,10 +147,9 @@ class _Commands(Flow):
             return max(expected_ms, LEAST_MS)
         return self.account.each_ms or self._space_account.each_ms or self._guesses.get(self.space, UNKNOWN_MS)
 
-    @property
-    def length(self) -> tuple[float, int]:
-        """A sort key that orders flows from longest to shortest, and equally long ones from newest to oldest."""
-        return -self.commands * self.each_ms, -self.batches[-1][0]
+    def rank(self, now_ms: float) -> tuple[float, int]:
+        """Return a sort key that starts with the flow that would finish last, and among equal flows with the newest."""
+        return -usage_ms(self.account.level_ms, now_ms) - self.commands * self.each_ms, -self.batches[-1][0]
 
 
 class _Jobs(Flow):
@@ -522,19 +522,23 @@ class Admission:
     def refuse(self, now_ms: float) -> list[ShedCommand]:
         """Remove and return the commands that would wait too long.
 
-        Each step drops the newest command of the principal with the longest queue, in the space with the longest queue.
+        Each step drops the command that would be served last: the newest one of the principal with the largest sum of recent
+        usage and queued work, in the space with the largest such sum.
         """
         if now_ms < self._look_ms and not self._overflows:
             return NO_ITEMS
         self._look_ms = now_ms + LOOK_MS
 
+        used_at_ms = math.inf if self._overflows else now_ms  # past usage takes no memory, so it does not count in an overflow
         pace, room_ms, spaces = self._pace, 0.0, []
         for index, flows in enumerate(self._queue.by_space() if self.commands else ()):
             clients = [flow for flow in flows if isinstance(flow, _Commands) and _is_external(flow.principal)]
-            waiting = [(flow.length, order, flow) for order, flow in enumerate(clients)]
+            waiting = [(flow.rank(used_at_ms), order, flow) for order, flow in enumerate(clients)]
             heapq.heapify(waiting)
-            spaces.append((sum(length for (length, _), _, _ in waiting), index, waiting))
-            room_ms += spaces[-1][0]
+            queued_ms = sum(flow.commands * flow.each_ms for flow in clients)
+            used_ms = usage_ms(self._scheduler.shares.space(flows[0].space, now_ms).level_ms, used_at_ms)
+            spaces.append((-used_ms - queued_ms, index, waiting))
+            room_ms -= queued_ms
         room_ms += WAIT_MS_MAX / pace
 
         if room_ms >= 0:
@@ -547,20 +551,20 @@ class Admission:
         heapq.heapify(spaces)
         cut: list[tuple[StreamKey, Operation, float]] = []
         while spaces and (self._overflows or (room_ms < 0 and not patient and self.commands > COMMANDS_KEPT)):
-            length, index, waiting = spaces[0]
+            rank, index, waiting = spaces[0]
             if not waiting:
                 heapq.heappop(spaces)
                 continue
-            _, order, longest = waiting[0]
-            _, stream, operations = longest.batches[-1]
-            cut.append((stream, operations.pop(), longest.each_ms))
+            _, order, last = waiting[0]
+            _, stream, operations = last.batches[-1]
+            cut.append((stream, operations.pop(), last.each_ms))
             if not operations:
-                longest.batches.pop()
-            self._count(longest, [cut[-1][1]], -1)
-            room_ms += longest.each_ms
-            heapq.heapreplace(spaces, (length + longest.each_ms, index, waiting))
-            if longest.commands:
-                heapq.heapreplace(waiting, (longest.length, order, longest))
+                last.batches.pop()
+            self._count(last, [cut[-1][1]], -1)
+            room_ms += last.each_ms
+            heapq.heapreplace(spaces, (rank + last.each_ms, index, waiting))
+            if last.commands:
+                heapq.heapreplace(waiting, (last.rank(used_at_ms), order, last))
             else:
                 heapq.heappop(waiting)
 

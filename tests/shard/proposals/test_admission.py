@@ -268,6 +268,21 @@ def test_the_greedy_principal_is_rejected_first():
     assert {one.operation.principal for one in leader.refused} == {"greedy@acme"}
 
 
+@pytest.mark.parametrize("space", ["chat", "own"])
+def test_a_principal_that_has_used_its_share_is_rejected_instead_of_starved(space):
+    leader = Leader(dict.fromkeys(["early", *[f"u{user}" for user in range(50)]], 10.0))
+    leader.send("early", 190, space)
+    leader.finish()
+
+    began_ms, (last,) = leader.now_ms, leader.send("early", space=space)
+    while last not in leader.applied_ms and last not in {each.operation.id for each in leader.refused}:
+        for user in range(50):
+            leader.send(f"u{user}", space="chat" if space == "chat" else f"space{user}")
+        leader.run(150)
+
+    assert leader.now_ms - began_ms < 1.5 * WAIT_MS_MAX
+
+
 @pytest.mark.slow
 def test_many_cheap_commands_after_expensive_ones_are_not_rejected():
     leader = Leader(dict.fromkeys([f"dear{user}" for user in range(100)], 10.0))
