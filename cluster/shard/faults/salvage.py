@@ -205,7 +205,9 @@ class Salvage:
             self._cut_histories(batch)
             IndexStore(*self.records.indexes(self.records.generation)).clear(batch)  # they may reflect the lost entries
         if self.saved > self.last_index or self.history_gap == (0, self.saved):  # the latter rewrites an unreadable note
-            self.records.put_transfer_note(batch, keys.SHARD_LACKING, msgspec.msgpack.encode(self._lacking()))
+            lacking = self._lacking()
+            body = msgspec.msgpack.encode(lacking) if lacking.first < lacking.last else None
+            self.records.put_transfer_note(batch, keys.SHARD_LACKING, body)
 
     def _note_gap(self, batch: Batch) -> None:
         """Record a gap if unarchived entries are truncated. A new timeline would otherwise expect them in its parent."""

@@ -148,6 +148,16 @@ def test_a_salvage_widens_an_earlier_gap_in_the_history(first, gap):
     assert disk.read().history_gap == gap
 
 
+def test_a_replica_without_checkpoints_has_no_gap_in_its_history():
+    disk = Disk(0)
+    disk.repair()
+    assert disk.records.transfer_note(keys.SHARD_LACKING) is None
+
+    disk.rot(keys.SHARD_LACKING)
+    disk.repair()
+    assert disk.records.transfer_note(keys.SHARD_LACKING) is None
+
+
 def test_unreadable_notes_do_not_prevent_a_salvage():
     disk, child = Disk(4, 5), SplitChild(2, 100, 3)
     assert (disk.read().leaving, disk.read().archived) == (None, None)
