@@ -531,8 +531,8 @@ class Session:
     def _drops(self, event: Reply | Delta) -> bool:
         """Whether an event belongs to a lost connection and must be dropped. It still ends its operation or watch."""
         identifier = event.id if isinstance(event, Reply) else event.watch
-        if identifier not in self.left:
-            return False
+        if identifier not in self.left:  # a watch that opens just as it is ended has events after its first reply
+            return identifier not in self._open and identifier not in self._watches
         watch = self._watches.get(identifier)
         if isinstance(event, Reply):
             self._open.discard(identifier)

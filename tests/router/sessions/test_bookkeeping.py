@@ -103,6 +103,16 @@ def test_a_session_agrees_with_its_node_through_any_number_of_reconnects():
             settle()
 
 
+def test_a_lost_watch_that_opens_just_as_it_is_ended_sends_no_reply():
+    client = Client()
+    client.send(1, watch={})
+    client.connect()
+    client.session.end_left(client.session.left)
+
+    client.backend.deliver(Reply(1), Delta(1, 1, 1, 1, 2), Reply(1))
+    assert (client.read(), client.session.idle) == ([], True)
+
+
 def test_arguments_and_presence_go_to_the_document_of_an_open_watch():
     client = Client()
     client.send(1, watch={})
