@@ -125,12 +125,11 @@ class FileFetcher:
 
         if self._files.no_room:
             return
-        wanted = (hash for hash in chain(self._promised, self._files.lacking) if hash not in self._paused)
-        for hash in list(islice((hash for hash in wanted if hash not in self._open), BEGUN_MAX)):
+        wanted = chain(self._promised, (hash for hash in self._files.lacking if hash not in self._promised))
+        for hash in list(islice((hash for hash in wanted if hash not in self._open and hash not in self._paused), BEGUN_MAX)):
             if len(self._open) >= AT_ONCE_MAX:
                 break
-            if hash not in self._open:
-                self._begin(hash, now_ms)
+            self._begin(hash, now_ms)
 
     def _begin(self, hash: str, now_ms: float) -> None:
         receipt = _Download(self._files.lacking[hash], self._files.new_receipt())

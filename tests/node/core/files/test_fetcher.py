@@ -126,6 +126,14 @@ def test_a_file_that_a_leader_waits_for_is_not_declared_gone():
     assert (len(node.deny("n2") + node.deny("n3")), node.files.gone) == (1, set())
 
 
+def test_a_node_without_peers_does_not_declare_a_file_gone_that_a_leader_waits_for():
+    node = Downloader()
+    node.context.peers.clear()
+    node.context.connected.clear()
+    node.fetcher.fetch(hold_of(SMALL), "n2")
+    assert (node.tick(0), node.files.gone) == ([], set())
+
+
 def test_a_turn_tries_a_bounded_number_of_files(monkeypatch):
     monkeypatch.setattr(module, "BEGUN_MAX", 2)
     node = Downloader(b"1", b"2", b"3")
