@@ -11,7 +11,7 @@ import msgspec
 
 from cluster.errors import InvalidRequest, TooLarge
 from cluster.foundation.session.failures import failure_of
-from cluster.foundation.session.operations import Delta, Reply
+from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX
 from cluster.node.core.peers.liveness import LivenessMessage
 from cluster.shard.messages.ready import AnswerItem, BulkLaneItem, ForwardItem, RaftLaneItem
@@ -71,10 +71,7 @@ def _halves(item: RaftLaneItem) -> tuple[RaftLaneItem, RaftLaneItem] | None:
     """Split an item into two ordered halves. Returns None for an indivisible item."""
     if isinstance(item, ForwardItem) and len(item.operations) > 1:
         middle = len(item.operations) // 2
-        return (
-            ForwardItem(item.shard, item.stream, item.operations[:middle]),
-            ForwardItem(item.shard, item.stream, item.operations[middle:]),
-        )
+        return _part_of(item, item.operations[:middle]), _part_of(item, item.operations[middle:])
 
     if isinstance(item, AnswerItem):
         deltas = item.deltas
@@ -89,6 +86,11 @@ def _halves(item: RaftLaneItem) -> tuple[RaftLaneItem, RaftLaneItem] | None:
                 AnswerItem(item.stream, deltas[deltas_middle:], replies[replies_middle:]),
             )
     return None
+
+
+def _part_of(item: ForwardItem, operations: list[Operation]) -> ForwardItem:
+    ids = {operation.id for operation in operations}
+    return ForwardItem(item.shard, item.stream, operations, [trace for trace in item.traces if trace[0] in ids])
 
 
 def pack_bulk(items: list[BulkLaneItem]) -> list[bytes]:

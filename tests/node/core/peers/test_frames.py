@@ -10,7 +10,8 @@ from cluster.shard.messages.ready import AnswerItem, ForwardItem
 
 
 def forward(count):
-    return ForwardItem(1, 2, [Operation(number, Kind.SEND, "s", "k", "a@b", "c", bytes(100)) for number in range(count)])
+    operations = [Operation(number, Kind.SEND, "s", "k", "a@b", "c", bytes(100)) for number in range(count)]
+    return ForwardItem(1, 2, operations, [(number, b"trace") for number in range(0, count, 2)])
 
 
 def answer(deltas, replies):
@@ -31,6 +32,12 @@ def test_a_frame_above_the_limit_is_split_in_order(monkeypatch, items) -> None:
         packed = frames.pack_raft(items)
         assert len(packed) == count
         assert flatten(item for frame in packed for item in frames.unpack_raft(frame)) == flatten(items)
+
+
+def test_a_trace_context_stays_with_its_operation(monkeypatch) -> None:
+    monkeypatch.setattr(frames, "FRAME_BYTES_SPLIT", 1)
+    items = [item for frame in frames.pack_raft([forward(3)]) for item in frames.unpack_raft(frame)]
+    assert [item.traces for item in items] == [[(0, b"trace")], [], [(2, b"trace")]]
 
 
 def test_a_bulk_frame_is_split_only_between_items(monkeypatch) -> None:
