@@ -135,7 +135,11 @@ class DocumentLinks:
 
     def counted(self) -> dict[str, bytes]:
         """See runtime.Links. The stored copies stand in for keys whose computation was aborted."""
-        sources = sorted(each for each in self.wanted or self._received if each.partition("/")[0] in self.uses.counted)
+        wanted = self.wanted
+        is_aborted = self._revision != self._evaluator.revision
+        sources = sorted(
+            each for each in (self._received if is_aborted else wanted) if each.partition("/")[0] in self.uses.counted
+        )
         return {each: b"" if (held := self._received.get(each)) is None else held.value for each in sources}
 
     def misfit(self, source: str) -> str:

@@ -53,6 +53,17 @@ def test_documents_are_followed_only_while_their_copies_differ():
     assert not office.cache.totals.counted_links(SPACE).followed
 
 
+def test_a_document_that_has_no_more_links_does_not_depend_on_their_sources():
+    """In edition 0.3, the document keeps its copies."""
+    office = Office(source='# moot: edition = "0.3"' + SOURCE)
+    office.agents()
+    office.send(office.ticket, "join", parent="")
+    assert office.agents() == 0
+
+    cache = office.world.leader(office.ticket, SPACE).core.replicas[1].cache
+    assert cache.indexer.store(SPACE).entry(office.ticket).links == {}
+
+
 @pytest.mark.extended
 def test_a_policy_decides_for_each_document():
     policy = "@read.policy\n    def admits(self, who: Principal) -> bool:\n        return who.agent not in self.notes\n\n    "
