@@ -53,7 +53,7 @@ def test_a_tier_runs_only_its_own_tests(project: Project, tier: str, tests: set[
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("marks", ["pytest.mark.extended", "[\n    pytest.mark.timeout(9),\n    pytest.mark.extended,\n]"])
+@pytest.mark.parametrize("marks", ["pytest.mark.slow", "[\n    pytest.mark.timeout(9),\n    pytest.mark.slow,\n]"])
 def test_the_fast_tier_does_not_import_a_slow_file(project: Project, marks: str) -> None:
     project.write("tests/test_all_slow.py", f"import pytest\n\npytestmark = {marks}\nraise ImportError")
     assert project.pytest("--tier=fast").returncode == pytest.ExitCode.OK
