@@ -15,6 +15,7 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
 from cluster.node.core.config import CoreConfig
+from cluster.shard.log_size import OUTLINE_MARKS
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.reads.viewers import WatchGroupLimits
@@ -171,7 +172,7 @@ def test_expired_rooms_leave_nothing_behind(in_full: bool) -> None:
     assert stored(world, *documents) == rows
     left = {key[9:] for node in world.others() for key, _ in node.engine.scan(Family.WAITS, b"", b"\xff")}
     assert left == {b"A", b"\0" + SPACE.encode()}, "the last document number, and the state of the space's index"
-    assert stored(world, *Family) < disk + 100, "only counters have grown"
+    assert stored(world, *Family) < disk + 100 + 3 * 10 * OUTLINE_MARKS, "only counters and the log's outline have grown"
     assert sum(map(len, caches(world))) == 0
     assert sys.getallocatedblocks() < blocks + 500 + count // 2, "no object remains per room"
 
