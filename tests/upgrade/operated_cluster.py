@@ -23,6 +23,7 @@ from tests.end_to_end.clusters import soon
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, same_record
 from tests.upgrade.release import ROOT, Release, packed, released, unpacked
 
+OPERATOR = "olga@staff"
 KEY = "first"
 """The key of the ledger that the load writes to."""
 
@@ -30,8 +31,11 @@ KEY = "first"
 class OperatedCluster(MixedCluster):
     """A secure cluster with two routers. The earlier release, which is in `code`, issues all secrets and credentials."""
 
-    def __init__(self, folder: Path, code: Path, patch: pytest.MonkeyPatch) -> None:
-        super().__init__(folder, shards=2, secure=True)
+    timeout_s: float = TIMEOUT_S
+    """How long a command or the start of a node may take."""
+
+    def __init__(self, folder: Path, code: Path, patch: pytest.MonkeyPatch, settings: dict[str, str]) -> None:
+        super().__init__(folder, shards=2, secure=True, settings=settings)
         self.code = self.earlier = code
         self.patch = patch
         self.upgraded: set[str] = set()
@@ -44,7 +48,7 @@ class OperatedCluster(MixedCluster):
         command = [sys.executable, "-m", "cluster", *(self.operator if connected else ()), *arguments]
         folder = ROOT if self.upgraded else self.earlier
         done = await asyncio.to_thread(
-            subprocess.run, command, cwd=folder, env=environment(), capture_output=True, text=True, timeout=TIMEOUT_S
+            subprocess.run, command, cwd=folder, env=environment(), capture_output=True, text=True, timeout=self.timeout_s
         )
         assert done.returncode == code, f"{arguments}: {done.stdout}{done.stderr}"
         return done.stdout
@@ -53,6 +57,14 @@ class OperatedCluster(MixedCluster):
         """A client with the token of `principal`, or else with that of ann@acme."""
         proof = {**self._way.proof(""), "token": self.tokens.get(principal, self.tokens["ann@acme"])}
         return patient_client([node.address for node in nodes], proof, settings)
+
+    async def write_context(self) -> None:
+        """Give the operator a context with the addresses of the current nodes."""
+        context = self.credential.with_name("operator.toml")
+        context.unlink(missing_ok=True)
+        self.operator = ["--node-data", str(self.local.data_path(self.nodes[0]))]
+        await self.moot("token", "create", OPERATOR, "--ttl", "1d", "--context", str(context))
+        self.operator = ["--context", str(context)]
 
     async def deploy_source(self, space: str, source: str) -> None:
         file = self.credential.with_name(f"{space}.py")
@@ -69,7 +81,7 @@ class OperatedCluster(MixedCluster):
             await wait_for_router(self.local, server, WITHIN_S)
         else:
             await asyncio.to_thread(self.local.start, server)
-            await self.healthy()
+            await self.healthy(self.timeout_s)
 
     async def switch(self, load: Load, *names: str) -> None:
         """Restart servers on the other release, one after the other."""
@@ -78,6 +90,8 @@ class OperatedCluster(MixedCluster):
             if not server.is_router:
                 await self.moot("node", "maintenance", name)
             assert await asyncio.to_thread(self.local.stop, server)
+            if name in self.upgraded and not server.is_router:
+                await self.moot("node", "drop-indexes", str(self.local.data_path(server)), connected=False)
             self.upgraded ^= {name}
             await self.start(server)
             if not server.is_router:
@@ -109,19 +123,18 @@ class OperatedCluster(MixedCluster):
 
 @asynccontextmanager
 async def operated_cluster(
-    version: str, folder: Path, patch: pytest.MonkeyPatch, *users: str
+    version: str, folder: Path, patch: pytest.MonkeyPatch, *users: str, **settings: str
 ) -> AsyncIterator[OperatedCluster]:
     """Run a cluster of an earlier release, with the space of the load and with tokens for ann@acme and `users`."""
-    live = OperatedCluster(folder / "cluster", _complete_code(version, folder), patch)
-    context, secrets = str(folder / "operator.toml"), live.local.secrets_path
+    live = OperatedCluster(folder / "cluster", _complete_code(version, folder), patch, settings)
+    secrets = live.local.secrets_path
     secrets.write_text(await live.moot("secrets", "create", connected=False))
     async with live:
         live.operator = ["--node-data", str(live.local.data_path(live.nodes[0]))]
         for authority in ("staff", "acme", "service"):
             await live.moot("authority", "add", authority, "--cluster")
-        await live.moot("access", "grant", "olga@staff", "operator", "--reason", "on call")
-        await live.moot("token", "create", "olga@staff", "--ttl", "1d", "--context", context)
-        live.operator = ["--context", context]
+        await live.moot("access", "grant", OPERATOR, "operator", "--reason", "on call")
+        await live.write_context()
         for user in ("ann@acme", *users):
             live.tokens[user] = (await live.moot("token", "create", user, "--ttl", "1d")).strip()
         await live.moot("space", "deploy", SPACE, str(LEDGER))

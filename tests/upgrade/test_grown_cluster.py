@@ -1,0 +1,95 @@
+"""Tests an upgrade and routine operations on a secure cluster that has grown, under writes, searches and watches.
+
+To print the longest waits at full size: GROWN_NOTES=20000 .venv/bin/pytest -s tests/upgrade/test_grown_cluster.py
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+
+import pytest
+
+import cluster
+from chaos.bench.pauses.operations import WORKER
+from chaos.bench.pauses.workloads import PATIENT
+from chaos.live.load import Load
+from tests.upgrade.grown_cluster import NOTES, GrownData
+from tests.upgrade.operated_cluster import KEY, OPERATOR, operated_cluster
+from tests.upgrade.release import peer_releases
+from tests.upgrade.searched_notes import is_indexed, word_of
+
+pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(7_200)]
+
+EARLIER = peer_releases()[-1].version
+NOTE_COUNT = int(os.environ.get("GROWN_NOTES", "200"))
+
+
+async def test_a_grown_cluster_loses_nothing_and_forgets_erased_words(tmp_path, monkeypatch):
+    archive = tmp_path / "archive"
+    archive.mkdir()
+    async with operated_cluster(EARLIER, tmp_path, monkeypatch, OPERATOR, WORKER, archive=str(archive)) as live:
+        live.timeout_s += NOTE_COUNT / 20
+        async with live.client(*live.local.routers, settings=PATIENT) as client:
+            data = GrownData(live, client, tmp_path, NOTE_COUNT)
+            await data.create()
+            async with Load(live, [KEY], clients=1, in_flight=1) as load, data.in_use():
+                await upgrade_erase_and_upgrade_again(live, load, data)
+                await operate(live, data)
+                await load.watches_advance()
+                await load.settle()
+                assert await load.verify() > 0
+            await data.verify()
+        await live.check(cluster.__version__)
+
+        await asyncio.to_thread(live.local.stop_all)
+        for node in live.nodes:
+            store = live.local.data_path(node) / "store"
+            assert is_indexed(store, word_of(0))
+            assert not [number for number in data.erased if is_indexed(store, word_of(number))]
+
+
+async def upgrade_erase_and_upgrade_again(live, load, data):
+    async with data.step(f"idle on {EARLIER}"):
+        await load.flows()
+    async with data.step("upgrade"):
+        await switch_all(live, load)
+    async with data.step("erasure"):
+        word = await data.erase_note()
+        assert await data.search(word) == []
+    async with data.step("rollback"):
+        await switch_all(live, load)
+        await live.check(EARLIER)
+        assert await data.search(word) == []
+    async with data.step(f"erasure on {EARLIER}"):
+        assert await data.search(await data.erase_note()) == []
+    async with data.step("second upgrade"):
+        await switch_all(live, load)
+        await live.moot("node", "finish-upgrade")
+
+
+async def operate(live, data):
+    async with data.step("page edit"):
+        await data.deploy_page("<h1>All notes</h1>")
+    async with data.step("split"):
+        await live.moot("shards", "split", "1")
+        await wait_healthy(live)
+    async with data.step("killed leader"):
+        leader = await live.leader_of(NOTES, "0")
+        await live.kill(leader)
+    async with data.step("replacement"):
+        live.upgraded.add((await live.add()).node_id)
+        await live.moot("node", "decommission", leader.node_id)
+        live.local.forget(leader)
+        await live.write_context()
+        await wait_healthy(live)
+
+
+async def switch_all(live, load):
+    for server in live.local.servers:
+        await live.switch(load, server.node_id)
+        await wait_healthy(live)
+
+
+async def wait_healthy(live):
+    await live.moot("status", "--wait-healthy", "--timeout", str(live.timeout_s - 10))
