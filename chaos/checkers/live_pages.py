@@ -58,6 +58,8 @@ class LiveQueryChecker(WorkloadChecker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.open: list[LiveQuery] = []
+        self.erased: set[str] = set()
+        """The keys that the operator has begun to erase. The history has only the calls of clients."""
 
     def opened(self, page: LiveQuery) -> None:
         """Record a new watch. Its initial result must reflect all writes that are acknowledged by now."""
@@ -100,7 +102,7 @@ class LiveQueryChecker(WorkloadChecker):
         """
         highest: dict[str, int] = {}
         owners: dict[str, set[str]] = {}
-        doubtful = set()
+        doubtful = set(self.erased)
         for call in self.world.history.calls:
             key = call.name[1]
             if call.name[0] != SPACE:

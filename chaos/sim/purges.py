@@ -79,6 +79,7 @@ class Purges(FinalPhase):
         self._ask(Kind.CREATE, INDEXED, b'{"name":"%b"}' % INDEXED.encode(), space=aggregates.SPACE)
         self._ask(Kind.SEND, INDEXED, b'{"number":2}', "put", aggregates.SPACE)
         self._ask(Kind.QUERY, "", b"", aggregates.AGGREGATE, aggregates.SPACE)
+        self._world.live_pages.erased.add(INDEXED)
         self._ask(Kind.ERASE, INDEXED, b'{"reason":"on request"}', space=aggregates.SPACE)
 
     def _send_pinned(self, key: str, epoch: int) -> Reply:

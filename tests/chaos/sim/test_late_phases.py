@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from chaos.checkers.violation import Violation
 from chaos.determinism.guard import sealed
 from chaos.plans.faults import SAFETY_MS, ClockJump
 from chaos.plans.operations import ScheduledOperation
@@ -16,6 +17,7 @@ from chaos.sim.bounds import bounded
 from chaos.sim.convergence import converge
 from chaos.sim.days import MembershipScenario, draw_story
 from chaos.sim.operator import OperatorTask
+from chaos.sim.purges import INDEXED, Purges
 from chaos.sim.randomness import Streams
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario
@@ -92,6 +94,23 @@ def test_the_run_waits_for_the_write_after_a_long_idle_period() -> None:
         world.watchers.rest_and_write()
         converge(world)
         assert [view["number"] for view in world.live_pages.documents().values()] == [1_000_000]
+
+
+def test_a_live_page_may_lose_the_document_that_the_operator_erases() -> None:
+    work = ScheduledOperation(0.0, 0, Kind.CREATE, "score", "s0", "", b'{"name":"s0"}')
+    with cluster(scenario(work)) as world:
+        watcher = world.watchers.all[0]
+        watcher.start()
+        watcher.open_page("Scores")
+        world.run_until(world.now_ms + 1_000.0)
+        (page,) = world.live_pages.open
+        Purges(world)._erase_indexed()
+
+        page.known[INDEXED] = 2  # as if an update had fallen between the write and the erasure
+        world.live_pages._compare(page, {}, None)
+        world.live_pages.erased.clear()
+        with pytest.raises(Violation, match=INDEXED):
+            world.live_pages._compare(page, {}, None)
 
 
 def test_pages_at_both_followers_are_steered() -> None:
