@@ -204,7 +204,7 @@ def record(folder: Path) -> None:
     if cluster.__version__ not in WITHOUT_FLOWS:
         (folder / "flows.json").write_text(_readable({"stored": stored(waiting_flows().node._engine)}))
     (folder / "proto.txt").write_text("\n".join(public_protocol()) + "\n")
-    if cluster.__version__ not in WITHOUT_TYPED_GRPC:
+    if cluster.__version__.removesuffix(".dev0") not in WITHOUT_TYPED_GRPC:  # 0.3.0 to 0.5.0 have that suffix
         from tests.upgrade.typed_mapping import mapping  # earlier releases cannot import it
 
         (folder / "typed.txt").write_text("\n".join(mapping()) + "\n")
