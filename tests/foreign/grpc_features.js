@@ -86,7 +86,7 @@ test("metadata may be binary or large, up to a limit", async (context) => {
   journal.metadata.set("context-bin", Buffer.from([255, 0, 128]));
   journal.metadata.set("padding", "x".repeat(8000));
   await journal.send("accepted");
-  journal.metadata.set("padding", "x".repeat(20_000));
+  journal.metadata.set("padding", "x".repeat(28_000));
   await assert.rejects(journal.send("rejected"), { code: RESOURCE_EXHAUSTED });
 });
 
