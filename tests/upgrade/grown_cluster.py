@@ -146,6 +146,7 @@ class GrownData:
         assert sorted(map(int, jobs)) == list(range(self.count * JOBS_PER_NOTE))
 
         async with self.live.client(*self.live.local.routers, principal=operations.WORKER) as worker:
-            ask = await anext(worker.asks(JOBS))
-            await ask.answer("done")
+            async for ask in worker.asks(JOBS):
+                await ask.answer("done")
+                break
         assert (await self.client.read(JOBS, ask.document.key)).value == {"events": 1}

@@ -83,8 +83,12 @@ class OperatedCluster(MixedCluster):
             await asyncio.to_thread(self.local.start, server)
             await self.healthy(self.timeout_s)
 
-    async def switch(self, load: Load, *names: str) -> None:
-        """Restart servers on the other release, one after the other."""
+    async def wait_healthy(self) -> None:
+        """Wait until the status has no errors, and all indexes are built."""
+        await self.moot("status", "--wait-healthy", "--timeout", str(self.timeout_s - 10))
+
+    async def switch(self, load: Load, *names: str, waits: bool = False) -> None:
+        """Restart servers on the other release, one after the other. waits: keep a node in maintenance until it is healthy."""
         for name in names:
             server = self.local.find(name)
             if not server.is_router:
@@ -94,6 +98,8 @@ class OperatedCluster(MixedCluster):
                 await self.moot("node", "drop-indexes", str(self.local.data_path(server)), connected=False)
             self.upgraded ^= {name}
             await self.start(server)
+            if waits:
+                await self.wait_healthy()
             if not server.is_router:
                 await self.moot("node", "maintenance", name, "--end")
             await load.flows()

@@ -73,7 +73,7 @@ async def operate(live, data):
         await data.deploy_page("<h1>All notes</h1>")
     async with data.step("split"):
         await live.moot("shards", "split", "1")
-        await wait_healthy(live)
+        await live.wait_healthy()
     async with data.step("killed leader"):
         leader = await live.leader_of(NOTES, "0")
         await live.kill(leader)
@@ -82,14 +82,8 @@ async def operate(live, data):
         await live.moot("node", "decommission", leader.node_id)
         live.local.forget(leader)
         await live.write_context()
-        await wait_healthy(live)
+        await live.wait_healthy()
 
 
 async def switch_all(live, load):
-    for server in live.local.servers:
-        await live.switch(load, server.node_id)
-        await wait_healthy(live)
-
-
-async def wait_healthy(live):
-    await live.moot("status", "--wait-healthy", "--timeout", str(live.timeout_s - 10))
+    await live.switch(load, *[server.node_id for server in live.local.servers], waits=True)
