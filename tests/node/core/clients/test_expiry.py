@@ -132,6 +132,13 @@ def stored(world: World, *families: Family) -> int:
     return sum(len(key) + len(value) for key, value in rows)
 
 
+def stored_without_outlines(world: World) -> int:
+    """The bytes that all nodes store, except the outlines of their logs, which have a fixed maximum size."""
+    outlines = [node.core.replicas[SHARD].stored.metadata().log_outline for node in world.holders(SHARD)]
+    assert max(map(len, outlines)) <= OUTLINE_MARKS
+    return stored(world, *Family) - sum(len(msgspec.msgpack.encode(each)) for each in outlines)
+
+
 def hold_parties(world: World, client: Client, keys: list[str]) -> None:
     """Create and use rooms, and wait until their retention has passed. The last one deletes itself, and the others expire."""
     before = stored(world, Family.HISTORY)
@@ -166,13 +173,13 @@ def test_expired_rooms_leave_nothing_behind(in_full: bool) -> None:
     world, client = started()
     documents = (Family.RECORDS, Family.HISTORY, Family.WAITS)
     hold_parties(world, client, [f"first{number}" for number in range(10)])  # which fills the caches of code
-    rows, disk, blocks = stored(world, *documents), stored(world, *Family), sys.getallocatedblocks()
+    rows, disk, blocks = stored(world, *documents), stored_without_outlines(world), sys.getallocatedblocks()
     count = 10_000 if in_full else 10_000 // stride(100)
     hold_parties(world, client, [f"room{number}" for number in range(count + 1)])
     assert stored(world, *documents) == rows
     left = {key[9:] for node in world.others() for key, _ in node.engine.scan(Family.WAITS, b"", b"\xff")}
     assert left == {b"A", b"\0" + SPACE.encode()}, "the last document number, and the state of the space's index"
-    assert stored(world, *Family) < disk + 100 + 3 * 10 * OUTLINE_MARKS, "only counters and the log's outline have grown"
+    assert stored_without_outlines(world) < disk + 100, "only counters have grown"
     assert sum(map(len, caches(world))) == 0
     assert sys.getallocatedblocks() < blocks + 500 + count // 2, "no object remains per room"
 
