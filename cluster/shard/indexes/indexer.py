@@ -36,8 +36,11 @@ from cluster.shard.storage.scan_budget import ScanBudget
 SLICE_ROWS = 768
 SLICE_BYTES: Final = 256 * 1024
 """The keys that one slice reads and writes, and the bytes that it reads. Either takes a few milliseconds."""
-LONG_BUILD_SLICES: Final = 200
-"""About a second of work. A shorter build is not worth a change of leader."""
+LONG_BUILD_ROUNDS: Final = 2
+"""The housekeeping rounds after which a build counts as long. A build of under a second is not worth a change of leader.
+
+Queries wait for the elapsed time, which exceeds a build's own work many times on a node that runs several builds.
+"""
 SAMPLED: Final = 4
 """The number of documents without exports after which the survey skips the rest of a space."""
 _SURVEY: Final = ""
@@ -76,7 +79,7 @@ class Indexer:
         "_generation",
         "_programs",
         "_records",
-        "_slices",
+        "_rounds",
         "_split_at",
         "failures",
         "is_busy",
@@ -92,7 +95,7 @@ class Indexer:
         self._end = self._split_at = end
         self.progress: dict[str, Progress] = NO_ENTRIES
         self.is_busy = False
-        self.failures = self._cleared = self._slices = 0
+        self.failures = self._cleared = self._rounds = 0
 
         try:
             for space, body in () if is_staged else self._root.scan(_PROGRESS):
@@ -129,7 +132,11 @@ class Indexer:
 
     @property
     def is_build_long(self) -> bool:
-        return self._slices >= LONG_BUILD_SLICES
+        return self._rounds >= LONG_BUILD_ROUNDS
+
+    def count_round(self) -> None:
+        """Record that a housekeeping round has passed."""
+        self._rounds += self.is_busy
 
     def require(self, space: str) -> bool:
         """Return whether a space's index is complete, and start its build if it has none."""
@@ -288,7 +295,8 @@ class Indexer:
                     self._save_progress(batch, space)
                 break
         self.is_busy = any(each.after is not None for each in self.progress.values())
-        self._slices = self._slices + 1 if self.is_busy else 0
+        if not self.is_busy:
+            self._rounds = 0
 
     def _fill(self, batch: Batch, budget: ScanBudget, space: str, after: bytes) -> bytes | None:
         """Index the next checkpoints of a space, and return the new `Progress.after`."""

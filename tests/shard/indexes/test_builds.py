@@ -57,18 +57,20 @@ def test_the_survey_samples_each_space_once_and_builds_those_with_exports(source
 
 def test_builds_take_turns_resume_after_a_restart_and_count_as_long_until_they_end(source, monkeypatch):
     monkeypatch.setattr(indexing, "SLICE_BYTES", 1)
-    monkeypatch.setattr(indexing, "LONG_BUILD_SLICES", 3)
     disk, indexer = restore(source, {"other": "xxxx", "tally": "xxxx"})
     assert [indexer.require(space) for space in ("other", "tally")] == [False, False]
     for slices, is_long in (2, False), (1, True):
         build(disk, indexer, slices)
+        indexer.count_round()
         assert indexer.is_build_long == is_long
     assert (list_keys(indexer, "other"), list_keys(indexer)) == (["a"], ["a"])
 
     indexer = reopen(disk)
     assert sorted(indexer.building) == ["other", "tally"]
-    build(disk, indexer, 3)
-    assert list_keys(indexer) == ["a", "b"]
+    for _ in range(3):
+        build(disk, indexer, 1)
+        indexer.count_round()
+    assert (indexer.is_build_long, list_keys(indexer)) == (True, ["a", "b"])
     build(disk, indexer)
     assert (indexer.building, indexer.is_build_long, list_keys(indexer)) == ((), False, list("abcd"))
 

@@ -223,10 +223,12 @@ class ConfigurationChanges:
             return Step(Action.WAIT, f"{self._node} is still transferring history")
         if gives_up and self._waits_for_split(replica):
             return Step(Action.WAIT, "the shard that was split off has not reported yet")
-        # The replacement of an unreachable replica restores fault tolerance, so it does not wait for an index.
-        needs_index = gives_up and leaving not in unreachable and replica.cache.indexer.has_indexes
+        needs_index = gives_up and replica.cache.indexer.has_indexes
         if needs_index and new and new.replica in status.learners and not self.can_take_over(replica, new.node, now_ms):
-            return Step(Action.WAIT, f"{joining} has not yet confirmed that it has built its indexes")
+            if leaving not in unreachable:
+                return Step(Action.WAIT, f"{joining} has not yet confirmed that it has built its indexes")
+            # A repair restores fault tolerance, so it does not wait. The new voter may not have announced its build yet.
+            self.builds.note_build(new.node, shard, now_ms)
         takes_only_vote = new is not None and step.voters == (new.replica,) != status.voters
         if new is not None and takes_only_vote and not self.can_take_over(replica, new.node, now_ms):
             return Step(Action.WAIT, f"{joining} has not yet confirmed that it can replace the only voter")

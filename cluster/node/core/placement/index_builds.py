@@ -30,6 +30,8 @@ class IndexBuilds:
         self._heard_ms: dict[NodeId, dict[ShardId, float]] = {}
 
     def announce(self, replica: ShardReplica) -> None:
+        """Tell the other members about a long build. Call it once per housekeeping round."""
+        replica.cache.indexer.count_round()
         if replica.cache.indexer.is_build_long and (spaces := replica.cache.indexer.building):
             for _, node in replica.raft.configuration.places:
                 if node in self._context.connected:

@@ -29,7 +29,7 @@ class Replica:
         self.leads, self.serves, self.leader_node = True, True, node
         self.applied, self.commands_run = LAST_INDEX, 0
         self.raft = SimpleNamespace(term=1, last_index=LAST_INDEX, transferring_to=None)
-        indexer = SimpleNamespace(has_indexes=False, is_build_long=False, building=())
+        indexer = SimpleNamespace(has_indexes=False, is_build_long=False, building=(), count_round=lambda: None)
         self.cache = SimpleNamespace(generation=1, indexer=indexer)
         self.stored = SimpleNamespace(leaving=None, expects_history=False)
         self.health = SimpleNamespace(damaged=False, no_room=False)

@@ -24,8 +24,8 @@ from tests.node.core.moving import SHARD, followers, leader_of, move, replica_at
 pytestmark = pytest.mark.slow
 
 NOTE = {"title": "a", "text": "one", "members": []}
-ROUND_MS = 1_300
-"""Enough for a build to count as long, and for a housekeeping round."""
+LONG_MS = 2_100
+"""Enough for a build to count as long, and to be announced."""
 
 
 @pytest.fixture
@@ -76,25 +76,32 @@ def test_leadership_stays_while_all_build_and_then_moves_once_to_the_first_that_
     world, before = rig.world, term(rig.world)
     slow, fast = followers(world)
     rig.build(rig.leader.name, slow, fast)
-    world.run(2 * ROUND_MS)
+    world.run(LONG_MS)
     rig.write()
     assert term(world) == before
     assert not any(map(is_held_back, world.holders(SHARD))), "load balancers must keep sending writes"
 
     rig.held.remove(fast)
-    world.run(2 * ROUND_MS)
+    world.run(LONG_MS)
     assert (leader_of(world).name, term(world)) == (fast, before + 1)
+
+
+def test_a_build_that_gets_little_cpu_time_counts_as_long_just_as_soon(rig, monkeypatch):
+    monkeypatch.setattr(Indexer, "build", lambda indexer, batch: None)
+    rig.build(rig.leader.name)
+    rig.world.run(LONG_MS)
+    assert leader_of(rig.world) is not rig.leader
 
 
 @pytest.mark.parametrize("reason", ["the build is short", "the others lack that index", "the others have full disks"])
 def test_a_building_leader_stays(rig, reason, monkeypatch):
     world, before = rig.world, term(rig.world)
     if "short" in reason:
-        monkeypatch.setattr("cluster.shard.indexes.indexer.LONG_BUILD_SLICES", 10**6)
+        monkeypatch.setattr("cluster.shard.indexes.indexer.LONG_BUILD_ROUNDS", 10**6)
     rig.build(rig.leader.name, space="other" if "lack" in reason else SPACE)
     for node in world.others(rig.leader) if "full" in reason else ():
         node.core.disk.set_room("full", world.now_ms)
-    world.run(ROUND_MS)
+    world.run(LONG_MS)
     assert term(world) == before
 
 
@@ -102,7 +109,7 @@ async def test_a_transfer_and_a_rolling_update_wait_for_a_build(rig):
     world, changes = rig.world, rig.leader.core.replica_set.changes
     builder = world.nodes[followers(world)[0]]
     rig.build(builder.name)
-    world.run(ROUND_MS)
+    world.run(LONG_MS)
     with pytest.raises(Unavailable, match="still building"):
         changes.transfer(SHARD, builder.name, world.now_ms)
     rig.write()
@@ -121,7 +128,7 @@ async def test_a_transfer_and_a_rolling_update_wait_for_a_build(rig):
 def test_a_drain_chooses_the_voter_that_is_ready(rig):
     builder, ready = followers(rig.world)
     rig.build(builder)
-    rig.world.run(ROUND_MS)
+    rig.world.run(LONG_MS)
     start_transfers(rig.leader.core, frozenset(), rig.world.now_ms)
     rig.world.run(100)
     assert leader_of(rig.world).name == ready
@@ -131,7 +138,7 @@ def test_a_drain_chooses_the_voter_that_is_ready(rig):
 def test_builders_take_over_only_from_a_leader_that_cannot_go_on(rig, event):
     world = rig.world
     rig.build(*followers(world))
-    world.run(ROUND_MS)
+    world.run(LONG_MS)
     if event == "full disk":
         rig.leader.core.disk.set_room("full", world.now_ms)
         world.run(10)
@@ -157,6 +164,20 @@ def test_a_move_waits_for_the_build_unless_it_is_a_repair(rig, ending):
 
     rig.held.clear() if "finishes" in ending else world.nodes[leaving].crash()
     move(world, leaving, "n4", within_ms=5_000)
+
+
+def test_a_repair_does_not_make_a_leader_of_a_replica_that_has_yet_to_announce_its_build(rig, monkeypatch):
+    monkeypatch.setattr("cluster.shard.indexes.indexer.LONG_BUILD_ROUNDS", 10**6)
+    world, leaving = rig.world, followers(rig.world)[0]
+    world.nodes[leaving].crash()
+    step_of(world, leaving, "n4")
+    world.run(500)
+    save(world)
+    rig.build("n4")
+    move(world, leaving, "n4", within_ms=5_000)
+
+    with pytest.raises(Unavailable, match="still building"):
+        rig.leader.core.replica_set.changes.transfer(SHARD, "n4", world.now_ms)
 
 
 def test_a_salvage_that_loses_entries_drops_the_index_that_reflects_them(rig):
