@@ -586,6 +586,22 @@ def test_an_entry_holds_one_slice_and_the_log_little_more(each_ms: float, count:
     assert (leader.admission.ready(LogIndex(0)), leader.admission.ready(LogIndex(1))) == (False, True)
 
 
+@pytest.mark.parametrize("space", ["chat", "own"])
+def test_an_overflow_sheds_the_longest_queue_whatever_its_senders_have_used(space, monkeypatch):
+    leader = Leader({"early": 10.0})
+    leader.send("early", 100, space)
+    leader.finish()
+
+    monkeypatch.setattr("cluster.shard.proposals.admission.COMMANDS_MAX", 1_000)
+    leader.costs["flood"] = 0.1
+    leader.send("flood", 100)
+    leader.finish()
+    leader.send("early", space=space)
+    newest = leader.send("flood", 1_000)[-1:]
+
+    assert [one.operation.id for one in leader.admission.refuse(leader.now_ms)] == newest
+
+
 def test_the_space_with_the_longest_queue_loses_first_and_of_equal_queues_the_newest(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("cluster.shard.proposals.admission.COMMANDS_MAX", 4)
     leader = Leader()
