@@ -11,6 +11,9 @@ as on a node with many busy shards. It must stop proposing them.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from unittest.mock import patch
@@ -23,6 +26,7 @@ from chaos.sim.gateway import Stream, UnaryStream
 from cluster.errors import DocumentExists, Overloaded
 from cluster.foundation.session.client_events import Frame
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
+from cluster.raft.config import RaftConfig
 from cluster.shard.proposals import proposer
 
 if TYPE_CHECKING:
@@ -114,8 +118,7 @@ class Overload:
             self._later(began_ms + number * WORK_MS, "greedy@sim", STEPS)
         for number in range(int(LASTS_MS / EVERY_MS)):
             self._small.add(self._later(began_ms + number * EVERY_MS, "small@sim", 0))
-        # A seed's bound of one unapplied entry disables pipelining, so a leader and its only follower would take turns.
-        with patch.object(proposer, "UNAPPLIED_MAX", max(2, proposer.UNAPPLIED_MAX)):
+        with self._pipelined():
             world.run_until(began_ms + LASTS_MS)
         worked = len(self._ran - self._small) * WORK_MS / LASTS_MS
         self._answered()
@@ -140,6 +143,21 @@ class Overload:
             stream.close()
         for node in nodes:
             node.entry_cost_ms = world.scenario.limits.entry_cost_ms
+
+    @contextmanager
+    def _pipelined(self) -> Iterator[None]:
+        """Lift the tiny limits that disable pipelining: one unapplied entry, and one entry in an append.
+
+        Under either, a leader and its followers would take turns, however well admission control works.
+        """
+        with ExitStack() as patches:
+            patches.enter_context(patch.object(proposer, "UNAPPLIED_MAX", max(2, proposer.UNAPPLIED_MAX)))
+            for node in self._world.running():
+                for replica in node.core.replicas.values():
+                    state = replica.raft._state
+                    config = replace(state.config, append_bytes_max=RaftConfig().append_bytes_max)
+                    patches.enter_context(patch.object(state, "config", config))
+            yield
 
     def _stall_apply(self) -> None:
         """Check that a leader proposes no messages while its apply lags, and responds to all of them afterwards."""

@@ -14,13 +14,14 @@ from chaos.determinism.guard import sealed
 from chaos.plans.faults import SAFETY_MS, ClockJump
 from chaos.plans.operations import ScheduledOperation
 from chaos.sim.bounds import bounded
+from chaos.sim.buggify import tiny_appends
 from chaos.sim.convergence import converge
 from chaos.sim.days import MembershipScenario, draw_story
 from chaos.sim.operator import OperatorTask
 from chaos.sim.purges import INDEXED, Purges
 from chaos.sim.randomness import Streams
 from chaos.sim.run import run
-from chaos.sim.scenario import Scenario
+from chaos.sim.scenario import Scenario, resized
 from chaos.sim.steering import steer_pages
 from chaos.sim.store import ArchivePlan
 from chaos.sim.warm_up import warm_up
@@ -118,3 +119,13 @@ def test_pages_at_both_followers_are_steered() -> None:
         steer_pages(world)
         converge(world)
         assert world.marks["pages_steered"] == 2
+
+
+def test_an_overloaded_leader_stays_busy_although_a_site_had_disabled_pipelining() -> None:
+    limits = replace(resized(SMALL, 5), replication_factor=5, sync_ms=6.0, notice_after_ms=50.0, standby_delay_ms=10.0)
+    with cluster(scenario(limits=limits, overload=True)) as world:
+        for node in world.running():
+            for replica in node.core.replicas.values():
+                tiny_appends(node, replica, None)
+        world.overload.come()
+        assert world.marks["overloads_refused"]
