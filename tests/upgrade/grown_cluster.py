@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from itertools import count, cycle, takewhile
 
 from chaos.bench.pauses import operations
-from chaos.bench.pauses.workloads import fill
+from chaos.bench.pauses.workloads import PATIENT, fill
 from chaos.bench.search import seeding
 from chaos.bench.search.corpus import Corpus
 from chaos.live.processes import until
@@ -24,6 +24,8 @@ JOBS_PER_NOTE = 5
 EDITED = 50
 """The number of notes that the editor rewrites in turn."""
 PAUSE_S = 0.1
+ASKS_AT_ONCE = 200
+SAMPLED = 100
 
 
 class GrownData:
@@ -141,12 +143,26 @@ class GrownData:
         for number in self.erased:
             assert await self.search(word_of(number)) == []
 
-        async with self.live.client(*self.live.local.routers, principal=OPERATOR) as operator:
-            jobs = [key async for key, _ in operator.list(JOBS, page_size=1_000)]
-        assert sorted(map(int, jobs)) == list(range(self.count * JOBS_PER_NOTE))
+        await self._verify_jobs(list(map(str, range(self.count * JOBS_PER_NOTE))))
 
-        async with self.live.client(*self.live.local.routers, principal=operations.WORKER) as worker:
-            async for ask in worker.asks(JOBS):
-                await ask.answer("done")
-                break
-        assert (await self.client.read(JOBS, ask.document.key)).value == {"events": 1}
+    async def _verify_jobs(self, keys):
+        """Check that every job is listed and delivers its ask, and that a sample of them still has its alarm."""
+        async with self.live.client(*self.live.local.routers, principal=OPERATOR) as operator:
+            assert sorted([key async for key, _ in operator.list(JOBS, page_size=1_000)], key=int) == keys
+
+        unasked = set(keys)
+        async with (
+            self.live.client(*self.live.local.routers, principal=operations.WORKER, settings=PATIENT) as worker,
+            asyncio.timeout(self.live.timeout_s),
+            asyncio.TaskGroup() as answers,
+        ):
+            async for ask in worker.asks(JOBS, take=ASKS_AT_ONCE):
+                answers.create_task(ask.answer("done"))
+                unasked.discard(ask.document.key)
+                if not unasked:
+                    break
+
+        for key in keys[:: len(keys) // SAMPLED]:
+            assert (await self.client.read(JOBS, key)).value == {"events": 1}
+            leader, document = await self.live.leader_of(JOBS, key), {"space": JOBS, "key": key}
+            assert b"remind" in (await self.live.ask(leader, "InspectDocument", document=document, with_record=True)).record
