@@ -21,6 +21,7 @@ BUDGETS = {
     "shard.faults.salvage": {"SCAN_BYTES": BYTES},
     "shard.pending_handlers": {"INDEXED_MAX": ROWS},
     "shard.persistence.cache": {"SAVED_AT_ONCE": ROWS, "TRUNCATION_SAVES_MAX": ROWS // 4, "TOUCHED_AT_ONCE": ROWS},
+    "shard.persistence.history_scan": {"PAGE_ROWS": ROWS},
     "shard.persistence.housekeeping": {"IDLE_MS": 1_000},
     "shard.persistence.pending_work": {"AT_ONCE": ROWS},
     "shard.persistence.slice_budget": {"ROWS_MAX": ROWS},

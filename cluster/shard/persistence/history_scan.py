@@ -16,6 +16,8 @@ from cluster.shard.model.entries import row_index
 from cluster.shard.storage import keys
 from cluster.shard.storage.history import HistoryStore, end_of_rows
 
+PAGE_ROWS = 256
+"""Bounds the turn in which a peer stores a page. That takes two seeks per document, however small its rows are."""
 SEEK_ROWS = 8
 SEEK_BYTES = 4096
 """A seek costs about as much as reading this many rows or bytes in order, so shorter histories are not worth skipping."""
@@ -26,21 +28,18 @@ Position = tuple[int, int]
 def scan_since(
     history: HistoryStore, since: LogIndex, after: bytes, bytes_max: int, documents: Sequence[bytes] | None = None
 ) -> tuple[list[tuple[bytes, bytes]], bytes, int]:
-    """Like `HistoryStore.scan_all`, but omit most rows of the entries up to `since`. Raises StorageDamaged.
+    """Read a page of (name, body) pairs that omits most rows of the entries up to `since`. Raises StorageDamaged.
 
-    Return the page, the name after which the next page starts (empty at the end), and the number of bytes read.
+    Return the page, the name after which the next page starts (empty at the end), and the number of bytes read. The page has as
+    many rows as fit in `bytes_max`, but at least one and at most `PAGE_ROWS`.
 
     documents: the next documents to visit, if the caller knows which have changed. The scan ends with an empty list.
     """
-    if not since:
-        page = history.scan_all(after, bytes_max)
-        return page, page[-1][0] if page else b"", sum(len(name) + len(body) for name, body in page)
-
-    page = []
+    page: list[tuple[bytes, bytes]] = []
     read_bytes = old_rows = old_bytes = 0
     previous: DocumentId | None = None
     rows, room = history.walk(after, documents), bytes_max
-    while room > 0 or not page:
+    while (room > 0 and len(page) < PAGE_ROWS) or not page:
         if (row := next(rows, None)) is None:
             if documents:
                 return page, end_of_rows(documents[-1]), read_bytes

@@ -195,17 +195,6 @@ class HistoryStore:
         prefix = keys.history_document(self._shard, document)
         batch.delete_range(_HISTORY, keys.history_entry(prefix, epoch, from_index), keys.after_prefix(prefix))
 
-    def scan_all(self, after_name: bytes | None, limit_bytes: int) -> list[tuple[bytes, bytes]]:
-        """Return a page of the shard's history as (name, body) pairs, for another node to store with `put_named`.
-
-        The page starts after `after_name` (None or b"" for the beginning) and holds as many rows as fit in `limit_bytes`, at
-        least one. It is empty at the end. Raises StorageDamaged.
-        """
-        prefix = keys.history_shard(self._shard)
-        start = prefix + after_name + b"\0" if after_name else prefix
-        pairs = scan_bytes(self._engine, _HISTORY, start, prefix + b"\xff", limit_bytes)
-        return [(key[len(prefix) :], keys.unseal(_HISTORY, key, value)) for key, value in pairs]
-
     def walk(self, after_name: bytes, documents: Sequence[bytes] | None = None) -> Iterator[tuple[bytes, bytes]]:
         """Yield the stored keys and values after a name, reading them only as they are consumed. See `unseal`.
 

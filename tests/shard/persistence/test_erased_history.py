@@ -16,12 +16,13 @@ from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.log import ShardLog
 from tests.shard.apply.operations import SECRET, A, erase, holds_secret, kept, with_forgotten_secret
 from tests.shard.parts import SHARD, TALLY, Parts
+from tests.shard.storage.rows import all_rows
 
 HEIR = ShardId(2)
 
 
 def history_of(parts: Parts) -> list[Piece]:
-    return parts.history.scan_all(None, 1 << 20)
+    return all_rows(parts.history)
 
 
 def get(parts: Parts, pieces: list[Piece]) -> None:
@@ -136,4 +137,4 @@ def test_an_old_shard_hands_over_nothing_that_the_new_one_has_erased() -> None:
         left.step(0, (0, 0), parts.cache.indexer, batch, lambda document: None)
         parts.engine.write(batch)
     assert history_of(parts) == []
-    assert parts.history.beside(HEIR).scan_all(None, 1 << 20) == history_of(erased)
+    assert all_rows(parts.history.beside(HEIR)) == history_of(erased)

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from cluster.ids import DocumentId
 from cluster.shard.persistence import changed_documents
 from cluster.shard.persistence.changed_documents import ChangedDocuments
+from cluster.shard.persistence.history_scan import PAGE_ROWS
 from cluster.shard.persistence.snapshot import MissingHistory, read_history
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
@@ -92,3 +93,11 @@ def test_the_cost_of_a_gap_hardly_depends_on_the_history_before_it():
         return fill(history, len(rows) - 5, len(rows), 1 << 20)[1]
 
     assert read_bytes(500) < 1.2 * read_bytes(50)
+
+
+@pytest.mark.parametrize("first", [0, 1])
+def test_a_page_of_many_small_histories_is_bounded_by_rows(first):
+    history, rows = stored([(f"{number:04}", 0, 1) for number in range(3 * PAGE_ROWS)])
+    page, _, _ = read_history(history, MissingHistory(first, len(rows), b""), 1 << 30)
+    assert len(page) == PAGE_ROWS - first
+    assert fill(history, first, len(rows), 1 << 30)[0] == [name for _, name in rows[first:]]

@@ -24,6 +24,7 @@ from tests.seeds import chance
 from tests.shard.apply.operations import erase, offloaded
 from tests.shard.parts import SHARD, TALLY
 from tests.shard.persistence.disk import HASHES, KEYS, Disk, name
+from tests.shard.storage.rows import all_rows
 
 CHILD, ALL_BYTES = SHARD + 1, 1 << 20
 FILE = "ab" * 32
@@ -189,9 +190,9 @@ def test_only_the_changed_documents_lack_history_if_the_snapshot_is_comparable(d
 def test_an_isolation_cuts_the_history_and_a_peer_restores_it():
     disk = Disk("ab")
     disk.change("aab")
-    rows = disk.history.scan_all(None, ALL_BYTES)
+    rows = all_rows(disk.history)
     lose_history(disk, "a", 3, before=(1, 2))
-    assert (disk.history.scan_all(None, ALL_BYTES), disk.stored.lacking) == (rows[:2] + rows[3:], MissingHistory(2, 4, b""))
+    assert (all_rows(disk.history), disk.stored.lacking) == (rows[:2] + rows[3:], MissingHistory(2, 4, b""))
 
     disk.stored.asked_in_vain = True
     with disk.turn() as turn:
@@ -200,7 +201,7 @@ def test_an_isolation_cuts_the_history_and_a_peer_restores_it():
         disk.stored.write_history([], b"a", turn)
         assert not disk.stored.expects_history
         disk.stored.write_history(rows[2:3], rows[2][0], turn)
-    assert (disk.history.scan_all(None, ALL_BYTES), disk.restart().stored.lacking.after) == (rows, rows[2][0])
+    assert (all_rows(disk.history), disk.restart().stored.lacking.after) == (rows, rows[2][0])
     assert (disk.stored.expects_history, disk.programs.named, disk.stored.old_history) == (True, {TALLY}, None)
 
 
@@ -208,25 +209,25 @@ def test_a_peer_receives_the_requested_rows_the_one_before_them_and_every_erasur
     disk, peer = Disk("abc"), Disk("abc")
     disk.apply(erase(disk))
     disk.change("bbbb")
-    erasure, *rows = disk.history.scan_all(None, ALL_BYTES)
+    erasure, *rows = all_rows(disk.history)
     peer.stored.lacking = MissingHistory(3, 5, b"")
     pieces, after, _ = disk.stored.read_history(peer.stored.lacking, ALL_BYTES)
     assert [piece for piece in pieces if piece != rows[-1]] == [erasure, *rows[1:4]]
 
     with peer.turn() as turn:
         peer.stored.write_history(pieces, after, turn)
-    first, *later = peer.history.scan_all(None, ALL_BYTES)
+    first, *later = all_rows(peer.history)
     assert (first[0], later) == (erasure[0], [rows[0], *rows[2:4], rows[-1]])
 
 
 def test_an_earlier_row_is_stored_only_to_begin_a_history_that_the_shard_owns():
     sender, disk = Disk(KEYS[:3]), Disk(KEYS[:1])
-    own = disk.history.scan_all(None, ALL_BYTES)
+    own = all_rows(disk.history)
     disk.cache.narrow((0, HASHES[2]))
     disk.stored.lacking = MissingHistory(1, 9, b"")
     with disk.turn() as turn:
-        disk.stored.write_history(sender.history.scan_all(None, ALL_BYTES), b"x", turn)
-    assert (list_histories(disk.history), own[0] in disk.history.scan_all(None, ALL_BYTES)) == (KEYS[:2], True)
+        disk.stored.write_history(all_rows(sender.history), b"x", turn)
+    assert (list_histories(disk.history), own[0] in all_rows(disk.history)) == (KEYS[:2], True)
 
 
 def test_a_received_history_that_depends_on_its_checkpoint_marks_the_replica_as_truncated():
@@ -234,7 +235,7 @@ def test_a_received_history_that_depends_on_its_checkpoint_marks_the_replica_as_
     truncate(sender, "a")
     disk.stored.lacking = MissingHistory(0, 9, b"")
     with disk.turn() as turn:
-        disk.stored.write_history(sender.history.scan_all(None, ALL_BYTES), b"x", turn)
+        disk.stored.write_history(all_rows(sender.history), b"x", turn)
     assert disk.restart().stored.old_history is not None
 
 
@@ -312,7 +313,7 @@ def test_history_that_no_child_inherits_waits_until_it_may_be_deleted(heir):
 def test_unreadable_history_is_not_handed_over_and_is_reported(whose, row):
     disk = Disk(KEYS[3:4])
     disk.change(KEYS[3:4])
-    rows, theirs = disk.history.scan_all(None, ALL_BYTES), disk.history.beside(CHILD)
+    rows, theirs = all_rows(disk.history), disk.history.beside(CHILD)
     before = {key for key, _ in disk.engine.scan(Family.HISTORY, b"", b"\xff")}
     if whose == "child":
         with disk.batch() as batch:
@@ -321,8 +322,8 @@ def test_unreadable_history_is_not_handed_over_and_is_reported(whose, row):
 
     leaving = split(disk)
     clean_up(disk)
-    assert (leaving.damaged, disk.stored.clears, disk.history.scan_all(None, ALL_BYTES)) == (True, False, [])
-    assert theirs.scan_all(rows[0][0] if whose == "child" else None, ALL_BYTES) == [rows[1 - row]] * (whose == "parent")
+    assert (leaving.damaged, disk.stored.clears, all_rows(disk.history)) == (True, False, [])
+    assert all_rows(theirs, rows[0][0] if whose == "child" else b"") == [rows[1 - row]] * (whose == "parent")
 
 
 @pytest.mark.parametrize("checkpoint", ["current", "later", "cold"])

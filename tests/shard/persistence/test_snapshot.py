@@ -17,6 +17,7 @@ from cluster.shard.storage.engine import Family
 from tests.seeds import chance
 from tests.shard.parts import SHARD
 from tests.shard.persistence.disk import HASHES, KEYS, Disk, name
+from tests.shard.storage.rows import all_rows
 
 CHILD = ShardId(2)
 ALL_BYTES = 1 << 20
@@ -70,7 +71,7 @@ def test_a_transfer_resumes_after_any_restart_and_ends_with_the_senders_state():
                 receiver.stored.write_history(page[0], page[1], turn)
         with receiver.turn() as turn:
             receiver.stored.history_complete(turn)
-        assert receiver.history.scan_all(None, ALL_BYTES) == sender.history.scan_all(None, ALL_BYTES)
+        assert all_rows(receiver.history) == all_rows(sender.history)
         assert not any([receiver.cache.awaits_history, receiver.stored.ahead_of_log, receiver.restart().stored.lacking])
 
 
@@ -142,7 +143,7 @@ def test_unreadable_notes_fall_back_to_the_safe_assumption():
 
 def test_reading_intact_history_skips_exactly_the_corrupt_rows():
     disk = Disk("abc")
-    rows = disk.history.scan_all(None, ALL_BYTES)
+    rows = all_rows(disk.history)
     disk.corrupt(Family.HISTORY, lambda key, _: key.endswith(rows[1][0]))
 
     found, after = [], b""

@@ -10,6 +10,7 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Engine, Family
 from cluster.shard.storage.history import HistoryStore, erase_history
 from cluster.shard.storage.memory import MemoryEngine
+from tests.shard.storage.rows import all_rows
 
 SHARD = ShardId(3)
 LOBBY = DocumentId("chat", "lobby")
@@ -99,11 +100,9 @@ def test_a_whole_history_moves_to_another_node(engine: Engine) -> None:
     history, other = HistoryStore(engine, SHARD), MemoryEngine()
     for name in range(100):
         append(engine, history, DocumentId("chat", f"d{name}"), 1, (1, 2), (3, 1))
-    copy, batch, after = HistoryStore(other, ShardId(8)), Batch(), b""
-    while page := history.scan_all(after, 500):
-        for name_bytes, body in page:
-            copy.put_named(batch, name_bytes, body)
-        after = page[-1][0]
+    copy, batch = HistoryStore(other, ShardId(8)), Batch()
+    for name_bytes, body in all_rows(history):
+        copy.put_named(batch, name_bytes, body)
     other.write(batch)
     for name in range(100):
         assert read(copy, 1, document=DocumentId("chat", f"d{name}")) == [(1, 2, b"1+2"), (3, 1, b"3+1")]

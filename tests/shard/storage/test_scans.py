@@ -11,6 +11,7 @@ from cluster.shard.storage.engine import SCAN_PAIRS, Batch, Family, scan_bytes, 
 from cluster.shard.storage.history import SHORT_ROWS, HistoryStore, stored_commands
 from cluster.shard.storage.memory import MemoryEngine
 from cluster.shard.storage.scan_budget import ScanBudget
+from tests.shard.storage.rows import all_rows
 
 DOCUMENTS = [DocumentId("chat", key) for key in "abc"]
 A, B, C = DOCUMENTS
@@ -69,7 +70,7 @@ def test_only_a_long_history_is_deleted_as_a_range(rows, bytes_max, uses_range, 
 
 def test_names_are_listed_in_order_within_the_shard():
     _, store = fill_history(2)
-    names = [name for name, _ in store.scan_all(None, 1 << 20)]
+    names = [name for name, _ in all_rows(store)]
     assert [store.next_name(name) for name in [b"", *names]] == [*names, b""]
 
     assert stored_commands(names[0], bytes(4)).body == b""

@@ -48,6 +48,7 @@ from tests.node.core.nondeterminism import (
 )
 from tests.node.core.tally import session_id
 from tests.node.core.world import SHORT_LOGS, SimulatedNode, World, failure_of, tallies
+from tests.shard.storage.rows import all_rows
 
 
 def test_diverged_follower_is_found_named_and_healed_without_losing_a_command() -> None:
@@ -274,7 +275,7 @@ def test_history_of_the_healed_replica_is_what_the_others_have() -> None:
     for cell, owner in enumerate(["ann", MARKER, "bob"]):
         assert claim(client, cell, owner).failure is None
     world.run_until(lambda: healed(world))
-    stored = [replica_of(node).stored.history.scan_all(None, 1 << 20) for node in world.nodes.values()]
+    stored = [all_rows(replica_of(node).stored.history) for node in world.nodes.values()]
     assert stored[0] == stored[1] == stored[2]
 
 

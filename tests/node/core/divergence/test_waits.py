@@ -20,6 +20,7 @@ from tests.node.core.nondeterminism import (
     replica_of,
     with_one_that_differs,
 )
+from tests.shard.storage.rows import all_rows
 
 MAY_GO = b"""
     @on.delete
@@ -77,7 +78,7 @@ def test_a_report_that_is_open_since_an_earlier_epoch_repairs_the_present_histor
     assert claim(client, 1, MARKER).failure is None
     world.run(3_000)
     assert len(set(world.records("a", "board"))) == 1
-    stored = [replica_of(node).stored.history.scan_all(None, 1 << 20) for node in (victim, leader_of(world))]
+    stored = [all_rows(replica_of(node).stored.history) for node in (victim, leader_of(world))]
     assert stored[0] == stored[1]
 
 

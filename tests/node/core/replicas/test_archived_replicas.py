@@ -22,6 +22,7 @@ from cluster.shard.storage.keys import history_document_of
 from tests.node.core.recoveries import names, planned, recover
 from tests.node.core.replicas.losses import lose
 from tests.node.core.world import SimulatedNode, World, tallies
+from tests.shard.storage.rows import all_rows
 
 SHARD = ShardId(1)
 BASE = BasePoint(LogIndex(20), Term(3), LogIndex(20), staged=4)
@@ -70,7 +71,7 @@ def test_a_replica_that_fails_while_it_receives_a_base_does_not_install_it() -> 
 
 
 def histories(node: SimulatedNode, shard: ShardId) -> set[str]:
-    return {history_document_of(name).key for name, _ in HistoryStore(node.engine, shard).scan_all(None, 1 << 20)}
+    return {history_document_of(name).key for name, _ in all_rows(HistoryStore(node.engine, shard))}
 
 
 @pytest.mark.slow

@@ -21,6 +21,7 @@ from cluster.shard.storage.history import HistoryStore
 from tests.node.core.moving import KEY, SHARD, followers, leader_of, move, replica_at, started
 from tests.node.core.recoveries import recover
 from tests.node.core.world import SHORT_LOGS, tallies
+from tests.shard.storage.rows import all_rows
 
 pytestmark = pytest.mark.slow
 
@@ -248,8 +249,8 @@ def test_a_retired_copy_applies_the_entries_whose_history_no_replica_has(is_asid
     if is_aside:
         node.core.replica_set.relocator.set_aside(copies(node)[0].record)
     world.run_until(lambda: all(replica_at(world, name).stored.lacking.first >= written for name in ("n4", "n5")), 30_000)
-    whole = HistoryStore(leader.engine, SHARD).scan_all(b"", 1 << 30)
-    assert HistoryStore(world.nodes["n4"].engine, SHARD).scan_all(b"", 1 << 30)[:written] == whole[:written]
+    whole = all_rows(HistoryStore(leader.engine, SHARD))
+    assert all_rows(HistoryStore(world.nodes["n4"].engine, SHARD))[:written] == whole[:written]
 
 
 def moved_twice_without_history():

@@ -39,6 +39,7 @@ from tests.node.core.clients import feed_cluster
 from tests.node.core.replicas.splitting import divided
 from tests.node.core.tally import BUNDLE
 from tests.node.core.world import Client, World, failure_of, tallies
+from tests.shard.storage.rows import all_rows
 
 SHARD = ShardId(1)
 KEY = "private-key"
@@ -154,7 +155,7 @@ def test_history_that_arrives_behind_a_running_sweep_is_swept() -> None:
     world, client = started()
     client.create(KEY, "zebra")
     replica, turn = client.node.core.replicas[SHARD], client.node.core._turn
-    rows = replica.stored.history.scan_all(None, 1 << 20)
+    rows = all_rows(replica.stored.history)
     erase(client)
     await_purge(world)
     replica.stored._lack(LogIndex(0), replica.applied, 0, turn.batch)

@@ -7,6 +7,7 @@ from cluster.shard.faults.salvage import Salvage
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.ready import ReadyBuilder
 from tests.node.core.world import tallies
+from tests.shard.storage.rows import all_rows
 
 
 def test_a_retired_copy_applies_only_the_entries_that_are_known_to_be_committed(monkeypatch):
@@ -20,12 +21,12 @@ def test_a_retired_copy_applies_only_the_entries_that_are_known_to_be_committed(
     for amount in range(3):
         client.result(Kind.SEND, "a", "add", {"amount": amount})
     world.run(20)
-    whole = running.stored.history.scan_all(b"", 1 << 20)
-    assert len(replica.stored.history.scan_all(b"", 1 << 20)) <= len(whole) - 3
+    whole = all_rows(running.stored.history)
+    assert len(all_rows(replica.stored.history)) <= len(whole) - 3
 
     salvage, committed = Salvage(node.engine, 1, replica.raft.configuration), running.raft.snapshot_at(running.applied - 1)
     replay = openers[world.names.index(node.name)](replica.shard, 1, salvage, committed)
     for _ in range(replay.last - replay.applied):
         replay.apply_next(world.now_ms, turn := ReadyBuilder())
         node.engine.write(turn.batch)
-    assert (replay.applied, replica.stored.history.scan_all(b"", 1 << 20)) == (committed.index, whole[:-1])
+    assert (replay.applied, all_rows(replica.stored.history)) == (committed.index, whole[:-1])
