@@ -195,6 +195,21 @@ def test_a_command_that_needs_the_links_is_interrupted_and_ignores_the_quarantin
     stage.instance.expect(LINK_CHANNEL, update, ANN, 0)
 
 
+def test_an_index_depends_on_the_stored_copies_while_the_keys_of_the_links_are_unknown(host):
+    export = "@read.export\n    def twin(self) -> int:\n        return self.other.get(0)\n\n    @on.message"
+    stage = Stage(ROOM.replace("@on.message", export).replace("source=Room.size", "source=Room.twin"))
+    stage.create()
+    update = b'{"link":".size/True","epoch":1,"index":1,"hops":0,"present":true,"value":1}'
+    stage.fire(LINK_CHANNEL, update, Principal("documents", "moot"))
+    host.is_armed = False
+    stage.run("plant", bug="link")
+
+    host.is_armed = True
+    links = stage.program.load(DocumentId("stage", "one"), stage.instance.dump()).links
+    assert not links.wanted
+    assert links.counted() == {".size/True": b"1"}
+
+
 def test_a_runaway_module_is_refused_at_deployment(host):
     with pytest.raises(InvalidBundle, match="time limit"):
         loaded(ROOM + "READY = slow('', '')\n")
