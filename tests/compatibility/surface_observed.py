@@ -168,7 +168,11 @@ PLAIN: Final = """
     node finish-upgrade
     support bundle support.zip
     config show --node-id n1 --data-dir data
+    node init --node-id n9 --data-dir created
+    node drop-indexes created
     new project
+    deploy project --check
+    deploy project
     npm-package client
     dev notes.py --check
     kill 3
