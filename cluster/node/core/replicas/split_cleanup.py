@@ -32,7 +32,7 @@ RETRY_ROUNDS = 60
 class _PendingDrop:
     """A replica that is waiting to drop the data with these labels.
 
-    rounds: the housekeeping rounds for which it has waited. Negative if the disk was full, so that a copy is unlikely to fit.
+    rounds: the housekeeping rounds for which it has waited. Negative after a copy has filled the disk, until the retry.
     """
 
     replica: ReplicaId
@@ -71,7 +71,7 @@ class SplitCleanupGuard:
         """Copy aside the replicas that have waited in vain. Called by housekeeping, before it discards the responses."""
         for shard, waiting in list(self._waiting.items()):
             replica = self._context.replicas.get(shard)
-            if self._aside.lacks_room:
+            if self._aside.lacks_room and (self._aside.is_moving(shard) or self._aside.storage_ids_of(shard)):
                 waiting.rounds = -RETRY_ROUNDS
             if replica is None and self._held.records[shard].replica == waiting.replica:
                 if shard in self._held.suspended and self._aside.lacks_room:

@@ -81,6 +81,18 @@ def test_a_copy_that_fills_the_disk_is_dropped_for_the_snapshot(full_at: Phase) 
     world.run_until(lambda: is_narrowed(late), 4_000)
 
 
+def test_a_disk_that_was_full_before_any_copy_still_requires_one() -> None:
+    world, late = returned()
+    late.ignore(InviteItem)
+    world.run_until(lambda: PARENT in late.core.replica_set.registry.narrowing)
+    assert phase(late) is None
+    late.core.disk.set_room("the disk is full", world.now_ms)
+    world.run(2_000)
+    late.core.disk.set_room("", world.now_ms)
+    world.run_until(lambda: is_narrowed(late), 8_000)
+    assert phase(late) is Phase.ASIDE
+
+
 def with_learner() -> tuple[World, SimulatedNode]:
     world, client = tallies(*KEYS, nodes=4, shards=1)
     client.decide("require", protocol=4)
