@@ -32,7 +32,7 @@ RETRY_ROUNDS = 60
 class _PendingDrop:
     """A replica that is waiting to drop the data with these labels.
 
-    rounds: the housekeeping rounds for which it has waited. Negative after a copy has filled the disk, until the retry.
+    rounds: the housekeeping rounds for which it has waited. Negative if the disk was full while it held a copy.
     """
 
     replica: ReplicaId

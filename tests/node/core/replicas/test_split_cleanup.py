@@ -81,7 +81,7 @@ def test_a_copy_that_fills_the_disk_is_dropped_for_the_snapshot(full_at: Phase) 
     world.run_until(lambda: is_narrowed(late), 4_000)
 
 
-def test_a_disk_that_was_full_before_any_copy_still_requires_one() -> None:
+def test_a_replica_is_copied_aside_once_a_full_disk_has_room_again() -> None:
     world, late = returned()
     late.ignore(InviteItem)
     world.run_until(lambda: PARENT in late.core.replica_set.registry.narrowing)
