@@ -111,3 +111,16 @@ def test_a_copy_that_fills_the_disk_is_abandoned_and_a_majority_suffices_until_t
     assert not node.guard.may_drop(node.replica, 50)
     node.aside.lacks_room = True
     assert node.guard.may_drop(node.replica, 50)
+
+
+@pytest.mark.parametrize(
+    ("is_moving", "complete", "rounds"),
+    [(True, [], RETRY_ROUNDS + PATIENT - 1), (False, [9], RETRY_ROUNDS + PATIENT - 1), (False, [], PATIENT - 1)],
+    ids=["an unfinished copy", "a complete copy", "no copy"],
+)
+def test_a_full_disk_postpones_the_next_copy_only_if_it_held_one(node, is_moving, complete, rounds):
+    node.aside.configure_mock(lacks_room=True, is_moving=lambda shard: is_moving, storage_ids_of=lambda shard: complete)
+    node.guard.end_round()
+    node.aside.lacks_room = False
+
+    assert node.count_rounds() == rounds
