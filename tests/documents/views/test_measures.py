@@ -89,6 +89,19 @@ def test_sums_beyond_the_javascript_range_are_strings():
     assert _result(_shard("int", 'sum("value")', 2**52, 2**52)) == "9007199254740992"
 
 
+@pytest.mark.parametrize(
+    ("kind", "value", "alone", "twice"),
+    [("int", 2**51, 2**52, str(2**53)), ("int", 2**52, str(2**53), str(2**54)), ("Decimal | None", None, "0", "0")],
+)
+def test_a_group_has_the_form_of_a_sum_whether_one_shard_has_it_or_two(kind, value, alone, twice):
+    aggregate = declare(f"name: str; value: {kind}", 'result = measure.group("name", measure.sum("value"))')
+    shards = [StoredIndex(aggregate), StoredIndex(aggregate)]
+    for shard, names in zip(shards, ("aabb", "bbcc"), strict=True):
+        for key, name in enumerate(names):
+            shard.put(str(key), {"name": name, "value": value})
+    assert _result(*shards) == {"a": alone, "b": twice, "c": alone}
+
+
 def test_too_many_groups_have_no_result(monkeypatch):
     monkeypatch.setattr(measures, "GROUPS_MAX", 3)
     shard = _shard("str", 'group("value")', *"abce")
