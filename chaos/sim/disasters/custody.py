@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
 from cluster.errors import InvalidRequest
-from cluster.ids import ShardId
+from cluster.ids import NodeId, ReplicaId, ShardId
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.replicas import custody
 from cluster.shard.messages.copies import Label
@@ -53,7 +53,12 @@ class RetiredCopies:
             await asyncio.sleep(LOOK_S)
 
     async def settle(self) -> None:
-        """Wait until no copy remains in a repaired cluster. The operator gives up those that would expire too late."""
+        """Wait until no copy remains in a repaired cluster, in which a move may still retire another replica."""
+        while self._copies:
+            await self._settle_current()
+
+    async def _settle_current(self) -> None:
+        """Wait until the present copies are gone. The operator gives up those that would expire too late."""
         world, expires = self._world, custody.KEPT_MS < SETTLE_MS
         if expires:
             await self.keep(world.streams.named("custody/keep"))
@@ -62,11 +67,12 @@ class RetiredCopies:
             await asyncio.sleep(LOOK_S)
         if gap := self._untransferred():
             raise Violation("copies", gap)
+        overdue = self._retired_replicas
         for node, shard in () if expires else self._copies:
             self.give_up_on(node, shard)
         await asyncio.sleep(LOOK_S)
-        for node, shard in self._copies:
-            raise Violation("copies", f"{node.name} still has a retired copy of shard {shard} in a healthy cluster")
+        for name, shard, _ in sorted(overdue & self._retired_replicas):
+            raise Violation("copies", f"{name} still has a retired copy of shard {shard} in a healthy cluster")
 
     def give_up_on(self, node: SimulatedNode, shard: ShardId) -> None:
         """Give up a node's copies of a shard, if it has any."""
@@ -96,6 +102,11 @@ class RetiredCopies:
     @property
     def _copies(self) -> list[tuple[SimulatedNode, ShardId]]:
         return [(node, each.record.shard.shard) for node in self._nodes for each in node.core.replica_set.custody.copies()]
+
+    @property
+    def _retired_replicas(self) -> set[tuple[NodeId, ShardId, ReplicaId]]:
+        records = [(node.name, each.record) for node in self._nodes for each in node.core.replica_set.custody.copies()]
+        return {(name, record.shard.shard, record.lost) for name, record in records}
 
     @property
     def _awaiting_witnesses(self) -> bool:
