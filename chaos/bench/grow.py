@@ -298,9 +298,10 @@ class _Cluster:
 
 
 def _bytes_below(folder: Path) -> int:
-    """Return the disk space used by the files under a directory."""
-    total = 0
+    """Return the disk space used by the files under a directory. A write-ahead log has two names, and counts once."""
+    blocks = {}
     for path in folder.rglob("*"):
         with contextlib.suppress(FileNotFoundError):  # a compaction removes files at any time
-            total += 512 * path.stat().st_blocks
-    return total
+            status = path.stat()
+            blocks[status.st_ino] = status.st_blocks
+    return 512 * sum(blocks.values())
