@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import subprocess
@@ -68,7 +69,8 @@ def check(experiment: Experiment) -> Result:
         def run(*command: str) -> str:
             return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=True).stdout
 
-        shutil.copy(MODEL, directory)
+        # Spin prints a warning ahead of the steps unless the model's time, in whole seconds, is before the trail's.
+        os.utime(shutil.copy(MODEL, directory), (0, 0))
         run("spin", *defines, "-a", MODEL.name)
         search = "-O1" if experiment.should_hold else "-DBFS"
         run("cc", "-w", "-DSAFETY", "-DNOREDUCE", "-DNOBOUNDCHECK", search, "-o", "pan", "pan.c")
