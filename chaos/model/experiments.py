@@ -69,7 +69,7 @@ def check(experiment: Experiment) -> Result:
         def run(*command: str) -> str:
             return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=True).stdout
 
-        # Spin prints a warning ahead of the steps unless the model's time, in whole seconds, is before the trail's.
+        # Backdate the copy: Spin prints a warning before the steps if the model and its trail date from the same second.
         os.utime(shutil.copy(MODEL, directory), (0, 0))
         run("spin", *defines, "-a", MODEL.name)
         search = "-O1" if experiment.should_hold else "-DBFS"

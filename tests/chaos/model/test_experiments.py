@@ -46,4 +46,5 @@ def test_the_steps_are_reported_even_if_the_search_takes_no_time(monkeypatch):
 
     monkeypatch.setattr(subprocess, "run", run_instantly)
     steps = check(EXPERIMENTS["timer-only"]).steps
-    assert steps[:1] + steps[-1:] == ["the shard splits", "a retired copy is destroyed"]
+    assert steps[0] == "the shard splits"
+    assert steps[-1] == "a retired copy is destroyed"
