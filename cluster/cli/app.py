@@ -116,6 +116,7 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
             ".shards.commands": "list show transfer isolate",
             ".shards.move": "move",
             ".shards.split": "split",
+            ".shards.replicate": "replicate",
             ".shards.recover": "recover",
             ".shards.placement": "why freeze thaw",
             ".shards.time": "time",

@@ -444,6 +444,13 @@ class NodeHolds(RejectedError):
     """
 
 
+class TooFewNodes(RejectedError):
+    """The cluster has fewer nodes that are active and alive than the requested replication factor.
+
+    nodes: the number of such nodes.
+    """
+
+
 class UnderMaintenance(RejectedError):
     """Another node or host is under maintenance, and only one can be under maintenance at a time.
 
@@ -806,6 +813,7 @@ __all__ = [
     "StorageFull",
     "SyncFailed",
     "TokenExpired",
+    "TooFewNodes",
     "TooLarge",
     "Transferring",
     "Unauthenticated",

@@ -500,6 +500,7 @@ class GetStatusResponse(_message.Message):
     SHARDS_LED_WITHOUT_SPACE_FIELD_NUMBER: _builtins.int
     DATA_DIRECTORY_MISSING_FIELD_NUMBER: _builtins.int
     INDEX_BUILDS_FIELD_NUMBER: _builtins.int
+    AWAITS_HOSTS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
     settings have the same ID.
@@ -560,6 +561,10 @@ class GetStatusResponse(_message.Message):
     data_directory_missing: _builtins.bool
     """Whether the serving node's data directory was deleted, moved or replaced while the node was running. Unset before
     release 0.6.
+    """
+    awaits_hosts: _builtins.bool
+    """Whether the cluster adds no replicas because all running nodes share one host, although it has had several hosts or is a
+    restored cluster that has not been released. False before release 0.8.
     """
     @_builtins.property
     def shards_leaderless(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -714,10 +719,11 @@ class GetStatusResponse(_message.Message):
         shards_led_without_space: _abc.Iterable[_builtins.int] | None = ...,
         data_directory_missing: _builtins.bool | None = ...,
         index_builds: _abc.Iterable[Global___IndexBuild] | None = ...,
+        awaits_hosts: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "archive", b"archive", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__data_directory_missing: _TypeAlias = _typing.Literal["data_directory_missing"]  # noqa: Y015
     _WhichOneofArgType__data_directory_missing: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing"]  # noqa: Y015
@@ -6422,6 +6428,58 @@ class FreezePlacementResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___FreezePlacementResponse: _TypeAlias = FreezePlacementResponse  # noqa: Y015
+
+@_typing.final
+class RaiseReplicationFactorRequest(_message.Message):
+    """Request message for `AdminService.RaiseReplicationFactor`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
+    replication_factor: _builtins.int
+    """The number of replicas of each shard: 1, 3, 5 or 7."""
+    def __init__(
+        self,
+        *,
+        replication_factor: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["replication_factor", b"replication_factor"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RaiseReplicationFactorRequest: _TypeAlias = RaiseReplicationFactorRequest  # noqa: Y015
+
+@_typing.final
+class RaiseReplicationFactorResponse(_message.Message):
+    """Response message for `AdminService.RaiseReplicationFactor`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
+    PREVIOUS_FIELD_NUMBER: _builtins.int
+    CHANGED_FIELD_NUMBER: _builtins.int
+    replication_factor: _builtins.int
+    """The replication factor after the call."""
+    previous: _builtins.int
+    """The replication factor before the call."""
+    changed: _builtins.bool
+    """Whether the call changed the factor."""
+    def __init__(
+        self,
+        *,
+        replication_factor: _builtins.int = ...,
+        previous: _builtins.int = ...,
+        changed: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "previous", b"previous", "replication_factor", b"replication_factor"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RaiseReplicationFactorResponse: _TypeAlias = RaiseReplicationFactorResponse  # noqa: Y015
 
 @_typing.final
 class ReleaseAlarmsRequest(_message.Message):

@@ -165,6 +165,11 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.FreezePlacementRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.FreezePlacementResponse.FromString,
                 _registered_method=True)
+        self.RaiseReplicationFactor = channel.unary_unary(
+                '/cluster.v1.AdminService/RaiseReplicationFactor',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.RaiseReplicationFactorRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.RaiseReplicationFactorResponse.FromString,
+                _registered_method=True)
         self.ReleaseAlarms = channel.unary_unary(
                 '/cluster.v1.AdminService/ReleaseAlarms',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.ReleaseAlarmsRequest.SerializeToString,
@@ -599,6 +604,15 @@ class AdminServiceServicer:
     def FreezePlacement(self, request, context):
         """Pauses or resumes replica placement for one shard or for all shards. A move in progress pauses at its current stage. Returns
         NOT_FOUND (reason UNKNOWN_SHARD) if the shard does not exist.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RaiseReplicationFactor(self, request, context):
+        """Raises the replication factor. The call returns once the factor is stored, and the cluster then adds the missing replicas.
+        Repeating it has no effect. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the factor is not allowed or is lower than
+        the current one, and FAILED_PRECONDITION (reason TOO_FEW_NODES) if fewer nodes are active and alive.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1080,6 +1094,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.FreezePlacement,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.FreezePlacementRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.FreezePlacementResponse.SerializeToString,
+            ),
+            'RaiseReplicationFactor': grpc.unary_unary_rpc_method_handler(
+                    servicer.RaiseReplicationFactor,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.RaiseReplicationFactorRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.RaiseReplicationFactorResponse.SerializeToString,
             ),
             'ReleaseAlarms': grpc.unary_unary_rpc_method_handler(
                     servicer.ReleaseAlarms,
@@ -1995,6 +2014,33 @@ class AdminService:
             '/cluster.v1.AdminService/FreezePlacement',
             cluster_dot_v1_dot_admin__pb2.FreezePlacementRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.FreezePlacementResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RaiseReplicationFactor(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/RaiseReplicationFactor',
+            cluster_dot_v1_dot_admin__pb2.RaiseReplicationFactorRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.RaiseReplicationFactorResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -138,6 +138,7 @@ TABLE = [
     call("ListShards"),
     call("ListSpaceErrors", space="items"),
     call("ListSpaces", with_exposures=True),
+    call("RaiseReplicationFactor", replication_factor=3),
     call("ReadHistory", result(), document=SUBJECT, limit=PAGE, with_record=True),
     call("RepairDocument", document=SUBJECT, patch=b'[{"op": "replace", "path": "/count", "value": 0}]', reason="reset"),
     call("RetryUpgrades", space="items"),

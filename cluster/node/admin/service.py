@@ -29,7 +29,17 @@ from cluster.node.admin import (
 )
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.node_calls import call_node, serve_node_calls
-from cluster.node.admin.shards import document_time, listing, moves, placement, recovery, retired_copies, safety_copy, splits
+from cluster.node.admin.shards import (
+    document_time,
+    listing,
+    moves,
+    placement,
+    recovery,
+    replication,
+    retired_copies,
+    safety_copy,
+    splits,
+)
 from cluster.node.admin.spaces import deletion, deployments, documents, held_alarms, searches, transfer
 
 
@@ -53,6 +63,7 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "KeepRetiredCopies": retired_copies.keep_retired_copies,
     "ExplainPlacement": placement.explain_placement,
     "FreezePlacement": placement.freeze_placement,
+    "RaiseReplicationFactor": replication.raise_replication_factor,
     "FinishUpgrade": upgrade.finish_upgrade,
     "ReleaseAlarms": held_alarms.release_alarms,
     "SetDocumentSpeed": document_time.set_document_speed,

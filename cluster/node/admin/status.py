@@ -28,6 +28,7 @@ from cluster.node.admin.shards.document_time import documents_ahead
 from cluster.node.admin.shards.incomplete import incomplete_replicas, index_builds
 from cluster.node.admin.shards.listing import shards_changing
 from cluster.node.admin.shards.replays import replaying_replicas
+from cluster.node.admin.shards.replication import is_awaiting_hosts
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.replicas.lagging import LaggingFollower
 from cluster.node.membership.membership import NodeStatus
@@ -100,6 +101,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "replicas_incomplete": await incomplete_replicas(core, voters),
         "index_builds": await index_builds(core),
         "copies_wanted": core.metadata.current.placement.replication_factor,
+        "awaits_hosts": is_awaiting_hosts(context),
         "voter_sets": _voter_sets(voters),
         "replicas_replaying": replaying,
         "disk_full": is_full,

@@ -58,6 +58,7 @@ NEEDS: Final = {
     "ListRecoveries": RequiredRole.OBSERVER,
     "ExplainPlacement": RequiredRole.OBSERVER,
     "FreezePlacement": RequiredRole.OPERATOR,
+    "RaiseReplicationFactor": RequiredRole.OPERATOR,
     "FinishUpgrade": RequiredRole.OPERATOR,
     "ReleaseAlarms": RequiredRole.OPERATOR,
     "SetDocumentSpeed": RequiredRole.OPERATOR,

@@ -14,10 +14,10 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Set
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.shard.map.nodes import MembershipState, covers
+from cluster.shard.map.nodes import MembershipState, PlacementSettings, covers
 from cluster.shard.placement.clocks import worse_clocks
 from cluster.shard.placement.plan import NEVER, Cause, Explanation, Move, Order, PlannedSplit, State, Transfer
 from cluster.shard.placement.rules import PlacementRules
@@ -60,6 +60,11 @@ def exposure(nodes: Mapping[NodeId, NodeView], voters: tuple[NodeId, ...]) -> tu
 
     views = [nodes[voter] for voter in voters]
     return fatal([view.zone for view in views]), fatal([view.host and f"{view.zone}/{view.host}" for view in views])
+
+
+def awaits_hosts(hosts: Set[str], settings: PlacementSettings, *, expects_hosts: bool) -> bool:
+    """Return `Draft.awaits_hosts`. hosts: the host labels of the running nodes."""
+    return expects_hosts and settings.replication_factor > 1 and len(hosts) == 1 and "" not in hosts
 
 
 def _pairs(counts: Iterable[int]) -> int:
@@ -126,7 +131,7 @@ class Draft:
         self._maintained = self._under_maintenance()
         self.targets = tuple(sorted(node for node in view.nodes if self.takes_replicas(node)))
         hosts = {each.host for each in view.nodes.values() if not each.liveness.away}
-        self.awaits_hosts = view.expects_hosts and view.settings.replication_factor > 1 and len(hosts) == 1 and "" not in hosts
+        self.awaits_hosts = awaits_hosts(hosts, view.settings, expects_hosts=view.expects_hosts)
         data_shards = len(view.shards) - (SYSTEM_SHARD in view.shards)
         self.fair_share = math.ceil(data_shards * view.settings.replication_factor / max(1, len(self.targets)))
 

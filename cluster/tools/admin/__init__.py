@@ -5,6 +5,7 @@ recovery_messages.py  converts between the types of a recovery and admin.proto
 recovery_safety.py    has the survivors save safety copies first
 isolation.py          isolates a command that has halted a shard: `moot shards isolate`
 restore_code.py       the procedure behind `moot space restore-code`
+replication.py        the procedure behind `moot shards replicate`
 history.py            exports a document's history and code for replay
 links.py              diagnoses a document's links and explains missing values
 support.py            collects the support bundle for a bug report

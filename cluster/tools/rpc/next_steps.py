@@ -101,6 +101,7 @@ NEXT_STEPS: Final = {
     "KEY_REUSED": "use a new sequence number or idempotency key for a new command",
     "POSITION_REWOUND": "read or watch again without a position",
     "NO_REPLICA": "retry on one of `holders`",
+    "TOO_FEW_NODES": "start the nodes that are down, undo a drain, or add nodes: moot node invite",
     "NODE_HOLDS": "wait until its replicas are on other nodes: moot node decommission NODE --status",
     "INVALID_SPLIT": "moot shards show SHARD shows the changes in progress",
     "POISONED": "repair the document: moot doc repair SPACE/KEY --thaw",

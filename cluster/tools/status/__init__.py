@@ -1,13 +1,14 @@
 """The operator's view of a running cluster. The CLI and the dashboard share this package, so they report the same results.
 
 status.py               queries every node and merges the responses: `moot status --json`
-model.py                the one model of the cluster from which the next six modules derive their statements
+model.py                the one model of the cluster from which the next seven modules derive their statements
 verdict.py              the state, the fault tolerance and the failure table
 findings.py             all findings, most urgent first
 outages.py              the errors about nodes, disks, replicas and shards, each root cause before its consequences
 remedies.py             the remedies for outages, with their preconditions
 archive_findings.py     the findings about the archive
 incomplete_replicas.py  the incomplete copies of the shards
+replication.py          the progress of shards toward the replication factor
 finding.py              the format of a finding
 halts.py                the remedy for each kind of halted replica
 blocked_shards.py       the remedy if no voter of a shard can rebuild the others

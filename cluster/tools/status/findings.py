@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from cluster.foundation.humanize import counted, duration, moment, numbers, size
 from cluster.ids import SYSTEM_SHARD
-from cluster.tools.status import divergences, incomplete_replicas, lost_code, remedies
+from cluster.tools.status import divergences, incomplete_replicas, lost_code
 from cluster.tools.status.archive_findings import archive_findings
 from cluster.tools.status.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.tools.status.finding import Finding, finding
@@ -16,6 +16,7 @@ from cluster.tools.status.latency_attribution import long_work, slow_answers, wa
 from cluster.tools.status.model import ClusterModel
 from cluster.tools.status.outages import clock_offset, out_of_files, outages
 from cluster.tools.status.releases import mixture, python_mixture
+from cluster.tools.status.replication import missing_replicas
 from cluster.tools.status.retired_copies import retired_findings
 from cluster.tools.status.runaway_documents import backoffs, message_loops, stalled_asks
 
@@ -82,13 +83,13 @@ def findings(model: ClusterModel, now_ms: int) -> list[Finding]:
 
 def _redundancy(model: ClusterModel) -> Iterator[Finding]:
     """Report shards whose voters are too few, or depend on one host."""
-    data, count = model.data, model.voters_min
-    is_intact = not (model.without_quorum or data["shards_under_replicated"])
-    if is_intact and model.lacks_copies and count is not None and count < (wanted := data["copies_wanted"]):
-        text = f"there {'is' if count == 1 else 'are'} only {counted(count, 'copy', 'copies')} of some shards, not {wanted}"
-        yield finding("warning", "copies", text, remedies.for_missing_copies(model))
+    data = model.data
+    if missing := missing_replicas(model):
+        yield missing
     misplaced = {row["name"]: row["shards_misplaced"] for row in data["failure_domains"] if row["shards_misplaced"]}
     for host, shards in misplaced.items() if model.can_change_members else ():
+        if model.short_of_voters.issuperset(shards):
+            continue  # on its way from three voters to five, a shard has four, of which two may have to share a host
         # An error would block a rolling upgrade, in which older nodes lack the default label and may not repair this.
         is_upgrading = len({node["version"] for node in data["nodes"]} - {None}) > 1
         text = f"{numbers(shards)} would not survive the loss of host {host}, although there are enough hosts"

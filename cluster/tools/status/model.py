@@ -100,6 +100,12 @@ class ClusterModel:
         """The fewest voters of any shard, whether or not they work."""
         return min((len(half) for halves in self.voters.values() for half in halves), default=self.copies)
 
+    @cached_property
+    def short_of_voters(self) -> set[ShardId]:
+        """The shards that have fewer voters than the replication factor, whether or not those work."""
+        wanted = self.data["copies_wanted"] or 0
+        return {shard for shard, halves in self.voters.items() if min(map(len, halves)) < wanted}
+
     @property
     def failures_tolerated(self) -> int:
         """The number of arbitrary nodes that can fail while every shard keeps its quorum and a complete copy."""

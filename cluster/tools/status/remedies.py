@@ -94,13 +94,6 @@ def for_halt(model: ClusterModel, row: Row) -> str:
     return _unless_final(model, remedy) if row.get("kind") == "only_voter" else remedy
 
 
-def for_missing_copies(model: ClusterModel) -> str:
-    """Return the remedy for shards that have fewer voters than the replication factor."""
-    if len(model.able | model.full) >= model.data["copies_wanted"]:
-        return "there are enough nodes; to see when they get their replicas: moot shards why"
-    return "add nodes, and Moot replicates to them automatically: moot node invite"
-
-
 def _recovery_without(model: ClusterModel, lost: Iterable[NodeId]) -> str:
     """Return the recovery command, after whatever would make it fail."""
     first = f"free up disk space on {', '.join(sorted(model.full))}, then " if model.full else ""

@@ -40,6 +40,7 @@ def diagnose(data: Row, now_ms: int, *, whole: bool) -> Row:
         "shards_unavailable": sorted(model.unavailable),
         "failures_tolerated": model.failures_tolerated,
         "copies": model.copies,
+        "shards_short_of_voters": sorted(model.short_of_voters),
         "failure_domains": _failure_domains(model),
         "findings": found,
     }
