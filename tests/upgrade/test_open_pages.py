@@ -18,10 +18,11 @@ from tests.documents.typescript.project import needs_node
 from tests.editors.chat.project import chat_project
 from tests.upgrade.mixed_cluster import same_record
 from tests.upgrade.operated_cluster import KEY, operated_cluster
+from tests.upgrade.release import peer_releases
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended, needs_node]
 
-EARLIER = "0.5.0"
+EARLIER = peer_releases()[0].version
 SCRIPT = Path(__file__).with_name("open_pages.mjs")
 NOTE = """
 from moot import Principal, anyone, read

@@ -327,7 +327,7 @@ class Worker:
         self._held = {}
 
         for part, asks in lost.items():
-            self._submit(part, {"lost": asks})  # sent separately, because leaders before 0.6 reject it
+            self._order(part, lost=asks)
         self._postpone()
 
         self._closing = self._taking is not None

@@ -33,23 +33,5 @@ def numbers(version):
     return [int(part) for part in version.split(".")]
 
 
-CORRECTIONS = {
-    "0.6.0": [
-        # A class that the project does not list is not deployed.
-        Correction("project", r"/(spaces|page)/\w+a\d\S* .+ -> None", seed=0, restores="0.5.0"),
-        # A page gets no implied access to other spaces.
-        Correction("project", r'\S+/page_spaces .+ -> None|/page/\w+ .+ -> "PERMISSION_DENIED"', seed=4, restores="0.5.0"),
-        # Code may link or send to a class that is not deployed.
-        Correction("project", r'/result/error "INVALID_BUNDLE" -> None', seed=117, restores="0.5.0"),
-        # A user can edit and regenerate after a tool call.
-        Correction("chat", r'/result/(refusal "ToolHasRun"|value/(id|attempt) None) -> .+', seed=0, restores="0.5.0"),
-        # A reply that has ended keeps its content, and one that fails without a message counts as failed.
-        Correction("chat", r"\S+/messages/\w{32}/content .+", seed=100, restores="0.5.0"),
-        Correction("chat", r'\S+/status "stopped" -> "failed"', seed=122, restores="0.5.0"),
-        # Only a long log is compacted, and later edits do not replace the ask.
-        Correction("note", r"/asks/compactor@service/value .+", seed=100, restores="0.5.0"),
-        # An index with `of` hides the number of documents.
-        Correction("document", r"/result/value/documents 1 -> 0", seed=6, code="of="),
-    ],
-}
+CORRECTIONS = {"0.7.0": []}
 """By the release that today's code is compared with."""

@@ -59,19 +59,19 @@ async def test_the_response_of_another_node_is_relayed_unchanged() -> None:
 
 
 @pytest.mark.parametrize(
-    ("call", "known"), [({"answers": 4}, False), ({"answers": ANSWERS}, True)], ids=["0.5.0", "this release"]
+    ("call", "known"), [({"answers": 5}, False), ({"answers": ANSWERS}, True)], ids=["0.6.0", "this release"]
 )
 async def test_an_older_node_gets_no_field_that_its_gateway_would_refuse(call: dict[str, Any], known: bool) -> None:
     async def listed(method: str, request: dict[str, Any], principal: str) -> dict[str, Any]:
-        assert ADDED[method]["recent_work.stalled_asks"] == 5
-        return {"recent_work": {"looping": [], "stalled_asks": []}}
+        assert ADDED[method]["authorities.groups"] == 6
+        return {"authorities": [{"name": "acme", "groups": []}]}
 
     there = Leaders()
     serve_node_calls(there, listed)  # type: ignore[arg-type]
-    body = msgspec.msgpack.encode({"method": "GetStatus", "request": {}, "principal": ALICE, **call})
+    body = msgspec.msgpack.encode({"method": "ListAccess", "request": {}, "principal": ALICE, **call})
     told = msgspec.msgpack.decode(await there.handlers[ASK_NODE](body))["response"]
-    recent_work = {"looping": [], "stalled_asks": []} if known else {"looping": []}
-    assert told == {"recent_work": recent_work}
+    authority = {"name": "acme", "groups": []} if known else {"name": "acme"}
+    assert told == {"authorities": [authority]}
 
 
 async def test_the_error_of_another_node_is_relayed_too() -> None:

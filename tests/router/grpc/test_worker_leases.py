@@ -85,7 +85,7 @@ async def test_only_the_unfinished_asks_that_a_vanished_worker_had_announced_are
             return not backend.given[1]
 
         await until(released, "the release")
-        assert [order for _, order in backend.orders if "lost" in order] == [{"lost": [["talk", "running"]]}]
+        assert [order["lost"] for _, order in backend.orders if "lost" in order] == [[["talk", "running"]]]
 
 
 async def test_an_order_with_only_a_postponement_postpones_the_ask() -> None:
