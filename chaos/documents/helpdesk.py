@@ -6,8 +6,8 @@ from datetime import timedelta
 from moot import Aggregate, Command, Document, Principal, Record, anyone, field, measure, on, read
 
 
-class Team(Document, space="teams"):
-    gate = anyone
+class Staffed(Document):
+    """Tickets inherit the policy too, so the index must tell the two spaces apart."""
 
     agents: list[Principal] = field.private()
 
@@ -18,6 +18,10 @@ class Team(Document, space="teams"):
     @on.message
     def appoint(self, ctx: Command, agents: list[Principal]) -> None:
         self.agents = agents
+
+
+class Team(Staffed, space="teams"):
+    gate = anyone
 
     @on.message
     def give_notice(self, ctx: Command) -> None:
@@ -37,7 +41,7 @@ class Summary(Record):
     team: str = field.private()
 
 
-class Ticket(Document, space="tickets"):
+class Ticket(Staffed, space="tickets"):
     gate = anyone
 
     team: str = field.private("")

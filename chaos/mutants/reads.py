@@ -147,6 +147,12 @@ def weak_reads_cached(patch: Patch) -> None:
     original = patch.set(Reader, "_read", read)
 
 
+@mutant("an inherited policy is asked in the space of the index", only(where=has_scopes), checker="scopes")
+def scope_ignores_the_named_class(patch: Patch) -> None:
+    request = Permits.request
+    patch.set(Permits, "request", lambda self, space, scope, *rest: request(self, space, scope._replace(space=""), *rest))
+
+
 @mutant("a permit stays granted while its scope is unreachable", only(where=has_scopes, shards=3), checker="scopes")
 def permit_outlives_its_subscription(patch: Patch) -> None:
     patch.set(Permits, "_suspend", lambda permits, permit, failure, now_ms: None)

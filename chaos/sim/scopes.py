@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 SHARE: Final = 0.1
 TEAM: Final = ("teams", "acme")
 TICKETS: Final = ("t0", "t1", "t2", "t3")
+NAMESAKE: Final = ("tickets", TEAM[1])
+"""Another team's ticket. It inherits the policy and never dismisses an agent, so it must not decide."""
 INDEX, PAGE = "Tickets.queue", {"where": {"team": TEAM[1]}}
 FIRST_NUMBER: Final = 700
 """The first client number of the agents."""
@@ -97,7 +99,7 @@ class Scopes:
         self._deploy("teams", "Team")
         self._deploy("tickets", "Ticket")
         self._write(Kind.CREATE, TEAM)
-        for key in (*TICKETS, "foreign"):
+        for key in (*TICKETS, NAMESAKE[1]):
             self._write(Kind.CREATE, ("tickets", key), team=TEAM[1] if key in TICKETS else "rival")
 
         for number, fault in enumerate(self._source.sample(("crash", "one way", "both ways"), 3), 1):
@@ -107,7 +109,8 @@ class Scopes:
     def _dismiss(self, number: int, fault: str) -> None:
         world = self._world
         dismissed, colleague = agents = [_Agent(world, 2 * number + each, self._checker) for each in range(2)]
-        self._write(Kind.SEND, TEAM, "appoint", agents=[each.principal for each in agents])
+        for document in (TEAM, NAMESAKE):
+            self._write(Kind.SEND, document, "appoint", agents=[each.principal for each in agents])
         gateway = self._source.choice(world.running()).name
         for agent in agents:
             agent.open_page(world.routers.names[0] if world.routers.names and fault == "crash" else gateway)

@@ -24,7 +24,7 @@ from cluster.documents.meter import METER, charge_items, check_loading, check_ne
 from cluster.documents.runtime import WEBHOOK_PATH
 from cluster.documents.state import FieldOptions, Record, StateRoot, Window
 from cluster.documents.state.fields import ABSENT, check_option
-from cluster.documents.state.load_registry import note_marker
+from cluster.documents.state.load_registry import Naming, note_marker, note_naming
 from cluster.documents.state.values.record import record_type_of
 from cluster.foundation.guests import GUEST_AUTHORITY, is_guest
 from cluster.ids import Principal, check_space
@@ -449,10 +449,13 @@ class DocumentType(type):
 
 
 def _named_by(cls: type[Document], name: str, function: FunctionType) -> FunctionType:
-    """Return a copy of an inherited message handler or export that belongs to `cls`.
+    """Return a marked function as a member of `cls`, the class through which it is named.
 
-    This makes `ctx.send(Purse.receive, ...)` address a `Purse` even if a base class defines the handler.
+    An inherited message handler or export is copied, so that `ctx.send(Purse.receive, ...)` addresses a `Purse` even if a base
+    class defines the handler. A policy must keep its identity, so its class is only recorded (see declaration/scopes.py).
     """
+    if METER.loads and is_policy(function):
+        note_naming(function, Naming(cls, name))
     if (
         name in vars(cls)
         or METER.semantics < STACKED_DECORATORS
@@ -494,6 +497,7 @@ class Document(metaclass=DocumentType):
         _moot_creates_missing: bool
         _moot_delete_after_ms: int
         _moot_space: str
+        _moot_declares_space: bool
         _moot_guests: bool
         _moot_page: str
         _moot_inherited: dict[str, FunctionType]
@@ -553,6 +557,7 @@ class Document(metaclass=DocumentType):
         if space:
             check_space(space)
         cls._moot_space = space or cls.__name__.lower()
+        cls._moot_declares_space = bool(space)
 
         if type(guests) is not bool:
             raise TypeError(f"guests of {cls.__name__} must be True or False")

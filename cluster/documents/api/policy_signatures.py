@@ -12,11 +12,13 @@ import dis
 import inspect
 import re
 from collections.abc import Callable, Iterator
-from typing import Any, Final, ForwardRef, NewType, get_args
+from typing import Any, Final, ForwardRef, NewType, TypeVar, get_args
 
 from cluster.documents.api.document import Document
 from cluster.documents.state import Record
 from cluster.ids import Principal
+
+T = TypeVar("T")
 
 _NAME: Final = re.compile(r"[^\W\d][\w.]*")
 _POSITIONAL: Final = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
@@ -48,7 +50,7 @@ def wrong_self(policy: Callable[..., bool], cls: type) -> tuple[str, str] | None
     home = _home(function)
     if not isinstance(home, type) or issubclass(cls, home) or not _reads_self(function):
         return None
-    users = list(_family(home))
+    users = list(family(home))
     if issubclass(cls, Record):
         held = {name for annotation, _, _ in cls._declared.values() for name in re.findall(r"\w+", str(annotation))}
         is_foreign = any(issubclass(user, Document) or (issubclass(user, Record) and user.__name__ in held) for user in users)
@@ -123,9 +125,9 @@ def _reads_self(function: Callable[..., Any]) -> bool:
     return any(code.co_varnames[0] in (used if isinstance(used, tuple) else (used,)) for used in uses if code.co_argcount)
 
 
-def _family(kind: type) -> Iterator[type]:
+def family(kind: type[T]) -> Iterator[type[T]]:
     """Yield a class and all its subclasses."""
     yield kind
-    derived: list[type] = type.__subclasses__(kind)
+    derived: list[type[T]] = type.__subclasses__(kind)
     for each in derived:
-        yield from _family(each)
+        yield from family(each)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ast
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from cluster.documents.source import set_on_self
@@ -15,10 +15,12 @@ class ClassSource:
 
     written: the attributes of `self` that its methods assign.
     decorators: the number of `on` and `read` decorators on each method, by name.
+    allows: for each `name = call(..., allow=Class.policy)`, the text `Class.policy` by name.
     """
 
     written: frozenset[str] = frozenset()
     decorators: Mapping[str, int] = field(default_factory=dict)
+    allows: Mapping[str, str] = field(default_factory=dict)
 
 
 def source_in(body: ast.ClassDef) -> ClassSource:
@@ -28,4 +30,13 @@ def source_in(body: ast.ClassDef) -> ClassSource:
         name: sum(ast.unparse(one).startswith(("on.", "read.")) for one in function.decorator_list)
         for name, function in functions.items()
     }
-    return ClassSource(frozenset(set_on_self(body)), decorators)
+    return ClassSource(frozenset(set_on_self(body)), decorators, dict(_allows_in(body)))
+
+
+def _allows_in(body: ast.ClassDef) -> Iterator[tuple[str, str]]:
+    for part in body.body:
+        match part:
+            case ast.Assign([ast.Name(name)], ast.Call() as call) | ast.AnnAssign(ast.Name(name), _, ast.Call() as call):
+                for keyword in call.keywords:
+                    if keyword.arg == "allow" and isinstance(keyword.value, ast.Attribute):
+                        yield name, ".".join(ast.unparse(keyword.value).split(".")[-2:])  # without the class's module

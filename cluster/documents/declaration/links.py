@@ -222,11 +222,13 @@ def read_links(
     cls: type[Document],
     type_of: Callable[[Callable[..., Any]], StateType | None],
     refuse: Callable[[object, str, str, str], None],
+    warnings: list[tuple[str, str]],
 ) -> tuple[Linked, ...]:
     """Read the links of a class and install their descriptors.
 
     type_of: returns the result type of a function.
     refuse: called for each error.
+    warnings: receives (name, message) for each link that may read the wrong space.
     """
     found = []
     for owner, name, link in _links_of(cls):
@@ -239,6 +241,9 @@ def read_links(
         if why:
             refuse(where, "link", f"{name}: {why}", "link to an @read.export of a document class: link(Profile.card, key=...)")
             continue
+        if not space and (ignored := _ignored_space(link.export, cls, owner)):
+            reason = f"the link reads the document's own space, and not {ignored}, because it names a base of its class"
+            warnings.append((name, f"{reason}: derive both classes from a base without a space"))
         kind = type_of(link.export)
         if kind is not None and holds_blobs(kind):
             refuse(where, "link", f"{name} contains a blob, which cannot be shared between documents", "export its hash")
@@ -266,11 +271,25 @@ def _space_of(export: Any, cls: type[Document]) -> tuple[str, str]:
     return space_defining(export, cls)
 
 
+def _ignored_space(export: Callable[..., Any], cls: type[Document], owner: type) -> str:
+    """Return the space that the class of an export declares, unless it is that of `cls` or of `owner`, which has the link."""
+    source = class_of(export)
+    if source is None or not source._moot_declares_space:
+        return ""
+    own = (cls._moot_space, getattr(owner, "_moot_space", ""))
+    return "" if source._moot_space in own else source._moot_space
+
+
 def space_defining(function: Callable[..., Any], cls: type[Document]) -> tuple[str, str]:
     """Return (space, error) for the documents that have this method. An empty space means that of `cls`."""
     source = class_of(function)
     if source is None:
         return "", f"{function.__qualname__} is not defined in a document class"
+    return space_of_class(source, cls)
+
+
+def space_of_class(source: type[Document], cls: type[Document]) -> tuple[str, str]:
+    """Return (space, error) for the documents of `source`, as `cls` refers to them. An empty space means that of `cls`."""
     if issubclass(cls, source):
         return "", ""
     space = source._moot_space

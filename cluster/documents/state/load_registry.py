@@ -1,4 +1,4 @@
-"""Records what a bundle creates while it loads, so that deploy/privacy_check.py can account for all of it."""
+"""Records what a bundle creates while it loads, and the classes through which it names policies, for the privacy checks."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from cluster.documents.state.fields import FieldOptions
 
@@ -24,6 +24,16 @@ class Marker(NamedTuple):
     line: int
 
 
+class Naming(NamedTuple):
+    """A reference to a policy as an attribute of a document class, such as `Team.is_owner`."""
+
+    cls: Any
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.cls.__name__}.{self.name}"
+
+
 @dataclass(slots=True)
 class LoadRegistry:
     """An inventory of the privacy-relevant objects that a bundle created while it loaded.
@@ -31,11 +41,13 @@ class LoadRegistry:
     markers: the visibility markers.
     records: the Record classes.
     metadata: the `Annotated` metadata of the resolved types, each with the class that declares the annotation.
+    namings: the ways in which the modules referred to each policy.
     """
 
     markers: list[Marker] = field(default_factory=list)
     records: list[type] = field(default_factory=list)
     metadata: list[tuple[object, type]] = field(default_factory=list)
+    namings: dict[object, dict[Naming, None]] = field(default_factory=dict)
 
 
 _CURRENT: Final[ContextVar[LoadRegistry | None]] = ContextVar("census", default=None)
@@ -67,6 +79,18 @@ def note_record(record: type) -> None:
     """Record a new Record class."""
     if (census := _CURRENT.get()) is not None:
         census.records.append(record)
+
+
+def note_naming(policy: object, naming: Naming) -> None:
+    """Record that a module read a policy from a class."""
+    if (census := _CURRENT.get()) is not None:
+        census.namings.setdefault(policy, {})[naming] = None
+
+
+def namings_of(policy: object) -> list[Naming]:
+    """Return the ways in which the bundle that is loading has referred to a policy."""
+    census = _CURRENT.get()
+    return [] if census is None else list(census.namings.get(policy, ()))
 
 
 def note_metadata(metadata: Iterable[object], owner: type) -> None:
