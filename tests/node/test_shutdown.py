@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 from pathlib import Path
 from typing import Any
 
@@ -79,18 +78,18 @@ async def test_a_node_stops_serving_before_it_saves_and_closes(node: Node, steps
     [(NodeGossip, PEERS + FILES), (HttpGateway, HTTP + CLIENTS + PEERS + FILES)],
     ids=["gossip", "http"],
 )
-async def test_after_a_failed_start_stop_releases_everything_and_marks_nothing_clean(
+async def test_a_failed_start_releases_everything_and_marks_nothing_clean(
     node: Node, steps: list[Step], monkeypatch: pytest.MonkeyPatch, failing: type, expected: list[Step]
 ) -> None:
     monkeypatch.setattr(failing, "start", refuse)
     with pytest.raises(Unavailable):
         await node.start()
-    steps.clear()
-    await node.stop()
     assert steps == expected
+    await node.stop()
+    assert steps == expected, "nothing is left to stop"
 
 
-async def test_a_step_that_fails_ends_the_shutdown(node: Node, steps: list[Step], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_failed_shutdown_is_not_marked_clean(node: Node, steps: list[Step], monkeypatch: pytest.MonkeyPatch) -> None:
     stop = Watchdog.stop
 
     def stop_and_fail(watchdog: Watchdog) -> None:
@@ -100,12 +99,6 @@ async def test_a_step_that_fails_ends_the_shutdown(node: Node, steps: list[Step]
     monkeypatch.setattr(Watchdog, "stop", stop_and_fail)
     await node.start()
     steps.clear()
-    try:
-        with pytest.raises(Unavailable):
-            await node.stop()
-        assert steps == HTTP + CLIENTS + PEERS
-    finally:
-        node.storage.engine.close()
-        node.storage.stuck_reads.close()
-        node.storage.marker.close()
-        gc.enable()
+    with pytest.raises(Unavailable):
+        await node.stop()
+    assert steps == HTTP + CLIENTS + PEERS + FILES

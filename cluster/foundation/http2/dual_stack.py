@@ -28,13 +28,32 @@ def unmap_address(address: Any) -> tuple[str, int] | None:
 
 
 async def create_server(
-    protocol: Callable[[], asyncio.BaseProtocol], host: str, port: int, *, reuse_port: bool = False, **options: Any
+    protocol: Callable[[], asyncio.BaseProtocol],
+    host: str,
+    port: int,
+    *,
+    reuse_port: bool = False,
+    start_serving: bool = True,
+    **options: Any,
 ) -> asyncio.Server:
-    """Like the event loop's `create_server`, but dual-stack on `::`. Raises OSError."""
+    """Like the event loop's `create_server`, but dual-stack on `::`. Raises OSError. If cancelled, it keeps no port."""
     loop = asyncio.get_running_loop()
-    if not is_dual_stack(host):
-        return await loop.create_server(protocol, host, port, reuse_port=reuse_port, **options)
+    # asyncio suspends after it starts serving, and a cancellation there would lose the server before anything can close it.
+    if is_dual_stack(host):
+        server = await loop.create_server(protocol, sock=_bind(host, port, reuse_port), start_serving=False, **options)
+    else:
+        server = await loop.create_server(protocol, host, port, reuse_port=reuse_port, start_serving=False, **options)
 
+    try:
+        if start_serving:
+            await server.start_serving()
+    except BaseException:
+        server.close()
+        raise
+    return server
+
+
+def _bind(host: str, port: int, reuse_port: bool) -> socket.socket:
     # asyncio disables Nagle's algorithm only on sockets that name their protocol.
     listening = socket.socket(socket.AF_INET6, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
@@ -45,4 +64,4 @@ async def create_server(
     except OSError as error:
         listening.close()
         raise OSError(error.errno, f"cannot bind [{host}]:{port}: {error.strerror}") from None
-    return await loop.create_server(protocol, sock=listening, **options)
+    return listening

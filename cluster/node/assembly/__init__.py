@@ -5,4 +5,5 @@ core.py      the node core with its replicas
 network.py   the peer transport, the loop that drives the core, gossip and membership
 services.py  the helpers that work after each turn: code analysis, archiving and tracing
 gateway.py   the servers for clients, operators and metrics
+shutdown.py  the steps that release everything again, after a failed start too
 """

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+from cluster.node.assembly.shutdown import Shutdown
 from cluster.node.membership.bootstrap import (
     Bootstrap,
 )
@@ -20,9 +20,6 @@ from cluster.node.watchdogs.power_loss import PowerLossDetector, kernel_boot_id
 from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from cluster.node.watchdogs.stuck_reads import StuckReads
 from cluster.shard.storage.rocks import RocksEngine
-
-if TYPE_CHECKING:
-    pass
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,14 +50,16 @@ class Storage:
         return measure(str(self.path), self.engine.reserved_bytes)
 
 
-def build_storage(opened: Bootstrap, guard: RunawayGuard) -> Storage:
-    """Read how the previous process ended, and record that this one is running."""
+def build_storage(opened: Bootstrap, guard: RunawayGuard, shutdown: Shutdown) -> Storage:
+    """Read how the previous process ended, and record that this one is running. shutdown: closes the files."""
     config, generation = opened.config, opened.identity.boot_generation
     path = Path(config.data_dir)
     power = PowerLossDetector(path, generation, kernel_boot_id())
     marker = PageMarker(path, config.poison_hook, config.halt_hook)
+    shutdown.add(marker.close)
     watchdog = Watchdog(marker, config.watchdog_ms)
     stuck_reads = StuckReads(path, guard, was_stuck=marker.was_stuck)
+    shutdown.add(stuck_reads.close)
     safety_copies = DiskSafetyCopies(path, opened.engine.checkpoint)
     presence = StorePresence(path / STORE)
     return Storage(

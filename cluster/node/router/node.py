@@ -12,7 +12,6 @@ import os
 import random
 import sys
 from collections.abc import Coroutine
-from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -26,6 +25,7 @@ from cluster.foundation.python_support import require_supported_python
 from cluster.ids import NodeId, router_id
 from cluster.node.assembly.gateway import Gateways, build_servers
 from cluster.node.assembly.services import build_span_export, build_tracing
+from cluster.node.assembly.shutdown import Shutdown
 from cluster.node.backend import NodeBackend, run_operation
 from cluster.node.code_analysis import CodeAnalysis
 from cluster.node.core.deploy.analyses import AnalysedLoader
@@ -74,7 +74,6 @@ class RouterNode:
     gateways: Gateways
     rotation: Rotation
     _attachments: Attachments
-    _ended: asyncio.Future[None]
 
     def __init__(self, config: NodeConfig, *, owns_process: bool = False) -> None:
         require_supported_python()
@@ -82,10 +81,18 @@ class RouterNode:
         self.node = router_id(config.node_id, os.urandom)
         self._owns_process = owns_process
         self._security: RouterSecurity | None = None
-        self._shutdown = AsyncExitStack()
+        self._ended: asyncio.Future[None] | None = None
+        self._shutdown = Shutdown()
 
     async def start(self) -> None:
-        """Wait until a member responds, and start serving. Raises OperatorError, or OSError if a port is in use."""
+        """Wait until a member responds, and start serving. Raises OperatorError, or OSError if a port is in use.
+
+        A failed or cancelled start releases what it opened.
+        """
+        async with self._shutdown.on_failure():
+            await self._start()
+
+    async def _start(self) -> None:
         raise_limit()
         self._ended = asyncio.get_running_loop().create_future()
         keys = self._load_keys()
@@ -100,18 +107,18 @@ class RouterNode:
             self._security = introductions.security = self._build_security(keys, found)
 
         transport = await self._start_network(engine, introductions)
-        self._shutdown.callback(CodeAnalysis(self.loop, loader, NativeCode(None)).stop)
+        self._shutdown.add(CodeAnalysis(self.loop, loader, NativeCode(None)).stop)
         self.gateways = self._build_gateways(transport.counters)
         await self._warm_up()
         for server in (self.gateways.client, self.gateways.http, self.gateways.metrics):
             if server is not None:
-                self._shutdown.push_async_callback(server.stop)
+                self._shutdown.add(server.stop)
                 await server.start()
 
         self._spawn(self._find_while_isolated(introductions))
         self._spawn(failures.run(partial(run_operation, self.loop)))
         self.loop.collector.start(memory_bytes_max(self.config.cache_bytes_max))
-        self._shutdown.callback(self.loop.collector.stop)
+        self._shutdown.add(self.loop.collector.stop)
         _log.info(
             "router %(router)s serves on port %(client_port)d",
             log_event("router_started", router=self.node, client_port=self.config.client_port),
@@ -119,12 +126,13 @@ class RouterNode:
 
     async def wait(self) -> None:
         """Wait until the router stops. Raises the fatal error, if there was one."""
+        assert self._ended is not None
         await self._ended
 
     async def stop(self) -> None:
         """Ask the clients to reconnect elsewhere, and close all connections."""
-        await self._shutdown.aclose()
-        if not self._ended.done():
+        await self._shutdown.run()
+        if self._ended is not None and not self._ended.done():
             self._ended.set_result(None)
 
     # -- building ----------------------------------------------------------------------------------------------------
@@ -143,7 +151,7 @@ class RouterNode:
             self.config, keys, self.core, lambda operation, timeout_ms: run_operation(self.loop, operation, timeout_ms)
         )
         security.take_token_keys(found.secrets)
-        self._shutdown.callback(security.issuer_keys.stop)
+        self._shutdown.add(security.issuer_keys.stop)
         if keys.certificate is not None:
             self._spawn(keys.certificate.follow())
         return security
@@ -153,8 +161,10 @@ class RouterNode:
         guard = RunawayGuard(self.config.runaway_cpu_ms, self.config.runaway_memory_bytes, self.config.watchdog_ms)
         if self._owns_process:
             guard.install(queued_output.for_crashes(sys.stderr.fileno()))
-            QUARANTINE.attach(NoCrashRecord())
-            self._shutdown.callback(guard.uninstall)
+            self._shutdown.add(guard.uninstall)
+            host = NoCrashRecord()
+            QUARANTINE.attach(host)
+            self._shutdown.add(partial(QUARANTINE.detach, host))
         return guard
 
     async def _start_network(self, engine: Engine, introductions: Introductions) -> TcpPeerTransport:
@@ -192,9 +202,7 @@ class RouterNode:
             on_heartbeats=self._on_heartbeats,
         )
 
-        self._shutdown.push_async_callback(transport.stop)
-        self._shutdown.callback(self._attachments.stop)
-        self._shutdown.callback(self.loop.stop)
+        self._shutdown.add(transport.stop, self._attachments.stop, self.loop.stop)
         await transport.start()
         self._on_metadata()
         self.loop.stall_heartbeats.start()
@@ -204,8 +212,9 @@ class RouterNode:
     def _build_gateways(self, counters: PeerCounters) -> Gateways:
         config, times, tracing = self.config, LatencyHistogram(), None
         if export := build_span_export(config):
+            self._shutdown.add(export.stop)
             tracing = build_tracing(config, self.loop, export)
-            self._shutdown.push_async_callback(tracing.stop)
+            self._shutdown.add(tracing.stop)
 
         sources = MetricSources(
             loop=self.loop,
@@ -259,7 +268,7 @@ class RouterNode:
 
         task = asyncio.create_task(work)
         task.add_done_callback(on_task_done)
-        self._shutdown.callback(task.cancel)
+        self._shutdown.add(task.cancel)
 
     # -- events ------------------------------------------------------------------------------------------------------
 
@@ -289,6 +298,6 @@ class RouterNode:
         self.rotation.check()
 
     def _fail(self, error: BaseException) -> None:
-        if not self._ended.done():
+        if self._ended is not None and not self._ended.done():
             log_fatal(self.node, error)
             self._ended.set_exception(error)

@@ -76,10 +76,9 @@ class Tracing:
             spans, self.traces.spans = self.traces.spans, []
             self._export.send(spans)
 
-    async def stop(self) -> None:
-        """Export the remaining spans, and stop the exporter."""
+    def stop(self) -> None:
+        """Pass the remaining spans to the exporter."""
         self.flush()
-        await self._export.stop()
 
 
 class _TracedStream(ClientStream):

@@ -137,15 +137,17 @@ class GossipTransport:
         self._resolver = _Resolver()
 
     async def start(self) -> None:
-        """Start listening and gossiping. Raises OSError if the address is in use, leaving nothing running."""
+        """Start listening and gossiping. Raises OSError if the address is in use. A failed or cancelled start keeps no port."""
         assert self._server is None, "started twice"
         sock = await bind_udp(self.host, self.port)
         self._resolver.family = socket.AF_UNSPEC if is_dual_stack(self.host) else sock.family
         try:
+            await asyncio.get_running_loop().create_datagram_endpoint(lambda: _Datagrams(self), sock=sock)
             self._server = await create_server(self._accept, self.host, self.port)
-            self._udp, _ = await asyncio.get_running_loop().create_datagram_endpoint(lambda: _Datagrams(self), sock=sock)
-        except OSError:
-            sock.close()
+        except BaseException:
+            if self._udp is None:
+                sock.close()
+            await self.stop()
             raise
         self.step(Tick())
 
@@ -159,6 +161,7 @@ class GossipTransport:
             self._udp = None
         if server is not None:
             await stop_listening(server)
+        await asyncio.sleep(0)  # the UDP transport closes its socket in the next turn
 
         tasks = [*self._tasks, *self._resolver.tasks]
         for task in tasks:
@@ -267,6 +270,13 @@ class GossipTransport:
         self.counters.datagrams_sent += 1
         self.counters.bytes_sent += len(data)
 
+    def on_udp_opened(self, udp: asyncio.DatagramTransport) -> None:
+        """Take ownership of the UDP transport.
+
+        If `create_datagram_endpoint` is cancelled, uvloop neither returns nor closes it, and closing its socket has no effect.
+        """
+        self._udp = udp
+
     def on_datagram(self, source: Endpoint, data: bytes) -> None:
         self.counters.datagrams_received += 1
         opened = self._decrypt(data, source)
@@ -367,6 +377,9 @@ class _Datagrams(asyncio.DatagramProtocol):
 
     def __init__(self, owner: GossipTransport) -> None:
         self._owner = owner
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._owner.on_udp_opened(cast(asyncio.DatagramTransport, transport))
 
     def datagram_received(self, data: bytes, addr: tuple[str | object, int]) -> None:
         if (source := unmap_address(addr)) is not None:

@@ -56,6 +56,7 @@ class RunawayGuard:
         self._cpu_s = cpu_s
         self._resident_bytes = resident_bytes or (lambda: process.memory_info().rss)
         self._installed = False
+        self._former_handler: Callable[[int, FrameType | None], object] | int | None = None
         self._in_step = False
         self._first_look = (0, 0.0, 0)
         """The most recently observed run of the meter, with the CPU time and memory at its first observation."""
@@ -72,18 +73,20 @@ class RunawayGuard:
         stack_file: the file descriptor that receives the stack of a stuck process.
         """
         faulthandler.register(STUCK_SIGNAL, stack_file, all_threads=True, chain=True)
-        signal.signal(signal.SIGVTALRM, lambda _, frame: self.look(frame))
+        self._former_handler = signal.signal(signal.SIGVTALRM, lambda _, frame: self.look(frame))
         signal.siginterrupt(signal.SIGVTALRM, False)  # any thread can receive the signal, and libraries do not expect EINTR
         signal.setitimer(signal.ITIMER_VIRTUAL, LOOK_MS / 1000, LOOK_MS / 1000)
         self._installed = True
 
     def uninstall(self) -> None:
-        """Stop the timers."""
+        """Stop the timers, and restore the signal handlers."""
         if self._installed:
             self._installed = False
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
             signal.setitimer(signal.ITIMER_PROF, 0)
             faulthandler.unregister(STUCK_SIGNAL)
+            signal.signal(signal.SIGVTALRM, signal.SIG_IGN)  # discards a pending signal, which by default ends the process
+            signal.signal(signal.SIGVTALRM, self._former_handler or signal.SIG_DFL)
 
     @contextmanager
     def step(self) -> Iterator[None]:
