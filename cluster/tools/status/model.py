@@ -107,6 +107,12 @@ class ClusterModel:
         return {shard for shard, halves in self.voters.items() if min(map(len, halves)) < wanted}
 
     @property
+    def is_growing(self) -> bool:
+        """Whether shards are gaining voters while nothing has failed. New replicas then compile code and replay logs."""
+        is_intact = not (self.down or self.silent or self.full or self.unavailable)
+        return is_intact and bool(self.short_of_voters) and len(self.able) >= self.data["copies_wanted"]
+
+    @property
     def failures_tolerated(self) -> int:
         """The number of arbitrary nodes that can fail while every shard keeps its quorum and a complete copy."""
         if not self.voters:

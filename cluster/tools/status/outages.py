@@ -146,7 +146,8 @@ def _halts(model: ClusterModel) -> Iterator[Finding]:
     lagging = {(row["shard"], row["node_id"]) for row in model.data["replicas_lagging"]}
     for row in model.data["halted"]:
         if (row["shard"], row["node_id"]) not in lagging:  # the leader's lag report is more informative
-            yield _error("halted", text_of(row), remedies.for_halt(model, row))
+            severity = "note" if row.get("kind") == "stalled" and model.is_growing else "error"
+            yield finding(severity, "halted", text_of(row), remedies.for_halt(model, row))
 
 
 def _replays(model: ClusterModel) -> Iterator[Finding]:
@@ -156,7 +157,8 @@ def _replays(model: ClusterModel) -> Iterator[Finding]:
     if rows := [row for row in replaying if row["node_id"] not in model.full and (row["shard"], row["node_id"]) not in stalled]:
         waiting = sorted({row["shard"] for row in rows if row["leads"]})
         text = replay_progress(rows) + (f"; requests to {numbers(waiting)} wait until then" if waiting else "")
-        yield _error("replay", text, "wait, because a restart only delays it: moot status --wait-healthy")
+        severity = "note" if model.is_growing else "error"
+        yield finding(severity, "replay", text, "wait, because a restart only delays it: moot status --wait-healthy")
 
 
 def replay_progress(rows: Sequence[Row]) -> str:
