@@ -126,7 +126,7 @@ class AuthorizedDeletions:
             return False
         replicas = [each for node in nodes for each in node.core.replicas.values() if each.cache.owns(*document)]
         owners = {each.node for each in replicas if (each.id == SYSTEM_SHARD) == (document.space == SYSTEM_SPACE)}
-        return len(owners) >= self._world.scenario.limits.replication_factor
+        return len(owners) >= self._world.replication_factor
 
 
 def _is_within(document: DocumentId, hashes: Label | ShardRecovery) -> bool:

@@ -13,7 +13,7 @@ from chaos.sim.batch import LARGE, Suite
 from chaos.sim.days import MembershipScenario
 from chaos.sim.scenario import Scenario, node_names, resized
 from cluster.foundation.access import Access
-from cluster.ids import NodeId
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.shard.placement import repair, splits
 from cluster.shard.placement.draft import Draft
@@ -56,6 +56,14 @@ def placement_rebuilds_maintained_hosts(patch: Patch) -> None:
         return bool(original(draft, node)) and not draft.away(node)
 
     original = patch.set(Draft, "is_in_maintenance", maintained)
+
+
+@mutant("the system shard does not follow a raised replication factor", episode("factor-three-to-five"), checker="replication")
+def system_shard_ignores_the_factor(patch: Patch) -> None:
+    def voters_wanted(draft: Draft, shard: ShardId) -> tuple[int, int]:
+        return (repair.SYSTEM_VOTERS_MIN,) * 2 if shard == SYSTEM_SHARD else original(draft, shard)
+
+    original = patch.set(repair, "_voters_wanted", voters_wanted)
 
 
 @mutant("a shard is split although every node has one", episode("shard-growth"), checker="shard growth")

@@ -34,6 +34,7 @@ from chaos.sim.disasters import (
     refill_episodes,
     remedy_episodes,
     removal_episodes,
+    replication_episodes,
     rerun_episodes,
     restored_episodes,
     retention_episodes,
@@ -577,6 +578,10 @@ _diagnosis(nodes=6, shards=2)(diagnosis_episodes.status_without_host)
 _diagnosis(nodes=4, shards=2)(diagnosis_episodes.status_of_drawn_faults)
 _diagnosis(archive=PROMPT)(diagnosis_episodes.status_during_replay)
 _diagnosis(archive=PROMPT)(diagnosis_episodes.corrupt_voter_beside_learners)
+_replication = partial(_episode, shards=2, extra_ms=120_000.0)
+_replication(nodes=1, replication_factor=1)(replication_episodes.factor_one_to_three)
+_replication(nodes=6)(replication_episodes.factor_three_to_five)
+_replication(nodes=6, archive=PROMPT, quiet=True)(replication_episodes.raised_factor_restored)
 _episode(nodes=4, archive=COLD)(plan_episodes.damaged_pack)
 _episode(archive=FREQUENT_BASES)(plan_episodes.damaged_newest_bases)
 _episode(archive=COLD)(plan_episodes.damaged_pack_of_base)

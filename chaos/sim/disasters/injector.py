@@ -218,10 +218,11 @@ class DisasterInjector:
         for delay_ms, blow, hits_leader in disaster.blows:
             await asyncio.sleep(delay_ms / 1000)
             if names := holders():
-                world.loop.begin(self._hit(world.nodes[names[0] if hits_leader else self._source.choice(names)], blow))
+                world.loop.begin(self.hit(world.nodes[names[0] if hits_leader else self._source.choice(names)], blow))
         await asyncio.sleep(HALT_S + AWAY_S)
 
-    async def _hit(self, node: SimulatedNode, blow: Blow) -> None:
+    async def hit(self, node: SimulatedNode, blow: Blow) -> None:
+        """Inject a fault into one node. Unless it destroys the machine, the fault ends by itself."""
         world, existing = self._world, self._machines.existing
         world.note("hit", node.name, blow.value)
         if blow is Blow.PARTITION:
@@ -285,7 +286,7 @@ class DisasterInjector:
         reserves: whether a reserve of the system shard is sufficient.
         """
         has_system = _has_system_shard(survivors, reserves=reserves)
-        has_spares = self._machines.spares >= self._world.scenario.limits.replication_factor
+        has_spares = self._machines.spares >= self._world.replication_factor
         return has_spares and (has_system or self._world.archives.was_complete)
 
 

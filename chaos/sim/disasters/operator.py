@@ -394,7 +394,7 @@ class DisasterOperator:
 
     async def add_node(self) -> bool:
         """Add a spare machine if the cluster has too few nodes, and return whether one was added."""
-        if len(self._machines.existing) >= self._world.scenario.limits.replication_factor or not self._machines.spares:
+        if len(self._machines.existing) >= self._world.replication_factor or not self._machines.spares:
             return False
         self._types("moot node invite")
         await asyncio.wait_for(self._machines.add(), JOIN_S)

@@ -66,6 +66,8 @@ IN_CI = (
     "restored-log-partly-shipped",
     "uninformed-survivor",
     "base-over-failed-replica",
+    "factor-one-to-three",
+    "raised-factor-restored",
 )
 """The episodes for which CI has time. The extended tier runs the others."""
 

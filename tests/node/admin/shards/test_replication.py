@@ -1,0 +1,95 @@
+"""Tests for the admin call that raises the replication factor. The `factor-*` episodes test that shards then reach it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.errors import ConfigurationInvalid, InvalidRequest, TooFewNodes
+from cluster.foundation.config import NodeConfig
+from cluster.gossip.messages import State
+from cluster.node.admin.shards.replication import is_awaiting_hosts, raise_replication_factor
+from cluster.shard.map.nodes import MembershipState
+from cluster.shard.placement.rules import REPLICATION_FACTORS
+from tests.shard.system.node_commands import MAP, place
+from tests.shard.system.system_commands import code, fresh, run
+
+
+class Node:
+    """A node of a cluster with one node for each letter of `hosts`. It learns of changes only when it waits for them."""
+
+    def __init__(self, hosts, factor, dead=()):
+        self.program, self.instance = fresh()
+        listed = [place(f"n{number}") | {"host_label": host} for number, host in enumerate(hosts, 1)]
+        self.commit("", shard_map=code(MAP.encode()), nodes=listed, replication_factor=factor)
+        self.current = self.instance.metadata
+        states = [
+            SimpleNamespace(node=each["node"], state=State.DEAD if each["node"] in dead else State.ALIVE) for each in listed
+        ]
+        self.context = SimpleNamespace(core=SimpleNamespace(metadata=self), system_document=self, nodes=lambda: states)
+
+    @property
+    def factor(self):
+        return self.instance.metadata.placement.replication_factor
+
+    def commit(self, channel, **payload):
+        run(self.program, self.instance, channel, **payload)
+
+    async def catch_up(self):
+        self.current = self.instance.metadata
+
+    async def decide(self, channel, payload):
+        before = self.instance.metadata
+        self.commit(channel, **payload)
+        await self.catch_up()
+        return {"changed": self.current is not before}
+
+    async def replicate(self, factor):
+        return await raise_replication_factor(self.context, {"replication_factor": factor})
+
+
+async def test_the_factor_is_raised_once_and_a_repeat_needs_no_nodes():
+    node = Node("abc", 1)
+    assert await node.replicate(3) == {"replication_factor": 3, "previous": 1, "changed": True}
+    node.context.nodes = list
+    assert await node.replicate(3) == {"replication_factor": 3, "previous": 3, "changed": False}
+    assert node.factor == 3
+
+
+async def test_a_node_with_outdated_metadata_does_not_lower_the_factor():
+    node = Node("abcde", 1)
+    node.commit("placement", replication_factor=5)
+    with pytest.raises(InvalidRequest, match="is 5, and cannot be lowered to 3"):
+        await node.replicate(3)
+    assert node.factor == 5
+
+
+@pytest.mark.parametrize("factor", [0, 2, 4, 9])
+async def test_an_illegal_factor_is_rejected(factor):
+    node = Node("abcdefg", 1)
+    with pytest.raises(InvalidRequest, match=f"one of 1, 3, 5, 7, not {factor}"):
+        await node.replicate(factor)
+    assert node.factor == 1
+
+
+def test_the_command_allows_the_same_factors_as_the_setting():
+    allowed = []
+    for factor in range(20):
+        with suppress(ConfigurationInvalid):
+            allowed.append(NodeConfig(node_id="n1", data_dir="d", replication_factor=factor).replication_factor)
+    assert tuple(allowed) == REPLICATION_FACTORS
+
+
+async def test_only_nodes_that_are_active_and_alive_count():
+    node = Node("abcdef", 3, dead=["n2"])
+    node.commit("node", do="standing", node="n6", standing=MembershipState.DRAINING)
+    with pytest.raises(TooFewNodes, match="has 4 active nodes; n2 is not alive; n6 is draining"):
+        await node.replicate(5)
+    assert node.factor == 3
+
+
+@pytest.mark.parametrize(("hosts", "dead", "awaits"), [("aaa", [], False), ("aaab", [], False), ("aaab", ["n4"], True)])
+def test_only_a_cluster_that_is_reduced_to_one_host_awaits_another(hosts, dead, awaits):
+    assert is_awaiting_hosts(Node(hosts, 3, dead).context) == awaits
