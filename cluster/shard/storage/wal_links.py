@@ -17,6 +17,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from cluster.foundation.durable_files import sync_directory
 from cluster.foundation.logs import log_event
 from cluster.shard.storage.wal_recovery import by_age
 
@@ -39,6 +40,8 @@ class WalLinks:
         self._updating = threading.Lock()
         self._inodes: dict[Path, int] = {}
         """The logs that the last update found, oldest first."""
+        self._listed_ns = 0
+        """The directory's modification time before that update."""
         self._active: Path | None = None
         """The log that received the last batch."""
         self._sizes: dict[Path, int] = {}
@@ -51,9 +54,22 @@ class WalLinks:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether a log was deleted or has become obsolete since the last update."""
+        """Whether a log may have been created, deleted or made obsolete since the last update. Raises OSError."""
+        if self._directory.stat().st_mtime_ns != self._listed_ns:
+            return True
         oldest, inodes = self._oldest_needed(), self._inodes
         return not inodes or any(int(log.stem) < oldest or _inode(log) != inode for log, inode in inodes.items())
+
+    @property
+    def sizes(self) -> dict[Path, int]:
+        """The size that each needed log should have, oldest first. A log that received a batch is listed even if it is gone."""
+        oldest = self._oldest_needed()
+        logs = sorted(self._sizes.keys() | self._inodes.keys(), key=by_age)
+        return {log: self._sizes.get(log, 0) for log in logs if int(log.stem) >= oldest}
+
+    def is_needed(self, log: Path) -> bool:
+        """Whether a recovery would replay this log."""
+        return int(log.stem) >= self._oldest_needed()
 
     def update(self, *, wait: bool = False) -> None:
         """Restore deleted logs, link new ones, and remove the links of obsolete ones. Raises OSError.
@@ -61,6 +77,7 @@ class WalLinks:
         wait: whether the disk space of obsolete logs must be free on return.
         """
         with self._updating:
+            listed_ns = self._directory.stat().st_mtime_ns
             orphans = _orphans(self._directory)
             oldest = self._oldest_needed()  # afterwards, because RocksDB may delete a log at any time
             for link in orphans:
@@ -69,12 +86,25 @@ class WalLinks:
                     _report(link.with_suffix(LOG))
                     self._on_restored()
             self._inodes = link_logs(self._directory, oldest)
+            self._listed_ns = listed_ns
 
             if self._inodes:  # a directory without any log does not open
                 unlink = os.unlink if wait else _unlink_in_background
                 for link in _list_numbered_files(self._directory, LINK):
                     if int(link.stem) < oldest:
                         unlink(link)
+
+    def delete_obsolete(self) -> None:
+        """Durably delete the obsolete logs and their links, without waiting for RocksDB. Raises OSError.
+
+        A start validates every log that it finds, so a damaged one must not outlast a crash.
+        """
+        with self._updating:
+            for suffix in (LINK, LOG):
+                for file in _list_numbered_files(self._directory, suffix):
+                    if not self.is_needed(file):
+                        file.unlink(missing_ok=True)
+            sync_directory(self._directory)
 
     def confirm_append(self) -> bool:
         """Return whether the batch that RocksDB has just written is in a file that has a name. Call it after every batch.
@@ -84,16 +114,19 @@ class WalLinks:
         if self._active is None or not self._has_grown(self._active):
             with contextlib.suppress(OSError):
                 self.update()
-            self._sizes = {log: self._sizes.get(log, 0) for log in self._inodes}
+            self._sizes = self.sizes
             self._active = next(filter(self._has_grown, self._sizes), None)
         return self._active is not None
 
     def _has_grown(self, log: Path) -> bool:
         try:
-            before, self._sizes[log] = self._sizes[log], os.stat(log).st_size
+            size = os.stat(log).st_size
         except OSError:
             return False
-        return self._sizes[log] > before
+        if size <= self._sizes[log]:
+            return False
+        self._sizes[log] = size
+        return True
 
 
 def restore_logs(directory: Path) -> None:
@@ -170,7 +203,8 @@ def _unlink_in_background(link: Path) -> None:
 
 
 def _list_numbered_files(directory: Path, suffix: str) -> list[Path]:
-    return sorted((path for path in directory.glob(f"*{suffix}") if path.stem.isdecimal()), key=by_age)
+    names = [name for name in os.listdir(directory) if name.endswith(suffix)]  # `glob` may hide an error as an empty result
+    return sorted((directory / name for name in names if name.removesuffix(suffix).isdecimal()), key=by_age)
 
 
 def _inode(path: Path) -> int | None:

@@ -142,14 +142,14 @@ def apply_cuts(cuts: list[Truncation]) -> None:
             os.close(log)
 
 
-def walk_log(data: bytes, synced: int | None = None) -> WalScan:
-    """Scan a log's records from the beginning.
+def walk_log(data: bytes, synced: int | None = None, start: int = 0) -> WalScan:
+    """Scan a log's records from offset `start`, at which a batch begins. `data` begins with a block.
 
     synced: if set, the checksums of later changes are verified too. RocksDB verifies all checksums, but cannot recognize an
         unsynced tail.
     """
     walk = WalScan()
-    position, size, inside, head, checked = 0, len(data), False, b"", False
+    position, size, inside, head, checked = start, len(data), False, b"", False
 
     while position < size:
         left = BLOCK_BYTES - position % BLOCK_BYTES

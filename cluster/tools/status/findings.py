@@ -134,7 +134,7 @@ def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:
 def _report_deleted_logs(data: dict[str, Any], now_ms: int) -> Iterator[Finding]:
     for node, deleted_ms in data.get("wal_deleted_ms", {}).items():
         severity = "error" if now_ms - deleted_ms < WAL_DELETED_ERROR_MS else "warning"
-        text = f"{node}: another program deleted its write-ahead log; the node has recovered the contents"
+        text = f"{node}: another program deleted or damaged its write-ahead log; the node has recovered the contents"
         yield finding(severity, "data_directory", text, "exclude its data directory from the cleanup of *.log files")
 
 

@@ -3,75 +3,11 @@
 import errno
 import os
 import random
-import shutil
-from contextlib import suppress
 
 import pytest
 
-from cluster.errors import StorageError
-from cluster.shard.storage.engine import Batch, Family
-from cluster.shard.storage.rocks import RocksEngine
 from tests.seeds import thinned
-
-FAMILIES = (Family.LOG, Family.RECORDS)
-
-
-class Store:
-    """An engine, the keys that it has synced, and the things that can happen to it."""
-
-    def __init__(self, root):
-        self.path = root / "0"
-        self.engine = RocksEngine.open(self.path)
-        self.keys = []
-
-    def write(self):
-        batch = Batch()
-        self.keys.append(b"key%04d" % len(self.keys))
-        for family in FAMILIES:
-            batch.put(family, self.keys[-1], b"v")
-        self.engine.write(batch)
-        self.engine.sync()
-
-    def idle(self):
-        self.engine.room(0.0)
-
-    def switch_log(self):
-        self.engine.flush(FAMILIES[:1])
-
-    def flush(self):
-        self.engine.flush()
-
-    def clean(self):
-        for log in self.path.glob("*.log"):
-            log.unlink(missing_ok=True)
-
-    def rotate(self):
-        for log in list(self.path.glob("*.log")):
-            log.rename(log.with_suffix(".log.1"))
-            log.touch()
-
-    def stop(self):
-        self.engine.close()
-
-    def crash(self):
-        self.engine._database.cancel_all_background(True)  # the files must not change during the copy
-        image = self.path.with_name(str(int(self.path.name) + 1))
-        image.mkdir()
-        for file in list(self.path.iterdir()):
-            with suppress(FileNotFoundError):  # RocksDB is still deleting obsolete files
-                shutil.copy(file, image)
-        with suppress(StorageError):
-            self.engine.close()
-        self.path = image
-
-    def start(self):
-        self.engine = RocksEngine.open(self.path)
-        for family in FAMILIES:
-            assert [key for key, _ in self.engine.scan(family, b"key", b"kez")] == self.keys, "every key was synced"
-
-    def run(self, steps):
-        for step in steps.split():
-            getattr(self, step)()
+from tests.shard.storage.logged_store import Store
 
 
 @pytest.mark.parametrize(
