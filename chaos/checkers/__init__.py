@@ -33,6 +33,7 @@ Raft and apply:
     old_history.py           a truncated history stays consistent
     failure_domains.py       no shard needlessly depends on one host or zone
     shard_growth.py          a growing cluster gets one data shard per node
+    shard_maps.py            every replica owns the keys that the shard map gives it
     deletions.py             every deletion leaves `replication_factor` copies on other disks
     authorized_deletions.py  the deletions that may leave fewer
     disk_contents.py         the commands and large files that a disk holds

@@ -14,7 +14,9 @@ from chaos.sim.days import MembershipScenario
 from chaos.sim.scenario import Scenario, node_names, resized
 from cluster.foundation.access import Access
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.node.core import assembly
 from cluster.node.core.peers.liveness import NodeLiveness
+from cluster.shard.map.map import MapState, ShardMap
 from cluster.shard.placement import repair, splits
 from cluster.shard.placement.draft import Draft
 from cluster.shard.placement.view import ShardNodes
@@ -64,6 +66,15 @@ def system_shard_ignores_the_factor(patch: Patch) -> None:
         return (repair.SYSTEM_VOTERS_MIN,) * 2 if shard == SYSTEM_SHARD else original(draft, shard)
 
     original = patch.set(repair, "_voters_wanted", voters_wanted)
+
+
+@mutant("one initial node computes its first map with another shard count", only("ledger"), checker="shard maps")
+def initial_nodes_disagree(patch: Patch) -> None:
+    def first_map(around: assembly.CoreDependencies, decided: MapState | None) -> ShardMap:
+        shard_count = 2 if around.node == "n1" else 3
+        return original(replace(around, shard_count=shard_count), decided)
+
+    original = patch.set(assembly, "_first_map", first_map)
 
 
 @mutant("a shard is split although every node has one", episode("shard-growth"), checker="shard growth")

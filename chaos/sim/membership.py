@@ -27,10 +27,11 @@ from cluster.node.admin.drain import change_standing, remove_empty_nodes
 from cluster.node.admin.secrets import replace_secrets
 from cluster.node.core import node_metadata
 from cluster.node.leader_transfer import keep_drained, transfer_all
-from cluster.node.membership.bootstrap import as_initial_nodes, ask_until_answered, configured_node
+from cluster.node.membership.bootstrap import as_initial_nodes, ask_until_answered
 from cluster.node.membership.join_client import JoinResponse, check_accepted, check_answer, introduction_of, make_probe
 from cluster.node.membership.join_server import JoinServer
 from cluster.node.membership.membership import Membership
+from cluster.node.membership.new_cluster import configured_node
 from cluster.node.membership.split_brain import SplitBrainDetector
 from cluster.node.system_document import SystemDocumentClient
 from cluster.node.transport.introduction import IntroductionResponse

@@ -691,6 +691,10 @@ class ReleaseMismatch(OperatorError):
     """
 
 
+class SettingsMismatch(OperatorError):
+    """The other initial nodes have created the cluster with a different value of a setting on which nodes must agree."""
+
+
 class ApplyHalted(OperatorError):
     """The replica stopped applying the shard's log because of a fault other than an ordinary handler error.
 
@@ -805,6 +809,7 @@ __all__ = [
     "ReplayDiffers",
     "RetryableError",
     "SequenceGap",
+    "SettingsMismatch",
     "StaleConfiguration",
     "StaleRegistry",
     "StaleRoute",

@@ -1,8 +1,8 @@
 """Node configuration, loaded from `moot.toml`, then `MOOT_*` environment variables, then flags. Later sources take precedence.
 
 All values are validated before the node opens any file or socket, and the source of each value is recorded. No node setting
-affects the result of a command, so nodes with different configurations cannot diverge. Document budgets and limits do affect
-results, which is why they are space settings and change only through logged commands.
+affects the result of a command. Document budgets and limits do, which is why they are space settings and change only through
+logged commands. A few settings determine the first shard map, so every setting declares whether nodes must agree on it.
 
 Unknown names in the file are rejected. Unknown `MOOT_*` variables are ignored, because container platforms set variables such
 as `<SERVICE>_PORT` for every service, and a service may be named moot. Such a service link is also ignored if it has the name
@@ -44,6 +44,15 @@ RESTART = "restart"
 NEW_NODE = "new node"
 NEW_CLUSTER = "new cluster"
 """When a changed setting takes effect: at the node's next start, only on a new node, or only in a new cluster."""
+MUST_AGREE = "must agree"
+SHOULD_AGREE = "should agree"
+MAY_DIFFER = "may differ"
+"""Whether nodes must agree on a setting.
+
+MUST_AGREE: a difference could give a key two histories, so the initial nodes of a cluster reject each other because of it.
+SHOULD_AGREE: a difference is safe, as during a rolling restart, but the behavior then depends on the node that leads or serves.
+MAY_DIFFER: the setting concerns only its own node.
+"""
 ELECTION_HEARTBEATS_MIN = 3
 LEASE_HEARTBEATS_MIN = 3
 """A shorter lease could expire before its renewal, because a heartbeat response may wait for the follower's next heartbeat."""
@@ -215,6 +224,7 @@ class Setting:
     legal: the allowed values.
     why: what the setting does and when to change it, in complete sentences.
     change: when a new value takes effect: RESTART, NEW_NODE or NEW_CLUSTER.
+    agreement: whether nodes must have the same value: MUST_AGREE, SHOULD_AGREE or MAY_DIFFER.
     """
 
     name: str
@@ -223,10 +233,13 @@ class Setting:
     default: object
     why: str
     change: str = RESTART
+    agreement: str = MAY_DIFFER
 
 
-def _setting(legal: Range | Choice | Text | None, why: str, *, unit: str = "", change: str = RESTART, **default: Any) -> Any:
-    return field(metadata={"legal": legal, "unit": unit, "why": why, "change": change}, **default)
+def _setting(
+    agreement: str, legal: Range | Choice | Text | None, why: str, *, unit: str = "", change: str = RESTART, **default: Any
+) -> Any:
+    return field(metadata={"agreement": agreement, "legal": legal, "unit": unit, "why": why, "change": change}, **default)
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,14 +251,18 @@ class NodeConfig:
     """
 
     node_id: str = _setting(
+        MAY_DIFFER,
         _NODE,
         "The node's unique name. Required. After a node is removed from the cluster, no other node can use its name.",
         change=NEW_NODE,
     )
     data_dir: str = _setting(
-        _PATH, "The directory for all of the node's data. Required, except on a router. Use a disk with low fsync latency."
+        MAY_DIFFER,
+        _PATH,
+        "The directory for all of the node's data. Required, except on a router. Use a disk with low fsync latency.",
     )
     role: str = _setting(
+        MAY_DIFFER,
         Choice(("storage", "gateway")),
         "With `storage`, the node is a member of the cluster that holds replicas and serves clients. With `gateway`, it is a "
         "stateless router that only serves clients. A router requires `join`, and ignores `data_dir`.",
@@ -254,6 +271,7 @@ class NodeConfig:
         kw_only=True,
     )
     processes: str = _setting(
+        MAY_DIFFER,
         _PROCESSES,
         "The number of nodes to run on this machine under a supervisor, because one node uses only one core. `auto` means "
         "three quarters of the usable cores. All limits, such as `cache_bytes_max`, apply to each process.",
@@ -261,6 +279,7 @@ class NodeConfig:
         kw_only=True,
     )
     host: str = _setting(
+        MAY_DIFFER,
         _ADDRESS,
         "The address on which the node listens for peers (the other nodes). The default accepts only peers on the same "
         "machine, because a plain cluster does not authenticate peers. To accept peers on other machines, set a network "
@@ -268,6 +287,7 @@ class NodeConfig:
         default="127.0.0.1",
     )
     client_host: str = _setting(
+        MAY_DIFFER,
         _ADDRESS,
         "The address on which the node listens for clients. Set it if clients use a different network than peers do. If it is "
         "not set, a node of a secure cluster uses `host`, and a node of a plain cluster uses loopback. A plain cluster "
@@ -275,45 +295,53 @@ class NodeConfig:
         default="127.0.0.1",
     )
     client_port: int = _setting(
+        MAY_DIFFER,
         _PORT,
         "The port on which the node serves clients, over both gRPC and HTTP. Nodes on the same machine need different ports.",
         default=7400,
     )
     shared_client_port: int = _setting(
+        MAY_DIFFER,
         Range(0, 65535),
         "An additional client port that the nodes of one machine share. `processes` sets it automatically. 0 disables it.",
         default=0,
         kw_only=True,
     )
     grpc_server: str = _setting(
+        MAY_DIFFER,
         Choice(("http2", "grpcio")),
         "This setting has no effect, because a single server handles both gRPC and HTTP.",
         default="http2",
         kw_only=True,
     )
     peer_port: int = _setting(
+        MAY_DIFFER,
         _PORT,
         "The TCP port for replication between nodes. Nodes on the same machine need different ports.",
         default=PEER_PORT_DEFAULT,
     )
     gossip_port: int = _setting(
+        MAY_DIFFER,
         _PORT,
         "The UDP and TCP port for gossip, which nodes use to detect failures. Nodes on the same machine need different ports.",
         default=7402,
     )
     http_port: int = _setting(
+        MAY_DIFFER,
         Range(0, 65535),
         "An additional port for HTTP requests to documents, intended for a reverse proxy on the same machine. The port is "
         "open only on loopback and does not use TLS. 0 disables the port.",
         default=0,
     )
     metrics_port: int = _setting(
+        MAY_DIFFER,
         Range(0, 65535),
         "A port that serves metrics, intended for a Prometheus server on the same machine. The port is open only on loopback "
         "and requires no authentication. 0 disables the port.",
         default=0,
     )
     traces: str = _setting(
+        MAY_DIFFER,
         Text("http(s)://host:port, with or without a path; empty for none", lambda text: not text or _is_http_url(text)),
         "The OTLP/HTTP endpoint of the collector to which the node exports traces, such as Jaeger or Tempo on port 4318. If "
         "the collector requires headers, such as a token, put them in the environment variable OTEL_EXPORTER_OTLP_HEADERS.",
@@ -321,6 +349,7 @@ class NodeConfig:
         kw_only=True,
     )
     traces_permille: int = _setting(
+        MAY_DIFFER,
         Range(0, 1000),
         "The sampling rate for client calls that arrive without a trace context. The node traces this many of every thousand "
         "such calls.",
@@ -328,6 +357,7 @@ class NodeConfig:
         kw_only=True,
     )
     traces_slow_ms: int = _setting(
+        MAY_DIFFER,
         Range(0, 3_600_000),
         "The latency above which the node traces a write or read even if it was not sampled. 0 disables this threshold. "
         "Whatever the value, the node traces every call that fails because of a fault, such as a bug in a handler.",
@@ -336,12 +366,14 @@ class NodeConfig:
         kw_only=True,
     )
     traces_keys: str = _setting(
+        MAY_DIFFER,
         Choice(("off", "on")),
         "Whether exported traces include the keys of documents. Keys may contain personal data.",
         default="off",
         kw_only=True,
     )
     initial_nodes: tuple[InitialNode, ...] = _setting(
+        MUST_AGREE,
         None,
         "The nodes that bootstrap a new cluster together. Give the same list to each of these nodes. After its first start, a "
         "node uses the list only to find peers whose addresses have changed.",
@@ -349,6 +381,7 @@ class NodeConfig:
         default=(),
     )
     join: tuple[str, ...] = _setting(
+        MAY_DIFFER,
         None,
         "The peer addresses of one or more nodes of the running cluster that this node should join. After it has joined, the "
         "node uses these addresses only to find peers whose addresses have changed.",
@@ -356,6 +389,7 @@ class NodeConfig:
         default=(),
     )
     init: str = _setting(
+        MAY_DIFFER,
         Choice(("off", "on", "secure")),
         "Whether the node bootstraps a new single-node cluster if `data_dir` is empty. With `secure`, the new cluster is "
         "always secure. With `on`, it is secure if other machines can reach the node and `insecure` is `off`, or if "
@@ -364,6 +398,7 @@ class NodeConfig:
         default="off",
     )
     shard_count: int = _setting(
+        MUST_AGREE,
         Range(1, SHARDS_MAX),
         "The number of shards with which a new cluster starts. In a small cluster, use one shard per node. More shards than "
         "that are less efficient, because each shard then batches fewer commands into each log entry. The cluster later "
@@ -373,13 +408,15 @@ class NodeConfig:
         default=SHARDS_DEFAULT,
     )
     replication_factor: int = _setting(
+        MUST_AGREE,
         Choice((1, 3, 5, 7)),
         "The number of replicas of each shard. A shard with 3 replicas tolerates the failure of one node, and a shard with 5 "
-        "tolerates the failure of two.",
+        "tolerates the failure of two. To raise it in an existing cluster, run `moot shards replicate`.",
         change=NEW_CLUSTER,
         default=REPLICATION_FACTOR_DEFAULT,
     )
     labels: Mapping[str, str] = _setting(
+        MAY_DIFFER,
         None,
         "The node's failure domains: its host and its zone. Set the labels if several nodes can fail together. The cluster "
         "then spreads the replicas of each shard across hosts and zones. The default host is `node_id` with `processes`, and "
@@ -387,6 +424,7 @@ class NodeConfig:
         default_factory=dict,
     )
     heartbeat_interval_ms: int = _setting(
+        SHOULD_AGREE,
         Range(10, 10_000),
         "The interval between Raft heartbeats. It must be at most a third of `election_timeout_ms`. Prefer a sixth, so that a "
         "few lost heartbeats do not cause an election. To reduce heartbeat traffic, increase both settings.",
@@ -394,6 +432,7 @@ class NodeConfig:
         default=150,
     )
     election_timeout_ms: int = _setting(
+        SHOULD_AGREE,
         Range(100, 60_000),
         "How long a follower waits without contact from the leader before the follower starts an election. Increase the "
         "timeout if slow disks or busy machines cause spurious elections. Decrease it for faster failover.",
@@ -401,6 +440,7 @@ class NodeConfig:
         default=1000,
     )
     lease_reads: str = _setting(
+        MAY_DIFFER,
         Choice(("off", "on")),
         "Whether a leader serves linearizable reads under a lease, without contacting other nodes. If the nodes' clocks drift "
         "apart by more than `lease_drift_ms`, such a read can be stale. To change the setting from `on` to `off`, stop the "
@@ -409,6 +449,7 @@ class NodeConfig:
         default="off",
     )
     lease_drift_ms: int = _setting(
+        MAY_DIFFER,
         Range(0, 60_000),
         "The most by which the clocks of two nodes are assumed to drift apart during one election timeout. It applies only if "
         "`lease_reads` is `on`. Increase it if machines can be paused or their clocks can jump.",
@@ -416,6 +457,7 @@ class NodeConfig:
         default=100,
     )
     standby_delay_ms: int = _setting(
+        MAY_DIFFER,
         Range(0, 50),
         "How long a leader waits for its fastest followers to commit a write, before it sends the write to the others too. "
         "Otherwise, those standby followers receive writes in batches, within 50 ms, which saves CPU time and fsyncs. With 0, "
@@ -424,6 +466,7 @@ class NodeConfig:
         default=10,
     )
     fsync_mode: str = _setting(
+        MAY_DIFFER,
         Choice(FSYNC_MODES),
         "The thread on which the node calls fsync. `inline` uses the main thread, which is best for fast disks. `thread` uses "
         "a dedicated thread. `auto` chooses between the two by measuring the disk's latency. For benchmarks, set `inline` or "
@@ -431,6 +474,7 @@ class NodeConfig:
         default="auto",
     )
     disk_free_bytes_min: int = _setting(
+        MAY_DIFFER,
         Range(0, 1 << 44),
         "The amount of free disk space below which the node rejects writes and serves only reads. Increase it if shards are "
         "large, because RocksDB compactions and Raft snapshots need temporary disk space.",
@@ -438,6 +482,7 @@ class NodeConfig:
         default=512 << 20,
     )
     log_bytes_max: int = _setting(
+        MAY_DIFFER,
         Range(16 << 20, 1 << 44),
         "The maximum total size of the node's Raft logs. A replica that falls further behind receives a snapshot. Increase it "
         "if shards are large and busy, so that a restarted node can catch up from the logs.",
@@ -445,6 +490,7 @@ class NodeConfig:
         default=128 << 20,
     )
     cache_bytes_max: int = _setting(
+        MAY_DIFFER,
         Range(8 << 20, 1 << 44),
         "The maximum size of the node's in-memory cache of documents. On a machine with spare memory, increase it to reduce "
         "disk reads.",
@@ -452,12 +498,14 @@ class NodeConfig:
         default=CACHE_BYTES_DEFAULT,
     )
     checkpoints: str = _setting(
+        MAY_DIFFER,
         Choice(("on", "off")),
         "Whether the node writes checkpoints of documents. Without checkpoints, the node replays its whole Raft log at every "
         "restart. Use `off` only to benchmark that replay.",
         default="on",
     )
     apply_slice_ms: int = _setting(
+        MAY_DIFFER,
         Range(1, 1000),
         "The longest time for which the node applies committed commands before it pauses to send responses. Decrease it for "
         "lower latency, or increase it for higher throughput.",
@@ -465,6 +513,7 @@ class NodeConfig:
         default=5,
     )
     snapshot_bytes_per_second: int = _setting(
+        MAY_DIFFER,
         Range(64 << 10, 1 << 40),
         "The rate limit for the transfer of Raft snapshots. At the default rate, a gigabyte takes 15 seconds. On a fast "
         "network, increase the limit to build new replicas sooner. Decrease it to leave more bandwidth for clients.",
@@ -472,12 +521,14 @@ class NodeConfig:
         default=64 << 20,
     )
     placement: str = _setting(
+        SHOULD_AGREE,
         Choice(("on", "off")),
         "Whether the cluster places replicas automatically. With `on`, it replaces the replicas of dead nodes, and rebalances "
-        "leaders and replicas across nodes. With `off`, an operator must move them. Use the same value on all nodes.",
+        "leaders and replicas across nodes. With `off`, an operator must move them.",
         default="on",
     )
     placement_dead_after_ms: int = _setting(
+        SHOULD_AGREE,
         Range(1_000, 86_400_000),
         "How long a node must be down before the cluster rebuilds that node's replicas on other nodes. A rebuild copies all "
         "of the data that the node held, so choose a time longer than your machines take to reboot.",
@@ -485,6 +536,7 @@ class NodeConfig:
         default=300_000,
     )
     placement_warm_up_ms: int = _setting(
+        SHOULD_AGREE,
         Range(0, 3_600_000),
         "How long a newly elected leader of the system shard waits for status reports from the other shards before it moves "
         "any replica. The wait ends early when 90% of the shards have reported. Increase the time if nodes start slowly.",
@@ -492,6 +544,7 @@ class NodeConfig:
         default=60_000,
     )
     placement_balance_after_ms: int = _setting(
+        SHOULD_AGREE,
         Range(0, 86_400_000),
         "How long the set of nodes must stay unchanged before the cluster rebalances replicas. Increase the time if nodes "
         "join and leave frequently.",
@@ -499,6 +552,7 @@ class NodeConfig:
         default=30_000,
     )
     placement_moves_max: int = _setting(
+        SHOULD_AGREE,
         Range(1, 64),
         "The maximum number of replicas that a node receives at the same time, and also the maximum number that it sends. A "
         "higher value does not speed up rebalancing, because concurrent transfers share the bandwidth that "
@@ -506,6 +560,7 @@ class NodeConfig:
         default=2,
     )
     placement_split_bytes: int = _setting(
+        SHOULD_AGREE,
         Range(1 << 16, 1 << 44),
         "The size above which the cluster splits a shard. Decrease it to shorten the time needed to move a replica to another "
         "node. A shard of the default size takes half a minute to send to a new replica, and seconds to copy during a split.",
@@ -513,12 +568,14 @@ class NodeConfig:
         default=512 << 20,
     )
     placement_split_documents: int = _setting(
+        SHOULD_AGREE,
         Range(100, 1 << 40),
         "The number of documents above which the cluster splits a shard. Listing or counting the documents of a shard takes "
         "seconds if the shard has a million of them. Decrease the value if that is too slow.",
         default=1_000_000,
     )
     placement_split_load_percent: int = _setting(
+        SHOULD_AGREE,
         Range(0, 100),
         "The load above which the cluster splits a shard, as a percentage of one CPU core. The load is the time spent "
         "executing the shard's commands, and it must stay above this value for several minutes. A node uses only one core, "
@@ -528,6 +585,7 @@ class NodeConfig:
         default=25,
     )
     runaway_cpu_ms: int = _setting(
+        MAY_DIFFER,
         Range(100, 600_000),
         "The limit on the CPU time of one command or read that its metered steps do not account for. The node estimates how "
         "long the steps executed so far should have taken. If the actual CPU time exceeds that estimate by more than this "
@@ -536,6 +594,7 @@ class NodeConfig:
         default=1_000,
     )
     runaway_memory_bytes: int = _setting(
+        MAY_DIFFER,
         Range(16 * 1024 * 1024, 1 << 40),
         "The limit on how much the node's memory usage may grow during one command or read. If the usage grows by more, the "
         "node interrupts the command or read.",
@@ -543,6 +602,7 @@ class NodeConfig:
         default=512 * 1024 * 1024,
     )
     watchdog_ms: int = _setting(
+        MAY_DIFFER,
         Range(100, 600_000),
         "The CPU time that one command may use beyond what its metered steps account for, before the node's process exits. "
         "This is the last resort for a command that the node cannot interrupt. The process also exits if it is blocked "
@@ -551,6 +611,7 @@ class NodeConfig:
         default=10_000,
     )
     shutdown_delay_ms: int = _setting(
+        MAY_DIFFER,
         Range(0, 600_000),
         "How long the node keeps serving after SIGTERM, while it reports that it is not ready. Choose a time in which your "
         "load balancer notices this, and allow the process 30 s more before it is killed. Ctrl-C skips the delay.",
@@ -559,12 +620,14 @@ class NodeConfig:
         kw_only=True,
     )
     log_level: str = _setting(
+        MAY_DIFFER,
         Choice(LOG_LEVELS),
         "The minimum severity of the events that the node logs. `info` includes every change of a replica's Raft role or "
         "configuration. Use `debug` for troubleshooting.",
         default="info",
     )
     log_format: str = _setting(
+        MAY_DIFFER,
         Choice(LOG_FORMATS),
         "The format of the node's log output. `json` is intended for log collectors. It writes one object per line, which "
         "contains the time, the level, the event's name, the node's name, and the fields specific to that event.",
@@ -572,11 +635,13 @@ class NodeConfig:
         kw_only=True,
     )
     poison_hook: str = _setting(
+        MAY_DIFFER,
         _MARKER,
         "TEST HOOK: the node's process exits when it executes a command whose payload contains this string.",
         default="",
     )
     divergence_hook: str = _setting(
+        MAY_DIFFER,
         _MARKER,
         "TEST HOOK: makes replicas diverge. The value has the form `NODE,NODE:TEXT`. On each listed node, handlers see the "
         "name of that node in place of TEXT.",
@@ -584,39 +649,48 @@ class NodeConfig:
     )
     _: KW_ONLY
     halt_hook: str = _setting(
-        _MARKER, "TEST HOOK: a replica halts when it reaches a command whose payload contains this string.", default=""
+        MAY_DIFFER,
+        _MARKER,
+        "TEST HOOK: a replica halts when it reaches a command whose payload contains this string.",
+        default="",
     )
     meter_hook: int = _setting(
+        MAY_DIFFER,
         Range(0, 1),
         "TEST HOOK: 1 disables the metering of steps. Only `runaway_cpu_ms` and `runaway_memory_bytes` can then interrupt a "
         "handler.",
         default=0,
     )
     advertise: str = _setting(
+        MAY_DIFFER,
         _OPTIONAL_ADDRESS,
         "The address at which peers reach this node. Set it if that address differs from `host`. If `host` is 0.0.0.0 or ::, "
         "either this setting or the node's entry in `initial_nodes` must give the address.",
         default="",
     )
     advertise_peer_port: int = _setting(
+        MAY_DIFFER,
         Range(0, 65535),
         "The port that peers connect to in order to reach this node's `peer_port`. Set it if a container or router maps the "
         "port to a different number. 0 means the same as `peer_port`.",
         default=0,
     )
     advertise_gossip_port: int = _setting(
+        MAY_DIFFER,
         Range(0, 65535),
         "The UDP and TCP port that peers connect to in order to reach this node's `gossip_port`. Set it if a container or "
         "router maps the port to a different number. 0 means the same as `gossip_port`.",
         default=0,
     )
     advertise_clients: str = _setting(
+        MAY_DIFFER,
         _OPTIONAL_HOST_PORT,
         "The address at which clients reach this node. Set it if the node is behind NAT or a load balancer. By default, the "
         "address consists of the host that the node advertises to peers, and `client_port`.",
         default="",
     )
     secrets_file: str = _setting(
+        MUST_AGREE,
         _OPTIONAL_PATH,
         "A file that contains the output of `moot secrets create`. All nodes of a new secure cluster need the same secrets. "
         "After its first start, a node uses the file only if the secrets in it are newer than those that the node has stored. "
@@ -625,6 +699,7 @@ class NodeConfig:
         default="",
     )
     invitation: str = _setting(
+        MAY_DIFFER,
         _OPTIONAL_PATH,
         "The invitation with which this node joins a secure cluster: either the token that `moot node invite` prints, or the "
         "path of a file that contains the token. The node ignores this setting after it has joined.",
@@ -633,37 +708,45 @@ class NodeConfig:
         repr=False,
     )
     router_credential: str = _setting(
+        MAY_DIFFER,
         _OPTIONAL_PATH,
         "A file that contains the output of `moot secrets router`, with which a router attaches to a secure cluster. All "
         "routers can share one credential.",
         default="",
     )
     client_names: tuple[str, ...] = _setting(
+        MAY_DIFFER,
         None,
         "Additional host names and IP addresses at which clients reach this node. In a secure cluster, they are added to the "
         "TLS certificate that the cluster issues.",
         default=(),
     )
     http_origins: tuple[str, ...] = _setting(
+        SHOULD_AGREE,
         None,
         "Additional web origins, such as https://app.example, whose pages may send requests to the cluster. Pages that the "
         "cluster's own documents serve are always allowed.",
         default=(),
     )
     client_certificate: str = _setting(
+        MAY_DIFFER,
         _OPTIONAL_PATH,
         "A file with the TLS certificate chain (PEM) that the node presents to clients that request one of its names. Other "
         "clients get the certificate that the cluster issues. The node reloads the file when the file changes.",
         default="",
     )
-    client_key: str = _setting(_OPTIONAL_PATH, "A file with the private key (PEM) for `client_certificate`.", default="")
+    client_key: str = _setting(
+        MAY_DIFFER, _OPTIONAL_PATH, "A file with the private key (PEM) for `client_certificate`.", default=""
+    )
     webhook_secrets: str = _setting(
+        SHOULD_AGREE,
         _OPTIONAL_PATH,
         "A TOML file with the secrets of signed webhooks. Every node and router that receives deliveries needs it. The node "
         "reloads the file when the file changes.",
         default="",
     )
     insecure: str = _setting(
+        MAY_DIFFER,
         Choice(("off", "on")),
         "Whether you accept that other machines can reach this node although its cluster is plain, and therefore has no "
         "authentication. `on` suppresses the warning that the node otherwise logs. It also stops the value `on` of `init` "
@@ -671,6 +754,7 @@ class NodeConfig:
         default="off",
     )
     principal_streams_max: int = _setting(
+        MAY_DIFFER,
         Range(1, 1 << 20),
         "The maximum number of streams that one principal can have open on this node. Each session, worker stream and "
         "standalone watch counts as one stream. An application server that watches documents on behalf of its users may need "
@@ -678,6 +762,7 @@ class NodeConfig:
         default=1024,
     )
     principal_operations_per_second: int = _setting(
+        MAY_DIFFER,
         Range(0, 1 << 30),
         "The maximum number of operations per second that one principal can send to this node. Set it to about a third of the "
         "node's maximum throughput, so that one client cannot starve the others. `moot bench flood --limit N` tests a limit "
@@ -686,6 +771,7 @@ class NodeConfig:
         default=0,
     )
     principal_bytes_per_second: int = _setting(
+        MAY_DIFFER,
         Range(0, 1 << 40),
         "The maximum number of payload bytes per second that one principal can send to this node. The cluster writes several "
         "times as many bytes to disk, because every replica stores the payloads. In a secure cluster, 0 means 16 MiB. In a "
@@ -694,6 +780,7 @@ class NodeConfig:
         default=0,
     )
     chaos: str = _setting(
+        MAY_DIFFER,
         Choice(("off", "network", "pause", "kill")),
         "The faults that operators may inject into this node with `moot chaos live --context`. Use it only in staging "
         "clusters. Each fault lasts a few seconds. `network` allows delaying or withholding the node's traffic to its peers. "
@@ -702,24 +789,28 @@ class NodeConfig:
         default="off",
     )
     archive: str = _setting(
+        SHOULD_AGREE,
         ARCHIVE,
         "The location of the archive, which is a continuous backup of all commands. The cluster can be restored from the "
-        "archive. Use the same value on all nodes.",
+        "archive.",
         default="",
     )
     archive_credentials: str = _setting(
+        MAY_DIFFER,
         Choice(("environment", "machine")),
         "Where the node gets its credentials for the archive's object store. With `environment`, it reads variables such as "
         "AWS_ACCESS_KEY_ID. With `machine`, it queries the cloud's instance metadata service.",
         default="environment",
     )
     archive_key_file: str = _setting(
+        SHOULD_AGREE,
         _OPTIONAL_PATH,
         "A file with the archive's encryption keys. All nodes need the same keys. Keep a copy of the file outside the "
         "cluster, because you cannot restore from the archive without the keys.",
         default="",
     )
     archive_every_ms: int = _setting(
+        MAY_DIFFER,
         Range(100, 3_600_000),
         "The interval at which the node uploads new commands to the archive. It determines the recovery point objective "
         "(RPO): if the whole cluster is lost, so are the commands since the last upload. A shorter interval can cost more, "
@@ -728,6 +819,7 @@ class NodeConfig:
         default=5_000,
     )
     archive_backlog_bytes: int = _setting(
+        MAY_DIFFER,
         Range(1 << 20, 1 << 44),
         "How much of its Raft log the node retains for later upload while the archive is unreachable. Beyond this limit, the "
         "node truncates entries that it has not uploaded, which leaves a gap in the archive.",
@@ -735,6 +827,7 @@ class NodeConfig:
         default=1 << 30,
     )
     archive_days: int = _setting(
+        SHOULD_AGREE,
         Range(0, 36_500),
         "The retention period for point-in-time recovery. An object is deleted from the archive when no restore to a time "
         "within this period needs it. 0 keeps everything.",
@@ -742,24 +835,26 @@ class NodeConfig:
         default=14,
     )
     cold_after_days: int = _setting(
+        SHOULD_AGREE,
         Range(0, 36_500),
         "How long a document must be idle before the cluster offloads it from the nodes' disks to the archive. The document "
-        "is loaded again on its next use. Use the same value on all nodes. 0 disables offloading.",
+        "is loaded again on its next use. 0 disables offloading.",
         unit="days",
         default=0,
     )
     history_days: int = _setting(
+        SHOULD_AGREE,
         Range(0, 36_500),
         "The minimum time for which the node retains the commands in each document's history. After the node has deleted "
         "older commands, you can inspect the document's states from that time only through the archive, and only if "
-        "`archive_days` is longer than `history_days`. Use the same value on all nodes. 0 keeps everything.",
+        "`archive_days` is longer than `history_days`. 0 keeps everything.",
         unit="days",
         default=0,
     )
     uploads_kept_s: int = _setting(
+        SHOULD_AGREE,
         Range(10, 7 * 24 * 3600),
-        "How long the cluster keeps an uploaded file larger than 256 KiB if no document references the file. Use the same "
-        "value on all nodes.",
+        "How long the cluster keeps an uploaded file larger than 256 KiB if no document references the file.",
         unit="s",
         default=3600,
     )
@@ -844,12 +939,16 @@ class NodeConfig:
         addresses = [(n.host, port) for n in self.initial_nodes for port in (n.client_port, n.peer_port, n.gossip_port)]
         if len(set(addresses)) < len(addresses):
             _refuse("initial_nodes", ",".join(map(str, self.initial_nodes)), "a list without duplicate host:port pairs")
-        if names and self.replication_factor > len(names):
-            _refuse("replication_factor", self.replication_factor, f"at most the number of initial nodes, {len(names)}")
         ports = (self.shared_client_port or self.client_port, self.advertised_peer_port, self.advertised_gossip_port)
         for node in self.initial_nodes:
             if node.node_id == self.node_id and (node.client_port, node.peer_port, node.gossip_port) != ports:
                 _refuse("initial_nodes", str(node), f"the ports that {self.node_id} itself listens on or advertises, {ports}")
+
+    def check_new_cluster(self) -> None:
+        """Raise ConfigurationInvalid unless the settings can create a cluster. An existing one may have grown since."""
+        count = len(self.initial_nodes)
+        if count and self.replication_factor > count:
+            _refuse("replication_factor", self.replication_factor, f"at most the number of initial nodes, {count}")
 
     @property
     def advertised_host(self) -> str:
@@ -940,7 +1039,9 @@ def settings() -> list[Setting]:
         shape = str(legal) if legal is not None else _SHAPES[item.name]
         default = None if item.default is dataclasses.MISSING else item.default
         metadata = item.metadata
-        described.append(Setting(item.name, metadata["unit"], shape, default, metadata["why"], metadata["change"]))
+        described.append(
+            Setting(item.name, metadata["unit"], shape, default, metadata["why"], metadata["change"], metadata["agreement"])
+        )
     return described
 
 

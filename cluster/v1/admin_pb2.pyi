@@ -501,6 +501,7 @@ class GetStatusResponse(_message.Message):
     DATA_DIRECTORY_MISSING_FIELD_NUMBER: _builtins.int
     INDEX_BUILDS_FIELD_NUMBER: _builtins.int
     AWAITS_HOSTS_FIELD_NUMBER: _builtins.int
+    SHARD_MAP_CONFLICTS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
     settings have the same ID.
@@ -521,7 +522,8 @@ class GetStatusResponse(_message.Message):
     """The version of the shard map."""
     healthy: _builtins.bool
     """Whether the cluster is healthy. This is true if the serving node has its data directory and the cluster metadata, and
-    `shards_leaderless`, `shards_under_replicated`, `replicas_lagging`, `replicas_replaying` and `peer_problems` are all empty.
+    `shards_leaderless`, `shards_under_replicated`, `replicas_lagging`, `replicas_replaying`, `peer_problems` and
+    `shard_map_conflicts` are all empty.
     """
     documents_in_memory: _builtins.int
     """The number of documents in memory on the serving node."""
@@ -671,6 +673,12 @@ class GetStatusResponse(_message.Message):
     def index_builds(self) -> _containers.RepeatedCompositeFieldContainer[Global___IndexBuild]:
         """The serving node's replicas that are building the indexes of aggregates. Empty before release 0.7."""
 
+    @_builtins.property
+    def shard_map_conflicts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The serving node's evidence that the nodes have different shard maps, so that documents can exist twice. Only initial nodes
+        of a release before 0.8 can create such a cluster. Empty before release 0.8.
+        """
+
     def __init__(
         self,
         *,
@@ -720,10 +728,11 @@ class GetStatusResponse(_message.Message):
         data_directory_missing: _builtins.bool | None = ...,
         index_builds: _abc.Iterable[Global___IndexBuild] | None = ...,
         awaits_hosts: _builtins.bool = ...,
+        shard_map_conflicts: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "archive", b"archive", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_conflicts", b"shard_map_conflicts", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__data_directory_missing: _TypeAlias = _typing.Literal["data_directory_missing"]  # noqa: Y015
     _WhichOneofArgType__data_directory_missing: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing"]  # noqa: Y015

@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from cluster.foundation.config import NEW_CLUSTER, NEW_NODE, RESTART, Setting, settings
+from cluster.foundation.config import MAY_DIFFER, MUST_AGREE, NEW_CLUSTER, NEW_NODE, RESTART, SHOULD_AGREE, Setting, settings
 
 GROUPS: Final[dict[str, tuple[str, ...]]] = {
     "Name, data and addresses": (
@@ -124,6 +124,14 @@ Settings cannot be changed while a node is running. The "Change" column shows wh
 | {NEW_NODE} | Only on a node whose `data_dir` is empty. |
 | {NEW_CLUSTER} | Only when a cluster is bootstrapped. |
 
+The "Nodes" column shows whether the nodes of a cluster need the same value:
+
+| Nodes | If the values differ |
+|---|---|
+| {MUST_AGREE} | Initial nodes [reject each other](operations.md#nodes-that-disagree). Later, a node only logs a warning. |
+| {SHOULD_AGREE} | That is safe, as during a rolling restart, but the behavior depends on the node that leads or serves. |
+| {MAY_DIFFER} | The setting concerns only its own node. |
+
 Limits on documents are not node settings: they are [configured per space](limits.md#set-limits-for-one-space), and
 `moot space settings SPACE` shows them.
 """
@@ -174,7 +182,12 @@ def page() -> str:
     described = {setting.name: setting for setting in settings()}
     lines = [_HEAD]
     for title, names in GROUPS.items():
-        lines += [f"## {title}", "", "| Setting | Default | Values | Change | Description |", "|---|---|---|---|---|"]
+        lines += [
+            f"## {title}",
+            "",
+            "| Setting | Default | Values | Change | Nodes | Description |",
+            "|---|---|---|---|---|---|",
+        ]
         lines += [_row(described[name]) for name in names]
         lines.append("")
     lines += ["## Other environment variables", ""]
@@ -186,7 +199,7 @@ def page() -> str:
 
 
 def _row(setting: Setting) -> str:
-    cells = (f"`{setting.name}`", _default(setting), _values(setting), setting.change, setting.why)
+    cells = (f"`{setting.name}`", _default(setting), _values(setting), setting.change, setting.agreement, setting.why)
     return f"| {' | '.join(cell.replace('|', '&#124;') for cell in cells)} |"
 
 

@@ -148,7 +148,7 @@ def test_ports_of_one_node_must_differ() -> None:
 
 def test_initial_nodes_must_be_enough_for_the_replication_factor() -> None:
     with pytest.raises(ConfigurationInvalid, match="replication_factor = 3"):
-        make(initial_nodes=tuple(map(InitialNode.parse, THREE[:2])))
+        make(initial_nodes=tuple(map(InitialNode.parse, THREE[:2]))).check_new_cluster()
 
 
 def test_a_node_must_listen_on_its_ports_in_the_list_of_initial_nodes() -> None:

@@ -177,6 +177,13 @@ _SINCE_7: Mapping[str, str] = {
     "Introduction.claim": "0.7.0: older releases ignore it, and do not detect a second cluster",
     "Introduction.probe": "0.7.0: older releases see a request to start, which changes nothing",
 }
+_SINCE_8: Mapping[str, str] = {
+    **dict.fromkeys(
+        ("Hello.settings", "Refused.settings", "Introduction.settings", "IntroductionResponse.settings", "InitialSettings"),
+        "0.8.0: older releases ignore it or omit it; their initial settings are not compared",
+    ),
+    "Refusal.SETTINGS_DIFFER": "0.8.0: sent only to a node that has stated its settings",
+}
 ADDED: Mapping[str, Mapping[str, str]] = {
     "0.1.0": {
         "ClusterMetadata.access": (
@@ -254,12 +261,14 @@ ADDED: Mapping[str, Mapping[str, str]] = {
         **_SINCE_5,
         **_SINCE_6,
         **_SINCE_7,
+        **_SINCE_8,
     },
-    "0.2.0": {**_SINCE_3, **_SINCE_4, **_SINCE_5, **_SINCE_6, **_SINCE_7},
-    "0.3.0": {**_SINCE_4, **_SINCE_5, **_SINCE_6, **_SINCE_7},
-    "0.4.0": {**_SINCE_5, **_SINCE_6, **_SINCE_7},
-    "0.5.0": {**_SINCE_6, **_SINCE_7},
-    "0.6.0": _SINCE_7,
+    "0.2.0": {**_SINCE_3, **_SINCE_4, **_SINCE_5, **_SINCE_6, **_SINCE_7, **_SINCE_8},
+    "0.3.0": {**_SINCE_4, **_SINCE_5, **_SINCE_6, **_SINCE_7, **_SINCE_8},
+    "0.4.0": {**_SINCE_5, **_SINCE_6, **_SINCE_7, **_SINCE_8},
+    "0.5.0": {**_SINCE_6, **_SINCE_7, **_SINCE_8},
+    "0.6.0": {**_SINCE_7, **_SINCE_8},
+    "0.7.0": _SINCE_8,
 }
 """What a release does not know: the release that it needs, and how the old one does without. Names: `Type.field`, which must be
 the last one of an array; `Type`, as a member of a union; `Enum.MEMBER`; the name of a format. `*` stands for any text."""

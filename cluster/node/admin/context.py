@@ -125,6 +125,7 @@ class AdminContext:
     wal_deleted_ms: returns when another program last deleted a write-ahead log, or 0.
     is_store_missing: returns whether the open store has disappeared from the data directory.
     rejected_hosts: returns the hosts that keep connecting to the peer port without authenticating.
+    map_conflicts: returns this node's evidence that the cluster has more than one shard map.
     peer_refusals: returns the peers for which either side rejects the connection, with the reasons.
     versions, router_versions: return the protocol version of each connected member, and of each connected router.
     node_metrics: see `cluster.node.telemetry.metrics`.
@@ -159,6 +160,7 @@ class AdminContext:
     wal_deleted_ms: Callable[[], int] = int
     is_store_missing: Callable[[], bool] = bool
     rejected_hosts: Callable[[], list[str]] = list
+    map_conflicts: Callable[[], list[str]] = list
     peer_refusals: Callable[[], Mapping[NodeId, str]] = dict
     versions: Callable[[], Mapping[NodeId, int]] = dict
     router_versions: Callable[[], Mapping[NodeId, int]] = dict

@@ -59,6 +59,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     maintenance = current_maintenance(context)
     lagging = lagging_replicas(context)
     problems = peer_problems(context)
+    map_conflicts = context.map_conflicts()
     voters = [each async for each in in_pieces(voters_by_shard(core))]
     tolerance = Tolerance(voters, alive)
     stopped = set(tolerance.stopped)
@@ -110,7 +111,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "shards_led_without_space": sorted(each.id for each in core.replicas.values() if each.leads) if is_full else [],
         "failure_domains": _failure_domains(nodes, useful, _find_misplaced(context, alive, tolerance)),
         "shard_map_version": core.routing.map.version,
-        "healthy": served and not lagging and not replaying and not problems and not is_store_missing,
+        "healthy": served and not (lagging or replaying or problems or is_store_missing or map_conflicts),
         "documents_in_memory": sum(len(replica.cache) for replica in core.replicas.values()),
         "uptime_ms": int(context.monotonic_ms() - context.started_ms),
         "shards_changing": shards_changing(core),
@@ -120,6 +121,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
             for each in lagging[:LAGGING_SHOWN_MAX]
         ],
         "peer_problems": [{"node_id": node, "why": why} for node, why in problems],
+        "shard_map_conflicts": map_conflicts,
         "rejected_hosts": context.rejected_hosts() if is_observer else [],
         "documents_ahead_ms": ahead_ms,
         "documents_right_in_ms": right_in_ms,
@@ -191,7 +193,7 @@ def lagging_replicas(context: AdminContext) -> list[LaggingFollower]:
 
 
 def peer_problems(context: AdminContext) -> list[tuple[NodeId, str]]:
-    """Return the peers with which this node cannot communicate, and why: a different release, different secrets or a bug."""
+    """Return the peers with which this node cannot communicate, and why: another release, secrets or settings, or a bug."""
     core = context.core
     problems = [
         (node, f"one node rejects the other's connection ({refusal})") for node, refusal in context.peer_refusals().items()

@@ -19,9 +19,9 @@ from cluster.node.backend import run_operation
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.loop import NodeLoop, monotonic_ms
-from cluster.node.membership.bootstrap import configured_node, save_peers
+from cluster.node.membership.bootstrap import save_peers
 from cluster.node.membership.clone_detection import process_id
-from cluster.node.membership.cluster_file import ClusterFile
+from cluster.node.membership.cluster_file import ClusterFile, peer_address
 from cluster.node.membership.data_directory import mark_fenced
 from cluster.node.membership.gossip import NodeGossip
 from cluster.node.membership.join_client import Introduce
@@ -29,7 +29,9 @@ from cluster.node.membership.join_server import (
     JoinServer,
     wall_ms,
 )
+from cluster.node.membership.map_check import MapCheck
 from cluster.node.membership.membership import Membership
+from cluster.node.membership.new_cluster import configured_node
 from cluster.node.membership.router_server import ROUTERS_MAX, RouterServer
 from cluster.node.membership.split_brain import SplitBrainDetector
 from cluster.node.monitoring.clock_skew import ClockSkewMonitor
@@ -85,6 +87,7 @@ class Network:
     join_server: JoinServer
     router_server: RouterServer
     split_brain: SplitBrainDetector
+    map_check: MapCheck
 
 
 def build_network(
@@ -124,6 +127,7 @@ def build_network(
         source=random.Random(),
         on_introduction=on_introduction,
         process=process_id(wall_ms()),
+        settings=storage.cluster_file.settings,
         proof=security.proof if security is not None else None,
         inbound_max=inbound_max,
         delayed_links=None if config.chaos == "off" else delayed_links,
@@ -186,7 +190,9 @@ def build_network(
         mark_fenced(Path(config.data_dir), error)
         fail(error)
 
-    split_brain = SplitBrainDetector(storage.cluster_id, core, list(map(split_address, config.join)), send_probe, fence)
+    join = list(map(split_address, config.join))
+    is_at_origin = storage.cluster_file.origin == peer_address(configured_node(config))
+    split_brain = SplitBrainDetector(storage.cluster_id, core, join, send_probe, fence, is_at_origin=is_at_origin)
     join_server = JoinServer(
         storage.cluster_id,
         core,
@@ -196,6 +202,7 @@ def build_network(
         has_address=not is_wildcard(config.advertised_host),
         routers=router_server,
         check_claim=split_brain.check_claim,
+        settings=storage.cluster_file.settings,
     )
     return Network(
         transport=transport,
@@ -212,4 +219,5 @@ def build_network(
         join_server=join_server,
         router_server=router_server,
         split_brain=split_brain,
+        map_check=MapCheck(core, lambda: transport.differences),
     )

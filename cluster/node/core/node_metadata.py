@@ -159,6 +159,21 @@ def begin_joined(engine: Engine, store: bytes, metadata: bytes) -> None:
     engine.sync()
 
 
+def is_unshared(engine: Engine) -> bool:
+    """Whether this engine has neither met a peer nor served a cluster, so that no vote or command depends on it."""
+    return directory(engine) is None and not is_blank(engine) and not peer_stores(engine)
+
+
+def forget_first_replicas(engine: Engine, batch: Batch) -> None:
+    """Delete all but the format, owner and ID of an unshared engine, so that `read_held` initializes it again."""
+    assert is_unshared(engine), "a peer may depend on these replicas"
+    kept = {(_META, key) for key in (_STORE, keys.META_FORMAT, keys.META_IDENTITY)}
+    for family in Family:
+        for key, _ in engine.scan(family, b"", b"\xff" * 64):
+            if (family, key) not in kept:
+                batch.delete(family, key)
+
+
 def is_blank(engine: Engine) -> bool:
     """Whether this engine replaced one that was lost."""
     return _get(engine, _BLANK) is not None

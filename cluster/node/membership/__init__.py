@@ -1,6 +1,8 @@
 """Cluster membership: how a node finds and joins its cluster, and tracks the other members.
 
 bootstrap.py          decides at startup whether to create, join or resume a cluster
+new_cluster.py        derives a new cluster's ID and initial configuration from the settings
+stored_settings.py    compares the settings with the cluster in the data directory
 start_check.py        asks the peers whether this node may start
 initial_version.py    raises the log version of a new cluster
 hosts.py              infers from their addresses which nodes share a host
@@ -16,6 +18,7 @@ membership.py         connects to the registered nodes, and keeps this node's re
 clone_detection.py    prevents two copies of a data directory from running as the same node
 split_brain.py        detects that two clusters list the same node
 name_claims.py        decides which side then stops
+map_check.py          detects that the nodes have different shard maps
 address_overrides.py  tracks new node addresses that are not registered yet
 gossip.py             connects the gossip protocol to the rest of the node
 """

@@ -116,6 +116,11 @@ def newest_credentials(config: NodeConfig, path: Path) -> Credentials | None:
         return found
     # If this node's secrets never reached a peer, the newer ones descend from their predecessors instead.
     own = {found.secrets.authority.certificate_pem, *(each.authority for each in found.secrets.former)}
+    if own.isdisjoint([secrets.authority.certificate_pem, *(each.authority for each in secrets.former)]):
+        _log.warning(
+            "secrets_file has no effect: this node already has secrets, and those in %(secrets_file)s do not succeed them",
+            log_event("secrets_ignored", secrets_file=config.secrets_file),
+        )
     if secrets.number <= found.secrets.number or own.isdisjoint(each.authority for each in secrets.former):
         return found
     newer = found.with_newer(path, secrets)

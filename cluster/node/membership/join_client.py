@@ -19,7 +19,13 @@ from cluster.foundation.session.failures import error_of
 from cluster.node.core.deploy.metadata import read_metadata
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.transport.introduction import IntroductionResponse, IsNode, introduce, is_any_node
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Introduction, NameClaim
+from cluster.node.transport.peer_wire import (
+    PROTOCOL_VERSION_MAX,
+    PROTOCOL_VERSION_MIN,
+    InitialSettings,
+    Introduction,
+    NameClaim,
+)
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 
 SLOW_ANSWER_MS = 500.0
@@ -49,12 +55,14 @@ class JoinResponse:
 
     encoded: the cluster metadata as received.
     secrets: the cluster secrets, if the requesting node needs them.
+    settings: the member's initial settings, if it knows them.
     """
 
     cluster_id: bytes
     metadata: ClusterMetadata
     encoded: bytes
     secrets: str = field(default="", repr=False)
+    settings: InitialSettings | None = None
 
 
 Introduce = Callable[[str, int], Awaitable[JoinResponse]]
@@ -71,14 +79,15 @@ async def introduce_to(
     shown: JoinCredentials | None = None,
     starting: bool = False,
     claim: NameClaim | None = None,
+    settings: InitialSettings | None = None,
 ) -> JoinResponse:
     """Introduce this node to another one. Raises Unavailable if that node cannot respond now, or its error if it rejects.
 
     shown: the credentials to present, or None in a plain cluster.
-    starting, claim: see `Introduction`.
+    starting, claim, settings: see `Introduction`.
     """
     introduction = introduction_of(config, cluster_id, store, wall_ms())
-    introduction = msgspec.structs.replace(introduction, starting=starting, claim=claim)
+    introduction = msgspec.structs.replace(introduction, starting=starting, claim=claim, settings=settings)
     if shown is not None:
         introduction = msgspec.structs.replace(introduction, key=shown.key, invitation=shown.invitation, secrets=shown.secrets)
     tls, is_node = (shown.tls, shown.is_node) if shown is not None else (None, is_any_node)
@@ -137,4 +146,4 @@ def check_answer(answer: IntroductionResponse, took_ms: float, address: str, clu
         raise Unavailable(f"{address} sent a response that this release cannot decode") from None
     if cluster_id and found != cluster_id:
         raise WrongCluster(f"{address} belongs to cluster {found.hex()}", found=found.hex())
-    return JoinResponse(found, read_metadata(answer.metadata), answer.metadata, answer.secrets)
+    return JoinResponse(found, read_metadata(answer.metadata), answer.metadata, answer.secrets, answer.settings)

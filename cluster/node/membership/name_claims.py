@@ -4,7 +4,8 @@ A node that creates a cluster cannot know that another one already lists it. The
 introduction carries the sender's registry entry for the receiver, which is called a claim.
 
 Invariants:
-- Of two serving clusters that list the same node, one side stops.
+- A node that creates a cluster at the address at which an older, serving cluster lists its name stops.
+- No cluster stops because of a node that has moved to an address that a cluster with another ID lists, or has joined there.
 - A cluster that has registered a directory for the name never stops because of that name.
 - A node without a leader, such as a leftover of an abandoned cluster, stops no node of a cluster with another ID.
 """
@@ -30,11 +31,14 @@ def make_claim(nodes: Nodes, member: RegisteredNode, *, serves: bool) -> NameCla
     return NameClaim(member.node, member.directory.hex(), member.gossip_port, min(each.since_ms for each in nodes), serves)
 
 
-def find_loser(introduction: Introduction, own: NameClaim, cluster_id: str, nodes: Nodes) -> Loser | None:
+def find_loser(
+    introduction: Introduction, own: NameClaim, cluster_id: str, nodes: Nodes, *, is_at_origin: bool
+) -> Loser | None:
     """Return the side that must stop because of an authenticated introduction, if any.
 
     own: the claim of the receiver's cluster on the receiver.
     cluster_id, nodes: the ID and the registry of that cluster.
+    is_at_origin: whether the receiver created that cluster at its present address.
     """
     claim = introduction.claim
     if claim is None or claim.node != own.node or claim.directory == own.directory:
@@ -46,9 +50,9 @@ def find_loser(introduction: Introduction, own: NameClaim, cluster_id: str, node
         is_replaced = sender is not None and (not sender.belongs or sender.directory.hex() not in ("", introduction.directory))
         return Loser.RECEIVER if claim.directory and (claim.serves or not is_replaced) else None
 
-    # Unrelated clusters on one machine use the same names, and may reuse a single port by chance.
-    if not claim.serves or claim.gossip_port != own.gossip_port:
+    # Unrelated clusters use the same names, and networks reassign addresses. On one machine, a single port may recur by chance.
+    if not claim.serves or not is_at_origin or claim.gossip_port != own.gossip_port:
         return None
-    if claim.directory or claim.created_ms <= own.created_ms:
+    if claim.created_ms <= own.created_ms:
         return Loser.RECEIVER
-    return Loser.SENDER if own.serves else None
+    return Loser.SENDER if own.serves and not claim.directory else None

@@ -32,6 +32,7 @@ class SplitBrainDetector:
     probe: sends an introduction that changes nothing to a host and port, even to a node of another cluster with the same
         secrets. Raises ClusterError.
     fence: stops this node, and keeps it from restarting.
+    is_at_origin: whether this node created its cluster at its present address.
     """
 
     def __init__(
@@ -41,12 +42,15 @@ class SplitBrainDetector:
         join: list[Address],
         probe: Callable[[str, int], Awaitable[object]],
         fence: Callable[[IdentityFenced], None],
+        *,
+        is_at_origin: bool = False,
     ) -> None:
         self._cluster_id = cluster_id.hex()
         self._core = core
         self._join = join
         self._probe = probe
         self._fence = fence
+        self._is_at_origin = is_at_origin
 
     def find_claim(self, host: str, port: int) -> NameClaim | None:
         """Return this cluster's claim on the member at a peer address, if there is one."""
@@ -60,7 +64,7 @@ class SplitBrainDetector:
         if entry is None:
             return
         own = self._make_claim(msgspec.structs.replace(entry, directory=core.liveness.store_id))
-        loser = find_loser(introduction, own, self._cluster_id, nodes)
+        loser = find_loser(introduction, own, self._cluster_id, nodes, is_at_origin=self._is_at_origin)
 
         if loser is Loser.SENDER:
             raise WrongCluster(f"{core.node} belongs to an older cluster", found=self._cluster_id, contested=core.node)

@@ -15,7 +15,15 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from cluster.errors import ClusterError, IdentityFenced, InvitationInvalid, NodeRemoved, Unavailable, WrongCluster
+from cluster.errors import (
+    ClusterError,
+    IdentityFenced,
+    InvitationInvalid,
+    NodeRemoved,
+    SettingsMismatch,
+    Unavailable,
+    WrongCluster,
+)
 from cluster.foundation.config import NodeConfig, address_text, split_address
 from cluster.foundation.logs import log_event
 from cluster.node.core import node_metadata
@@ -44,7 +52,8 @@ async def ask_to_start(
     secrets could impersonate a peer, so the node trusts the majority rather than the first response.
 
     Raises DirectoryInUse, IdentityFenced if the name belongs to another directory or a running copy, or NodeRemoved. Raises
-    WrongCluster if `join` names a node of another cluster, or if an empty node would create a cluster with such a node.
+    WrongCluster if `join` names a node of another cluster, or if an empty node would create a cluster with such a node. Raises
+    SettingsMismatch if this node is empty, and the other initial nodes have created the cluster with other settings.
     """
     check_unused(path / STORE)
     identity = load_directory_identity(path)
@@ -52,7 +61,7 @@ async def ask_to_start(
         return credentials
 
     store = identity.store if identity is not None else os.urandom(node_metadata.STORE_BYTES)
-    check = _StartCheck(config, cluster_file, store, credentials)
+    check = _StartCheck(config, cluster_file, store, credentials, is_empty=identity is None)
     answers = await check.collect_answers()
     if identity is None and check.foreign and not answers:
         address, cause = min(check.foreign.items())
@@ -77,11 +86,15 @@ class _StartCheck:
     foreign: the addresses at which a node of another cluster has responded, each with the evidence.
     """
 
-    def __init__(self, config: NodeConfig, cluster_file: ClusterFile, store: bytes, credentials: Credentials | None) -> None:
+    def __init__(
+        self, config: NodeConfig, cluster_file: ClusterFile, store: bytes, credentials: Credentials | None, *, is_empty: bool
+    ) -> None:
         self.foreign: dict[str, str] = {}
         self._config = config
         self._cluster_id = cluster_file.cluster_id
+        self._settings = cluster_file.settings
         self._store = store
+        self._is_empty = is_empty
         self._credentials = credentials
         self._shown = credentials.for_introduction(self._cluster_id, config.node_id) if credentials is not None else None
         self._join = [split_address(address) for address in config.join]
@@ -115,17 +128,29 @@ class _StartCheck:
 
     async def _ask(self, host: str, port: int) -> JoinResponse | None:
         try:
-            return await introduce_to(host, port, self._config, self._cluster_id, self._store, shown=self._shown, starting=True)
+            return await introduce_to(
+                host,
+                port,
+                self._config,
+                self._cluster_id,
+                self._store,
+                shown=self._shown,
+                starting=True,
+                settings=self._settings,
+            )
         except Unavailable as error:
             await self._examine_failure(host, port, error)
         except (IdentityFenced, NodeRemoved):
             raise
+        except SettingsMismatch:
+            if self._is_empty:  # a node with data may have met a second cluster; see `Membership`
+                raise
         except ClusterError as error:
             if (host, port) in self._join:
                 raise
             if isinstance(error, WrongCluster | InvitationInvalid):
                 cause = "its cluster ID differs" if isinstance(error, WrongCluster) else error.message
-                self.foreign[address_text(host, port)] = cause
+                self.foreign[address_text(host, port)] = str(error.details.get("differences", cause))
             _log.info(
                 "%(host)s:%(port)d is not a node of this cluster: %(why)s",
                 log_event("stranger_at_address", host=host, port=port, why=error.message),

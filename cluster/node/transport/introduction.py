@@ -36,6 +36,7 @@ from cluster.node.transport.peer_wire import (
     Authority,
     AuthorityRequest,
     FrameDecoder,
+    InitialSettings,
     Introduction,
     Opening,
     decode_opening,
@@ -60,6 +61,7 @@ class IntroductionResponse(Struct, frozen=True, array_like=True):
     failure: the reason for a rejection, in which case the other fields are empty.
     secrets: the cluster secrets, if the requester does not have them.
         A router receives only the public token keys (`cluster.foundation.security.router_credential`).
+    settings: the responder's initial settings, which a joining node adopts.
     """
 
     cluster_id: str
@@ -68,6 +70,7 @@ class IntroductionResponse(Struct, frozen=True, array_like=True):
     release: str
     failure: Failure | None = None
     secrets: str = ""
+    settings: InitialSettings | None = None
 
 
 NOT_INVITED: Final = IntroductionResponse(

@@ -61,6 +61,8 @@ class Refusal(enum.StrEnum):
     """The peer presented no valid node certificate for this cluster, or only one side has cluster secrets."""
     WRONG_KEY = "wrong_key"
     """The peer is a node, but not the one that it claims to be: that node is registered with a different key."""
+    SETTINGS_DIFFER = "settings_differ"
+    """The two nodes have different initial settings, and so different shard maps."""
 
 
 @dataclass(slots=True)

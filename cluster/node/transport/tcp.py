@@ -21,6 +21,7 @@ from cluster.foundation.http2.listening import stop_listening
 from cluster.ids import NodeId, is_router
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX, Lane
 from cluster.node.transport.peer import LaneBounds, PeerCounters, PeerEvents
+from cluster.node.transport.peer_wire import InitialSettings
 from cluster.node.transport.tcp_inbound import INBOUND_CONNECTIONS_MAX, InboundConnections, OnIntroduction
 from cluster.node.transport.tcp_local import LocalEnd
 from cluster.node.transport.tcp_outbound import Link
@@ -39,7 +40,7 @@ class TcpPeerTransport:
     source: the randomness for retry jitter.
     on_introduction: the handler for join requests. Without a handler, a connection that sends a join request is closed.
     proof: if set, all connections use TLS with mutual authentication.
-    process: the value of `Hello.process`.
+    process, settings: see `Hello`.
     inbound_max: the maximum number of inbound connections.
     delayed_links: if set, enables delay injection.
     """
@@ -58,6 +59,7 @@ class TcpPeerTransport:
         on_introduction: OnIntroduction | None = None,
         proof: PeerAuthenticator | None = None,
         process: str = "",
+        settings: InitialSettings | None = None,
         inbound_max: int = INBOUND_CONNECTIONS_MAX,
         delayed_links: DelayedLinks | None = None,
     ) -> None:
@@ -65,6 +67,7 @@ class TcpPeerTransport:
         self.port = port
         self._local = LocalEnd(cluster_id, node, boot_generation, events, source, bounds or LaneBounds(), proof)
         self._local.process = process
+        self._local.settings = settings
         self._local.delayed_links = delayed_links
         self._inbound = InboundConnections(self._local, self._on_admitted, on_introduction, inbound_max)
         self._server: asyncio.Server | None = None
@@ -88,6 +91,11 @@ class TcpPeerTransport:
     def refusals(self) -> Mapping[NodeId, str]:
         """The reason for each peer that cannot connect because it is incompatible with this node."""
         return {node: link.refusal for node, link in self._member_links() if link.refusal}
+
+    @property
+    def differences(self) -> Mapping[NodeId, str]:
+        """The initial settings in which each accepted peer differs from this node, for the peers that do."""
+        return {node: link.differences for node, link in self._member_links() if link.differences}
 
     def list_rejected_hosts(self) -> list[str]:
         """Return the hosts that keep connecting without authenticating as members of this cluster."""

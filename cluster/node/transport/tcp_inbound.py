@@ -141,6 +141,8 @@ class InboundConnections:
         node, lane = NodeId(hello.node), Lane(hello.lane)
         if node in local.barred:
             return Refusal.REMOVED
+        if local.excludes(hello):
+            return Refusal.SETTINGS_DIFFER
         if is_router(node) and node not in local.routers:
             return Refusal.NOT_ATTACHED
         if local.knows_newer(node, hello.boot_generation):
@@ -287,6 +289,10 @@ class Inbound(asyncio.Protocol):
     def _on_hello(self, hello: Hello) -> None:
         self.age = (hello.boot_generation, hello.dial)
         refusal = self._owner.admit(self, hello)
+        if refusal is Refusal.SETTINGS_DIFFER:
+            self._write(encode_opening(Refused(refusal.value, self._local.settings)))
+            self._fail(refusal, hello.node, self._local.describe_differences(hello.node, hello.settings))
+            return
         if refusal is not None:
             self._refuse(refusal, hello.node, "" if self._local.proof is None else self._local.proof.describe(self.shown))
             return

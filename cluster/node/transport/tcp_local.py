@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from cluster.ids import NodeId
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.transport.peer import LaneBounds, PeerCounters, PeerEvents
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, InitialSettings
 from cluster.node.transport.rejected_hosts import RejectedHosts
 
 if TYPE_CHECKING:
@@ -48,6 +48,7 @@ class LocalEnd:
     routers: the attached routers. Connections from other routers are rejected.
     version_min: the lowest protocol version currently accepted.
     process, processes: the `Hello.process` of this node and of each peer.
+    settings: this node's initial settings, if it knows them.
     delayed_links: set if delay injection is enabled.
 
     Invariant: the boot generation recorded for a peer never decreases, so once a newer process of the peer has connected, no
@@ -69,6 +70,7 @@ class LocalEnd:
     version_min: int = PROTOCOL_VERSION_MIN
     process: str = ""
     processes: dict[NodeId, str] = field(default_factory=dict)
+    settings: InitialSettings | None = None
     delayed_links: DelayedLinks | None = None
     rejected_hosts: RejectedHosts = field(default_factory=RejectedHosts)
     _logged: dict[tuple[str, ...], float] = field(default_factory=dict)
@@ -110,7 +112,16 @@ class LocalEnd:
             lane=lane,
             dial=dial,
             process=self.process,
+            settings=self.settings,
         )
+
+    def excludes(self, hello: Hello) -> bool:
+        """Whether the sender's initial settings rule out a connection."""
+        return self.settings is not None and self.settings.excludes(hello.settings)
+
+    def describe_differences(self, node: str, settings: InitialSettings | None) -> str:
+        """Name the initial settings in which a peer differs from this node, if any."""
+        return self.settings.describe_differences(self.node, settings, node) if self.settings is not None else ""
 
     def knows_newer(self, node: NodeId, boot_generation: int) -> bool:
         return boot_generation < self.generations.get(node, -1)

@@ -76,6 +76,10 @@ NEXT_STEPS: Final = {
     "OUTCOME_UNKNOWN": "read the current state before you retry",
     "DIRECTORY_IN_USE": "another process is using this directory: stop it first",
     "WRONG_CLUSTER": "correct node_id, data_dir, join or initial_nodes; keep existing data, which may be the only copy",
+    "SETTINGS_MISMATCH": (
+        "give this node the cluster's value, and start it again; if it has already run with other nodes that have its value, "
+        "start it under a new name, in another directory, with --join"
+    ),
     "IDENTITY_FENCED": (
         "keep existing data, which may be the only copy; start the node under a new name, in another directory, with --join; "
         "if the node with the old name is permanently lost, remove it: moot node decommission"

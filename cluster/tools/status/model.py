@@ -17,7 +17,7 @@ from cluster.shard.placement.tolerance import Tolerance, Voters
 from cluster.tools.rpc.rows import Row
 from cluster.tools.status.blocked_shards import blocked_remedies
 
-_LOOPBACK: Final = ("127.", "localhost:", "[::1]:")
+LOOPBACK: Final = ("127.", "localhost:", "[::1]:")
 _RUNNING_KINDS: Final = frozenset({"parked", "split"})
 """The kinds of halt in which the replica still serves its other documents."""
 
@@ -147,9 +147,7 @@ class ClusterModel:
     def is_local(self) -> bool:
         """Whether all nodes share a machine without having a host label, because they listen on loopback."""
         rows = self.nodes.values()
-        return bool(rows) and all(
-            not row["labels"].get("host") and row["gateway_address"].startswith(_LOOPBACK) for row in rows
-        )
+        return bool(rows) and all(not row["labels"].get("host") and row["gateway_address"].startswith(LOOPBACK) for row in rows)
 
     @property
     def shared_copies(self) -> dict[str, set[ShardId]]:

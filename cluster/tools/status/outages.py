@@ -11,7 +11,7 @@ from cluster.tools.rpc.rows import Row
 from cluster.tools.status import remedies
 from cluster.tools.status.finding import Finding, finding
 from cluster.tools.status.halts import text_of
-from cluster.tools.status.model import ClusterModel
+from cluster.tools.status.model import LOOPBACK, ClusterModel
 
 GOSSIP_OFF_MS_MAX: Final = 60_000
 """A secure cluster drops the gossip of a node with a larger clock offset. See
@@ -22,6 +22,7 @@ GOSSIP_OFF_MS_MAX: Final = 60_000
 def outages(model: ClusterModel) -> Iterator[Finding]:
     """Yield the errors about nodes, disks, replicas and shards, causes first."""
     halted = {row["shard"] for row in model.data["halted"]}
+    yield from _map_conflicts(model)
     yield from _missing_directories(model)
     yield from _mark_consequences(_nodes_down(model), [*_quorum(model), *_leaderless(model, model.leaderless - halted)])
     yield from _full_disks(model)
@@ -79,10 +80,19 @@ def _explain_absence(model: ClusterModel, node: NodeId) -> Finding | None:
         return _error("node", f"{_absence(row)}, under maintenance", "start it again")
     if not runs:
         return _error("node", f"{_absence(row)}: its process is {row['process']}", f"moot restart {node}")
+    if _is_stranded_on_loopback(model, node):
+        text = f"{_absence(row)}: it advertises the loopback address {row['peer_address']}, which other machines cannot dial"
+        return _error("node", text, "set `host` or `advertise` to the network address of its machine, and restart it")
     if any(node in work["peers_hanging"] for work in data["recent_work"]):
         text = f"{_absence(row)}: its process hangs; its machine acknowledges packets, but the node sends no replies"
         return _error("node", text, "check whether the process is suspended or swapping; otherwise restart it")
     return None
+
+
+def _is_stranded_on_loopback(model: ClusterModel, node: NodeId) -> bool:
+    """Whether a node has a loopback address although the live nodes have network addresses."""
+    on_loopback = {name for name, row in model.nodes.items() if row.get("peer_address", "").startswith(LOOPBACK)}
+    return node in on_loopback and on_loopback.isdisjoint(model.alive)
 
 
 def clock_offset(row: Row) -> str:
@@ -116,6 +126,13 @@ def _full_disks(model: ClusterModel) -> Iterator[Finding]:
 
 
 # -- shards ----------------------------------------------------------------------------------------------------------
+
+
+def _map_conflicts(model: ClusterModel) -> Iterator[Finding]:
+    if conflicts := model.data.get("shard_map_conflicts"):
+        evidence = conflicts[min(conflicts, key=natural_order)][0]
+        text = f"the nodes have different shard maps, so documents can exist twice: {evidence}"
+        yield _error("shard_map", text, "stop the clients, and move the data to a new cluster: docs/repair.md")
 
 
 def _quorum(model: ClusterModel) -> Iterator[Finding]:
@@ -172,7 +189,7 @@ def replay_progress(rows: Sequence[Row]) -> str:
 def _peer_problems(model: ClusterModel) -> Iterator[Finding]:
     for row in model.data["peer_problems"]:
         text = f"{row['node_id']} and {row['peer']} cannot communicate: {row['why']}"
-        yield _error("peers", text, "compare their releases (moot nodes) and their secrets (moot secrets status)")
+        yield _error("peers", text, "compare their releases (moot nodes), secrets (moot secrets status) and settings")
 
 
 def _lagging(model: ClusterModel) -> Iterator[Finding]:

@@ -37,6 +37,8 @@ async def is_healthy(addresses: Sequence[NodeRoute]) -> str:
             return f"{lagging.node_id} lags on shard {lagging.shard_id}, which {status.node_id} leads"
         for problem in status.peer_problems:
             return f"{status.node_id} and {problem.node_id} cannot communicate: {problem.why}"
+        for conflict in status.shard_map_conflicts:
+            return f"the nodes have different shard maps: {conflict}"
         if status.replicas_replaying:
             return replay_progress([{"node_id": status.node_id, **row_of(each)} for each in status.replicas_replaying])
         if not status.healthy and not status.shards_leaderless and not status.shards_under_replicated:

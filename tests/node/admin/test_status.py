@@ -119,6 +119,7 @@ async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
         "is_store_missing": bool,
         "wal_deleted_ms": int,
         "rejected_hosts": list,
+        "map_conflicts": list,
         "expiries": dict,
         "settings": {},
         **more,

@@ -71,6 +71,8 @@ class Machines:
         self.folder, self.security = folder, security
         self.ports = dict(zip(NAMES, choose_ports(len(NAMES), 3), strict=True))
         self.running, self.errors, self._tasks, self._starts = {}, {}, {}, {}
+        self._configs = {}
+        folder.mkdir(exist_ok=True)
         (folder / "moot.secrets").write_text(Secrets.create().encode())
 
     async def __aenter__(self):
@@ -78,6 +80,9 @@ class Machines:
 
     async def __aexit__(self, *details):
         await self.stop(*self._tasks)
+
+    def share_secrets_of(self, other):
+        (self.folder / "moot.secrets").write_text((other.folder / "moot.secrets").read_text())
 
     async def create(self, origin):
         """Create the existing cluster, with a replica of each shard on every node, and leave it running."""
@@ -104,6 +109,7 @@ class Machines:
         node = Node(configured(self.folder / start.directory / start.name, start.name, **settings))
         self.errors.pop(start.name, None)
         self._starts[start.name] = start
+        self._configs[start.name] = node.config
         self._tasks[start.name] = asyncio.create_task(self._run(node))
 
     async def settle(self):
@@ -122,6 +128,16 @@ class Machines:
     @property
     def ready(self):
         return {name: node for name, node in self.running.items() if node.rotation.check()}
+
+    def list_first_map(self, name):
+        """Return what determines the first shard map and the cluster ID of an initial node, as the manual describes it."""
+        config = self._configs[name]
+        by_processes = config.processes != "off" and config.sources()["shard_count"] == "default"
+        shard_count = int(config.processes) * len(NAMES) if by_processes else config.shard_count
+        return shard_count, config.replication_factor, by_processes
+
+    def describe_first_maps(self):
+        return {name: self.list_first_map(name) for name in self._configs}
 
     def find_splits(self):
         """Return the pairs of ready nodes that can authenticate each other and should be one cluster, but are two."""

@@ -30,11 +30,12 @@ from cluster.foundation.session.failures import error_of
 from cluster.ids import NodeId
 from cluster.node.core import node_metadata
 from cluster.node.membership import join_client, start_check
-from cluster.node.membership.bootstrap import bootstrap, cluster_id_of, save_peers
+from cluster.node.membership.bootstrap import bootstrap, save_peers
 from cluster.node.membership.cluster_file import CLUSTER_FILE, ClusterFile, load_cluster_file
 from cluster.node.membership.data_directory import IDENTITY_FILE, STORE, claim, identity_for_joining, load_directory_identity
 from cluster.node.membership.join_client import check_answer, introduce_to
 from cluster.node.membership.join_server import wall_ms
+from cluster.node.membership.new_cluster import cluster_id_of
 from cluster.node.node import Node
 from cluster.node.transport.introduction import IntroductionResponse, introduce
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MIN, Introduction
@@ -85,7 +86,7 @@ async def test_a_directory_that_knows_its_cluster_needs_nothing_more(tmp_path: P
 
 
 @pytest.mark.usefixtures("no_peers")
-async def test_a_list_with_other_addresses_of_the_same_nodes_is_ignored_and_one_of_other_nodes_refused(tmp_path: Path) -> None:
+async def test_a_changed_list_is_ignored_unless_it_has_no_known_peer(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     def listed(*names: str, port: int) -> tuple[InitialNode, ...]:
         places = [(port + 10 * place, name) for place, name in enumerate(names)]
         return tuple(InitialNode(NodeId(name), "127.0.0.1", at, at + 1, at + 2) for at, name in places)
@@ -95,7 +96,12 @@ async def test_a_list_with_other_addresses_of_the_same_nodes_is_ignored_and_one_
     moved = listed("n1", "n2", "n3", port=8000)
     again = await boot(configured(tmp_path / "d", ports=(8010, 8011, 8012), initial_nodes=moved))
     assert again.cluster_file.cluster_id == first.cluster_file.cluster_id
-    other = listed("n1", "n2", "n4", port=7000)
+
+    grown = listed("n1", "n2", "n4", port=7000)
+    await boot(configured(tmp_path / "d", ports=(7010, 7011, 7012), initial_nodes=grown))
+    assert "initial_nodes = n1,n2,n4 has no effect: the cluster was created by n1, n2, n3" in caplog.text
+
+    other = listed("n5", "n2", "n4", port=7000)
     with pytest.raises(WrongCluster):
         await bootstrap(configured(tmp_path / "d", ports=(7010, 7011, 7012), initial_nodes=other))
 

@@ -6,8 +6,8 @@ import pytest
 
 from cluster.foundation.config import InitialNode, NodeConfig
 from cluster.ids import NodeId
-from cluster.node.membership.bootstrap import _new_cluster, cluster_id_of, first_hosts
 from cluster.node.membership.hosts import host_label, with_host_label
+from cluster.node.membership.new_cluster import cluster_id_of, first_hosts, new_cluster
 from cluster.shard.map.map import bootstrap
 from cluster.shard.map.nodes import MAINTAINED_HOST_CHARACTERS_MAX
 
@@ -35,7 +35,7 @@ def test_long_addresses_get_distinct_labels() -> None:
 
 @pytest.mark.parametrize("layout", ["aabc", "aaabc", "aabbcc", "aaabbc", "abccccd"])
 def test_the_first_map_survives_the_loss_of_any_host(layout: str) -> None:
-    hosts = first_hosts(_new_cluster(listing(layout)))
+    hosts = first_hosts(new_cluster(listing(layout)))
     first = bootstrap(list(hosts), 12, 3, hosts)
     assert first == bootstrap(list(hosts)[::-1], 12, 3, hosts)
     assert {place.node for shard in first.shards for place in shard.replicas} == set(hosts)
@@ -46,7 +46,7 @@ def test_the_first_map_survives_the_loss_of_any_host(layout: str) -> None:
 @pytest.mark.parametrize(("layout", "differs"), [("abcd", False), ("aaaa", False), ("aab", False), ("aabc", True)])
 def test_older_releases_compute_the_same_map_or_another_cluster_id(layout: str, differs: bool) -> None:
     config = listing(layout)
-    old_id, new = cluster_id_of(config.initial_nodes), _new_cluster(config)
+    old_id, new = cluster_id_of(config.initial_nodes), new_cluster(config)
     assert (new.cluster_id != old_id, bool(first_hosts(new))) == (differs, differs)
-    upgraded = _new_cluster(config, old_id)
+    upgraded = new_cluster(config, old_id)
     assert (upgraded.cluster_id, first_hosts(upgraded)) == (old_id, {})

@@ -25,6 +25,7 @@ INPUTS = {
     "created_ms": [4, 5, 6],
     "sender_serves": [False, True],
     "receiver_serves": [False, True],
+    "is_at_origin": [False, True],
     "sender": list(SENDER_ENTRIES),
 }
 
@@ -37,7 +38,7 @@ def find_losers(**fixed):
         claim = NameClaim(case.name, case.directory, case.port, case.created_ms, case.sender_serves)
         probe = make_probe(introduction_of(config, case.cluster, b"sender", 0), claim)
         own = NameClaim("n1", "own", 7402, 5, case.receiver_serves)
-        losers.add(find_loser(probe, own, b"own".hex(), SENDER_ENTRIES[case.sender]))
+        losers.add(find_loser(probe, own, b"own".hex(), SENDER_ENTRIES[case.sender], is_at_origin=case.is_at_origin))
     return losers
 
 
@@ -46,13 +47,20 @@ def test_members_of_one_cluster_and_unrelated_nodes_never_stop():
     assert find_losers(name="n9") == find_losers(cluster=b"other", port=9402) == {None}
 
 
-def test_a_registered_directory_wins_whichever_cluster_is_older():
-    assert find_losers(name="n1", port=7402, directory="other", sender_serves=True) == {Loser.RECEIVER}
+def test_another_cluster_stops_no_node_that_has_moved_or_joined_and_none_of_an_older_cluster():
+    assert find_losers(cluster=b"other", is_at_origin=False) == {None}
+    assert Loser.RECEIVER not in find_losers(cluster=b"other", created_ms=6)
+
+
+def test_a_registered_directory_wins_against_a_cluster_that_was_created_in_its_place():
+    contested = {"name": "n1", "port": 7402, "directory": "other", "sender_serves": True}
+    assert find_losers(**contested, cluster=b"own") == {Loser.RECEIVER}
+    assert find_losers(**contested, created_ms=4, is_at_origin=True) == {Loser.RECEIVER}
     assert Loser.SENDER not in find_losers(directory="other")
 
 
 def test_without_a_registered_directory_the_newer_cluster_stops():
-    contested = {"cluster": b"other", "name": "n1", "port": 7402, "directory": "", "sender_serves": True}
+    contested = {"cluster": b"other", "name": "n1", "port": 7402, "directory": "", "sender_serves": True, "is_at_origin": True}
     assert find_losers(**contested, created_ms=4) == find_losers(**contested, created_ms=5) == {Loser.RECEIVER}
     assert find_losers(**contested, created_ms=6, receiver_serves=True) == {Loser.SENDER}
 

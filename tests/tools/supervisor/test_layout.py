@@ -4,7 +4,7 @@ import pytest
 
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.config import NodeConfig, load
-from cluster.node.membership.bootstrap import _new_cluster, cluster_id_of
+from cluster.node.membership.new_cluster import cluster_id_of, new_cluster
 from cluster.tools.supervisor.layout import lay_out
 
 MACHINES = ",".join(f"{name}={name}.example:7400:7401:7402" for name in "abc")
@@ -58,7 +58,7 @@ def test_an_impossible_layout_is_refused(processes: object, flags: dict[str, obj
 def test_machines_form_one_cluster_only_if_they_derive_the_same_number_of_shards() -> None:
     def created(name: str, cores: int, **flags: object) -> tuple[bytes, int]:
         first = lay_out(machine("auto", node_id=name, initial_nodes=MACHINES, **flags), cores, (), ())[1]
-        cluster = _new_cluster(load(None, first.to_environment()))
+        cluster = new_cluster(load(None, first.to_environment()))
         return cluster.cluster_id, cluster.shard_count
 
     cluster_id, shards = created("a", 16)
