@@ -14,7 +14,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from cluster.documents.state import StateType
-from cluster.documents.state.types import MembersType, OptionalType, Schema
+from cluster.documents.state.schema_definitions import Definitions
+from cluster.documents.state.types import MembersType, OptionalType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.table import TableType
 from cluster.documents.state.values.tuples import FixedTupleType
@@ -25,12 +26,13 @@ Defaults = Mapping[str, Mapping[str, Any]]
 
 def defaults_of(kinds: Iterable[StateType]) -> Defaults:
     """Return the field defaults of all records in these types."""
-    definitions: dict[str, Schema] = {}
+    definitions = Definitions(shares_tuples=True)
     for kind in kinds:
         kind.json_schema(definitions)
     found = {
         name: {field: schema["default"] for field, schema in record["properties"].items() if "default" in schema}
         for name, record in definitions.items()
+        if "properties" in record
     }
     return {name: defaults for name, defaults in found.items() if defaults}
 

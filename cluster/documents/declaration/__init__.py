@@ -5,6 +5,7 @@ class_source.py    facts about a class that only its source code reveals
 declaration.py     Declaration: the result of reading a class
 channels.py        handlers with the schemas of their parameters; views and exports
 routes.py          routes requests to `@read.http` and `@on.http` handlers
+scopes.py          resolves the policy of a scoped index to its space
 links.py           subscriptions to the exports of other documents
 link_uses.py       the links that each operation and export can read
 reachability.py    the definitions that a function can reach

@@ -1,7 +1,7 @@
 """The JSON Schema of a document class, from which clients, stubs and forms are generated.
 
 It describes the JSON on the wire. Channels, refusals and views use custom keys, because JSON Schema has no equivalent. Every
-type is JSON Schema 2020-12, and records are in `$defs`.
+type is JSON Schema 2020-12, and records are in `$defs`. So are tuples, if they would repeat too often (see `Definitions`).
 
 Invariant: the same code has the same schema on every node.
 """
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from cluster.documents.canonical_json import encodable
@@ -18,13 +19,23 @@ from cluster.documents.declaration.declaration import NO_CONSTRUCT, Declaration
 from cluster.documents.declaration.routes import Route
 from cluster.documents.handlers.refusals import constructor_of
 from cluster.documents.state import Event, FieldSpec, Refused
+from cluster.documents.state.schema_definitions import Definitions, TooRepetitive
 from cluster.documents.state.values.record import record_type_of
 from cluster.documents.views.evaluator import ERRORS_MEMBER
+from cluster.errors import TooLarge
 
 
 def document_schema(declaration: Declaration) -> dict[str, Any]:
-    """Return the complete schema of a document class."""
-    definitions: dict[str, Any] = {}
+    """Return the complete schema of a document class. Raises TooLarge if its types are nested too deeply."""
+    try:
+        with suppress(TooRepetitive):
+            return _describe(declaration, Definitions(shares_tuples=False))
+        return _describe(declaration, Definitions(shares_tuples=True))
+    except RecursionError:
+        raise TooLarge(f"the types of {declaration.cls.__name__} are nested too deeply", limit="type_depth") from None
+
+
+def _describe(declaration: Declaration, definitions: Definitions) -> dict[str, Any]:
     construct = declaration.construct or NO_CONSTRUCT
     own = [each for each in (*declaration.refusals, *declaration.events) if each.__name__ not in declaration.foreign]
     shown = [spec for spec in declaration.fields.values() if spec.visibility != "private"]
@@ -62,7 +73,7 @@ def document_schema(declaration: Declaration) -> dict[str, Any]:
             one.name: {"to": "owners" if one.to is None else "by policy"} | one.type.json_schema(definitions)
             for one in declaration.exports
         },
-        "$defs": definitions,
+        "$defs": dict(definitions),
     }
 
 

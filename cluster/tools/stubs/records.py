@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
+from cluster.errors import TooLarge
 from cluster.tools.stubs.names import Names, Schema, arguments_of, is_blob
 
 
 class Records:
-    """The generated type names for the records of a schema.
+    """The generated type names for the records of a schema. Raises TooLarge if it also defines tuples.
 
     seen, sent: the name of each record's output and input type. Most records use one type for both.
     returned: the records whose output form is also a valid input, although the two types differ.
@@ -21,6 +22,10 @@ class Records:
 
     def __init__(self, schema: Schema, names: Names) -> None:
         self._definitions: dict[str, Schema] = schema["$defs"]
+        if any("properties" not in each for each in self._definitions.values()):
+            message = f"{schema['document']} repeats its tuples too often for a generated client: use frozen dataclasses"
+            raise TooLarge(message, limit="repeated_items_max")
+
         handlers = [schema["construct"], *schema["channels"].values(), *schema["answers"].values()]
         sent = self._reachable_records([*(each["parameters"] for each in handlers), *arguments_of(schema).values()], sent=True)
         views = [{key: part for key, part in view.items() if key != "arguments"} for view in schema["views"].values()]

@@ -15,6 +15,7 @@ import msgspec
 from cluster.documents.edition_rules import EXTENDED_FIELD_TYPES, SHARED_IMMUTABLES
 from cluster.documents.meter import METER, uncounted
 from cluster.documents.state.node import check_depth, check_immutable
+from cluster.documents.state.schema_definitions import Definitions
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, prefix_error
 from cluster.documents.state.values.scalars import DecimalType
 
@@ -194,10 +195,18 @@ class FixedTupleType(_ArrayType):
         return self.make([*items, *(kind.admit(value) for kind, value in zip(kinds, defaults, strict=True))])
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
+        schema: Schema = {}
+        body: Schema | None = schema
+        if isinstance(definitions, Definitions):
+            schema, body = definitions.describe_tuple(self, len(self.items))
+        if body is None:
+            return schema
+
         titles: list[Schema] = [{} if self.of is tuple else {"title": name} for name in self.names]
         items = [title | kind.json_schema(definitions) for title, kind in zip(titles, self.items, strict=True)]
         required = len(items) - len(self.defaults)
-        return {"type": "array", "prefixItems": items, "minItems": required, "maxItems": len(items)}
+        body.update(type="array", prefixItems=items, minItems=required, maxItems=len(items))
+        return schema
 
     def size(self, value: Any) -> int:
         return 5 + sum(kind.size(item) for kind, item in zip(self.items, value, strict=True))
