@@ -20,7 +20,7 @@ from cluster.foundation.config import load
 from cluster.node.node import Node
 from cluster.node.router.node import RouterNode
 from cluster.tools.local.ports import choose_ports
-from tests.cli.terminal import environment, moot
+from tests.cli.terminal import environment
 
 pytestmark = pytest.mark.slow
 
@@ -34,8 +34,9 @@ def choose(names):
     return dict(zip(names, choose_ports(1, len(names))[0], strict=True))
 
 
-def flags(settings):
-    return [f"--{name.replace('_', '-')}={value}" for name, value in settings.items()]
+def start_command(settings):
+    flags = [f"--{name.replace('_', '-')}={value}" for name, value in settings.items()]
+    return [sys.executable, "-m", "cluster", "node", "start", *flags]
 
 
 @pytest.fixture(scope="module")
@@ -43,8 +44,7 @@ def member(tmp_path_factory):
     """The peer address of a node for routers to join. It has its own process, so that its resources are not counted."""
     ports = choose(("client_port", "peer_port", "gossip_port"))
     settings = {"node_id": "n1", "data_dir": tmp_path_factory.mktemp("member"), "shard_count": 1, **ports}
-    command = [sys.executable, "-m", "cluster", "node", "start", "--init", *flags(settings)]
-    with subprocess.Popen(command, env=environment(), stdin=subprocess.DEVNULL) as process:
+    with subprocess.Popen([*start_command(settings), "--init"], env=environment(), stdin=subprocess.DEVNULL) as process:
         yield f"{HOST}:{ports['peer_port']}"
         process.kill()
 
@@ -124,12 +124,14 @@ class Interrupted(Coroutine):
         raise NotImplementedError("run it as a task")
 
 
-@pytest.mark.parametrize("kind", KINDS)
-def test_a_start_that_is_cancelled_at_any_point_releases_everything(run, settings):
+@pytest.mark.parametrize("kind", [*KINDS, "new"])
+def test_a_start_that_is_cancelled_at_any_point_releases_everything(run, kind, settings, tmp_path):
     async def cancel_everywhere():
         await start_and_stop(settings)  # libraries open some files once
         before = list_resources()
         for point in itertools.count():
+            if kind == "new":
+                settings["data_dir"] = str(tmp_path / str(point))
             server = create(settings)
             start = Interrupted(server.start(), point)
             (outcome,) = await asyncio.gather(asyncio.create_task(start), return_exceptions=True)
@@ -174,9 +176,11 @@ def test_a_start_that_finds_any_port_taken_releases_everything(run, settings):
 
 
 @pytest.mark.parametrize("kind", ["node", "router"])
-def test_a_process_whose_port_is_taken_exits_with_the_documented_code(settings, tmp_path):
+def test_a_process_whose_port_is_taken_exits_with_the_documented_code(settings):
     asyncio.run(start_and_stop(settings))
     settings.pop("init", None)
     with take(settings["client_port"], socket.SOCK_STREAM):
-        refused = moot("node", "start", "--watchdog-ms=120000", *flags(settings), cwd=tmp_path)
-    assert refused.code == Exit.UNREACHABLE, refused
+        # A timer that is left running kills only an interpreter that shuts down, which a forked command does not.
+        command = start_command({**settings, "watchdog_ms": 120_000})
+        refused = subprocess.run(command, env=environment(), capture_output=True, timeout=60, check=False)
+    assert refused.returncode == Exit.UNREACHABLE, refused

@@ -130,6 +130,21 @@ def test_without_hard_links_an_older_log_that_is_deleted_is_flushed(tmp_path, mo
     store.run("idle crash start stop")
 
 
+def test_a_damaged_log_does_not_wait_for_rocksdb_to_delete_it(tmp_path, monkeypatch):
+    flush = RocksEngine.flush
+
+    def flush_and_keep_the_log(engine):
+        flush(engine)
+        log.write_bytes(b"a line of text in the wrong log\n")
+
+    store = Store(tmp_path)
+    store.write()
+    log = max(store.path.glob("*.log"))
+    monkeypatch.setattr(RocksEngine, "flush", flush_and_keep_the_log)
+    os.truncate(log, 1)
+    store.run("idle crash start stop")
+
+
 def test_an_engine_that_cannot_replace_a_damaged_log_acknowledges_nothing_more(tmp_path, monkeypatch):
     def refuse(_):
         raise StorageFull("no space")
