@@ -34,8 +34,6 @@ def unfinished(world: DisasterWorld, factor: int) -> Violation | None:
 
 def check_progress(world: DisasterWorld, status: dict[str, Any], factor: int) -> None:
     """Fail if `moot status` hides or overstates the progress, or shows an error beside it. It assumes that nothing fails."""
-    if status["copies_wanted"] != factor:
-        return  # the node that was asked learns of the factor with the next heartbeat
     short = status["shards_short_of_voters"]
     for each in status["findings"] if short else ():
         if each["severity"] == "error":
