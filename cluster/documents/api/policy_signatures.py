@@ -50,7 +50,7 @@ def wrong_self(policy: Callable[..., bool], cls: type) -> tuple[str, str] | None
     home = _home(function)
     if not isinstance(home, type) or issubclass(cls, home) or not _reads_self(function):
         return None
-    users = list(family(home))
+    users: list[type] = list(family(home))
     if issubclass(cls, Record):
         held = {name for annotation, _, _ in cls._declared.values() for name in re.findall(r"\w+", str(annotation))}
         is_foreign = any(issubclass(user, Document) or (issubclass(user, Record) and user.__name__ in held) for user in users)

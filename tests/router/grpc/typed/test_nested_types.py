@@ -40,6 +40,7 @@ DOUBLING = {
     "named tuple": "class {outer}(NamedTuple):\n    left: {inner}\n    right: {inner}\n",
 }
 RECORD = "class {outer}(Record):\n    inner: {inner} | None = None\n"
+DEFAULTS = "class {outer}(Record):\n    left: {inner} = {inner}()\n    right: {inner} = {inner}()\n"
 FROZEN = "@dataclass(frozen=True)\nclass {outer}:\n    left: {inner}\n    right: {inner}\n"
 
 
@@ -69,6 +70,11 @@ def test_the_output_is_in_proportion_to_the_source(load, level):
             generate(schema, "pages")
 
 
+def test_comments_omit_long_defaults(load):
+    source = nested(DEFAULTS, 12)
+    assert len(proto_text(Api(load(source).schema(), "pages"))) < 20 * len(source)
+
+
 def test_a_flat_tuple_is_never_shared(load):
     fields = "".join(f"    field{at}: Wide | None = field.public(None)\n" for at in range(50))
     source = f"{HEAD}Wide = tuple[{'int, ' * 100}]\nclass Page(Document):\n    gate = anyone\n{fields}"
@@ -90,9 +96,9 @@ def test_shared_tuples_are_alike_on_the_wire(load, monkeypatch, level):
     assert shared.api.methods["Put"].request.to_json(received) == arguments
 
 
-@pytest.mark.parametrize("level", DOUBLING.values(), ids=DOUBLING)
+@pytest.mark.parametrize("level", [*DOUBLING.values(), DEFAULTS], ids=[*DOUBLING, "defaults"])
 def test_an_exponential_type_is_rejected_before_it_is_built(load, level):
-    with pytest.raises(InvalidBundle, match=r"pages\.py:\d+: annotation: .* expand to more than 262,144 types"):
+    with pytest.raises(InvalidBundle, match=r"pages\.py:\d+: annotation: .* expand to more than 262,144 parts"):
         load(nested(level, 18))
 
 
