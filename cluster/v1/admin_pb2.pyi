@@ -555,8 +555,8 @@ class GetStatusResponse(_message.Message):
     has_copies: _builtins.bool
     """Whether the serving node has a replica, running or stopped, or a retired copy. False before release 0.5."""
     wal_deleted_ms: _builtins.int
-    """When another program last deleted a write-ahead log while the serving node was running, in Unix milliseconds. It is 0 if
-    none has, and before release 0.7.
+    """When the serving node last found one of its open write-ahead logs deleted or damaged, in Unix milliseconds. It is 0 if
+    it has found none since it started, and before release 0.7.
     """
     disk_full: _builtins.bool
     """Whether the serving node rejects commands because it is out of disk space. Unset before release 0.5."""

@@ -122,7 +122,7 @@ class AdminContext:
     ask_batch: like `ask`, for many operations. It returns the replies that arrive in time.
     leaders: calls the leader of a shard.
     handler_failures: the recent failures on this node, oldest first.
-    wal_deleted_ms: returns when another program last deleted a write-ahead log, or 0.
+    wal_deleted_ms: returns when a write-ahead log was last found deleted or damaged, or 0.
     is_store_missing: returns whether the open store has disappeared from the data directory.
     rejected_hosts: returns the hosts that keep connecting to the peer port without authenticating.
     map_conflicts: returns this node's evidence that the cluster has more than one shard map.
