@@ -15,6 +15,7 @@ base_check.py      verifies that Moot's base classes admit only principals that 
 stateless_gate.py  gates that are evaluated without a document
 presence.py        Presence fields: ephemeral values that connections share
 sent_tables.py     detects tables in the types of messages and results
+type_sizes.py      rejects types that expand to too many parts
 schema.py          the JSON Schema of a class, for clients and generated stubs
 compatibility.py   compares two versions of a class and determines what needs an upgrade hook
 audience.py        finds the fields that more viewers may see after a change of code

@@ -6,7 +6,6 @@ lint.py               checks the source before any of it runs; `cluster.document
 lint_rules.py         the forbidden names, with reasons
 omitted_files.py      reports the static files that a bundle lacks
 newer_syntax.py       detects syntax that only some supported Python versions accept
-type_sizes.py         rejects annotations that expand to too many types
 undefined_names.py    detects undefined names
 patterns.py           rejects `case` patterns that would capture a method of a built-in type
 registries.py         identifies code that runs only at load time and may therefore fill a registry

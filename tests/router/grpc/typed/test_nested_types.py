@@ -7,8 +7,8 @@ import json
 import pytest
 
 from cluster.documents.api.newer_values import defaults_of
+from cluster.documents.declaration import type_sizes
 from cluster.documents.deploy import bundle
-from cluster.documents.deploy.checks import type_sizes
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.version_check import check_successor
 from cluster.documents.runaways import unguarded
