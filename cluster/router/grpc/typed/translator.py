@@ -11,9 +11,9 @@ from google.protobuf.message import Message
 from cluster.documents.state.patches.patch import apply_patch
 from cluster.errors import HandlerRefused, InvalidPayload
 from cluster.foundation.session.operations import Delta, Failure, Kind, Reply
-from cluster.router.calls import decode_message
 from cluster.router.grpc.typed.api import Api, Rpc, Schema
 from cluster.router.grpc.typed.files import pool_of
+from cluster.router.grpc.typed.large_requests import RequestParser, whole_bytes_max
 from cluster.router.grpc.typed.shapes import MISFIT
 
 
@@ -27,15 +27,11 @@ class Translator:
         self.classes: dict[str, Any] = {
             name: message_factory.GetMessageClass(find(f"{api.package}.{name}")) for name in api.messages
         }
+        self._whole_bytes_max = whole_bytes_max(max(len(message.fields) for message in api.messages.values()))
 
     def request(self, rpc: Rpc, data: bytes) -> tuple[Any, bytes]:
         """Return a request and its parameters as JSON. Raises InvalidRequest or InvalidPayload."""
-        request = decode_message(self.classes[rpc.request.name], data)
-        size = request.ByteSize()
-        request.DiscardUnknownFields()
-        if request.ByteSize() != size:  # ignoring the field would run the handler with its default
-            why = "has a field that the deployed code lacks, or has with another type: regenerate the .proto file"
-            raise InvalidPayload(f"{rpc.request.name} {why}", parameters="other")
+        request = RequestParser(rpc.request.name, data, self._whole_bytes_max).parse(self.classes[rpc.request.name])
         try:
             return request, msgspec.json.encode(rpc.request.to_json(request))
         except MISFIT as error:
