@@ -17,6 +17,7 @@ from cluster.errors import (
     Overloaded,
     StorageDamaged,
     Unavailable,
+    UnknownDocument,
 )
 from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.failures import failure_of
@@ -31,7 +32,7 @@ from cluster.shard.proposals.connections import Connections
 from cluster.shard.proposals.in_flight import InflightEntry
 from cluster.shard.proposals.link_guard import await_links
 from cluster.shard.proposals.outbox_relay import OutboxRelay
-from cluster.shard.reads.create_on_use import Creations
+from cluster.shard.reads.create_on_use import Creations, may_create
 from cluster.shard.reads.reader import NO_READS, READS_AT_ONCE, READS_WAITING_MAX, DeferredReads, Reader, WaitingReads
 from cluster.shard.reads.totals import SOON
 from cluster.shard.reads.waiting_watches import Waiting
@@ -266,10 +267,12 @@ class ReadServer:
         reads.stop(name, operation.principal)
         if refusal is not None and stream == NOBODY:
             self.serve_created([refusal], turn)
-        elif refusal is not None:
-            turn.reply(stream, refusal)
-        else:
+        elif refusal is None:
             self._replica.request_tracker.submit(stream, [operation])
+        elif refusal.failure is not None and refusal.failure.reason == UnknownDocument.reason and may_create(operation):
+            unanswered.missing.append((stream, operation, refusal))
+        else:
+            turn.reply(stream, refusal)
 
     def _tell_outbox_relay(self, turn: ReadyBuilder, now_ms: float) -> None:
         """Pass the responses to this leader's queries of its own shard back to the outbox relay."""

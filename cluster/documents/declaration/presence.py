@@ -20,8 +20,9 @@ from typing import Any, Final, Generic, NoReturn, TypeVar, get_args, get_origin,
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, is_policy
 from cluster.documents.declaration.channels import Refuse
-from cluster.documents.state import FieldOptions, Record
+from cluster.documents.state import FieldOptions, Record, expansion
 from cluster.documents.state.blob_store import holds_blobs
+from cluster.documents.state.expansion import SLIGHT
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.state.json_coercion import read
 from cluster.documents.state.record_redaction import redactor_of
@@ -62,13 +63,18 @@ class PresenceField:
     def canonical(self, payload: bytes) -> bytes:
         """Return the canonical form of a client's value. Raises InvalidPayload or TooLarge."""
         given = canonical_json.parse(payload, bytes_max=PRESENCE_BYTES_MAX, depth_max=_DEPTH_MAX, large_floats=True)
+        if len(payload) >= expansion.safe_bytes([self.type], SLIGHT) and expansion.exceeds([(self.type, given)], SLIGHT):
+            raise self._too_large()
         try:
             value = canonical_json.encode(self.type.to_json(read(self.type, given)))
         except (TypeError, ValueError, InvalidName) as error:
             raise InvalidPayload(f"{self.name}: {error}") from None
         if len(value) > PRESENCE_BYTES_MAX:
-            raise TooLarge(f"{self.name} must be at most {PRESENCE_BYTES_MAX} bytes", limit="presence_bytes_max")
+            raise self._too_large()
         return value
+
+    def _too_large(self) -> TooLarge:
+        return TooLarge(f"{self.name} must be at most {PRESENCE_BYTES_MAX} bytes", limit="presence_bytes_max")
 
 
 class Unreadable:

@@ -9,6 +9,8 @@ presence.py       DocumentPresence: validates presence values, and decides who s
 answers.py        redacts hidden tallies and Text values from stored results
 get_requests.py   serves GET requests from read handlers and static files
 upgrades.py       migrates a document from one code version to another
+expanded_input.py limits what defaults add to an input, before the leader logs it
+body_types.py     finds the types as which HTTP handlers read their bodies
 repairs.py        applies an operator's patch to the state
 foreign_state.py  validates an imported state
 """

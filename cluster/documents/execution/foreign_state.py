@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from cluster.documents.execution.expanded_input import check_state
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, EPOCH_MS_MAX, EVERY_MIN
 from cluster.documents.handlers.cron_calls import CRON, decode_cron_call
@@ -23,8 +24,9 @@ from cluster.ids import DocumentId
 
 
 def adopt_state(program: Program, document: DocumentId, state: bytes) -> bytes:
-    """Return the state with which an imported document starts. Raises InvalidRequest."""
+    """Return the state with which an imported document starts. Raises InvalidRequest or TooLarge."""
     assert isinstance(program, DocumentProgram), "the system document is never imported"
+    check_state(program, state)
     try:
         fields = msgspec.msgpack.decode(state, type=dict[str, Any])
         for name, spec in program.declaration.fields.items():

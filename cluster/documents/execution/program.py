@@ -25,10 +25,11 @@ from cluster.documents.declaration.schema import document_schema
 from cluster.documents.edition_rules import PARSING_STEPS
 from cluster.documents.execution import upgrades
 from cluster.documents.execution.answers import answer_redactor
+from cluster.documents.execution.body_types import BodyTypes
 from cluster.documents.execution.get_requests import public_file
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.increments import decode_additions, encode_additions
-from cluster.documents.handlers.outbox import Delivery
+from cluster.documents.handlers.outbox import OVERSIZED, Delivery
 from cluster.documents.http.requests import encode_request
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
@@ -61,10 +62,12 @@ class DocumentProgram:
     places: returns the file and line of a class member.
     files: maps the file names in tracebacks to paths in the bundle.
     answers: see `runtime.Program`.
+    small_bytes: the cached results of `expanded_input.small_bytes`, by channel.
     """
 
     __slots__ = (
         "__weakref__",
+        "_body_types",
         "_code_hash",
         "_settings",
         "answers",
@@ -74,6 +77,7 @@ class DocumentProgram:
         "namespace",
         "owner",
         "places",
+        "small_bytes",
     )
 
     def __init__(
@@ -96,6 +100,8 @@ class DocumentProgram:
         self.declaration = declaration
         self.namespace = namespace
         self.owner = owner
+        self.small_bytes: dict[str, int] = {}
+        self._body_types: BodyTypes | None = None
         self.link_uses = link_uses(declaration)
         """See runtime.Program."""
         self.answers = answer_redactor(declaration, lambda: self.classes.values())
@@ -135,6 +141,14 @@ class DocumentProgram:
     def text(self) -> str:
         """The concatenated source of all modules, or the manifest of a WebAssembly bundle."""
         return "".join(line for file in self.files for line in linecache.getlines(file))
+
+    @property
+    def body_types(self) -> BodyTypes:
+        """The types as which the HTTP handlers read their bodies."""
+        if self._body_types is None:
+            routes = self.declaration.routes.all
+            self._body_types = BodyTypes(routes, self.sources if routes and ".json(" in self.text else [])
+        return self._body_types
 
     @property
     def aggregates(self) -> Mapping[str, AggregateDeclaration]:
@@ -177,6 +191,9 @@ class DocumentProgram:
 
     def check(self, channel: str, payload: bytes, steps_max: int = 0) -> bytes:
         """See runtime.Program. Raises TooLarge if converting the values costs more than `steps_max` (0 for no limit)."""
+        found = self.declaration.channels.get(channel)
+        if found is not None and not found.takes_files:  # the usual case, which needs no context
+            return self._check_message(found, payload, steps_max)
         with self._reading(channel):
             return self._check(channel, payload, steps_max)
 
@@ -195,7 +212,10 @@ class DocumentProgram:
             additions = decode_additions(payload)
             self.tally(additions.tally)
             return encode_additions(additions)
-        found = self.channel(channel)
+        return self._check_message(self.channel(channel), payload, steps_max)
+
+    def _check_message(self, found: Channel, payload: bytes, steps_max: int) -> bytes:
+        settings = self._settings
         given = canonical_json.parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max)
         if steps_max:
             _check_steps(given, steps_max)
@@ -221,6 +241,8 @@ class DocumentProgram:
         if delivery.channel == IDENTIFY_CHANNEL:  # an imported outbox can name any channel
             raise UnknownChannel("only a gateway can send a user's claims")
         payload = bytes(delivery.payload)
+        if payload == OVERSIZED and delivery.channel in self.declaration.channels:
+            raise TooLarge("the defaults of omitted fields would add too much to the message: send fewer records at once")
         try:
             return self._check(delivery.channel, payload, steps_max)
         except InvalidPayload:

@@ -93,6 +93,12 @@ class DeliveryResult(Struct, frozen=True):
     answer: Raw = Raw(b"null")
 
 
+OVERSIZED: Final = b"[" * (canonical_json.SMALL_BYTES // 2) + b"]" * (canonical_json.SMALL_BYTES // 2)
+"""The arguments that a leader logs in place of those that defaults would make too large.
+
+Every release checks the gate and then rejects them with TOO_LARGE, because of their depth.
+"""
+
 _NOTHING: Final = b"{}"
 """The arguments of a withdrawn item."""
 

@@ -5,6 +5,7 @@ sliced_dump.py       SlicedDump: encodes a large state in slices, between comman
 fields.py            FieldOptions: the options of a field declaration other than its type
 load_registry.py     records the markers and Record classes that a bundle creates while it loads
 types.py             StateType: converts between the three forms of a value (Python, plain, JSON)
+schema_definitions.py  the `$defs` of a JSON Schema, which share tuples that repeat too often
 values/              the types of values: scalars, records, containers, Text, Tally and Blob
 node.py              Node: the base class of mutable values, with their parent and the lifetime of their handles
 locations.py         tracks the locations of mutable values while a command stores, removes or aliases them
@@ -15,6 +16,7 @@ conversion.py        converts values from old types to new types during an upgra
 old_state.py         loads the old state as instances of the new classes, for upgrade hooks
 operator_patch.py    applies an operator's JSON Patch as tracked writes
 json_coercion.py     normalizes the alternative JSON encodings that clients send
+expansion.py         measures what defaults would add to a client's JSON
 blob_store.py        stores the contents of the blobs that the state refers to
 record_redaction.py  hides private fields inside records
 footprint.py         estimates the memory that values take

@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents import canonical_json
 from cluster.documents.api.safe_integers import safe_integers_of, unsafe_integer
+from cluster.documents.state import expansion
 from cluster.documents.state.json_coercion import read
 from cluster.documents.state.values.table import TableType
 from cluster.documents.views.windows import check_window
-from cluster.errors import InvalidArguments, InvalidName, InvalidPayload
+from cluster.errors import InvalidArguments, InvalidName, InvalidPayload, TooLarge
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.declaration import Declaration
@@ -47,7 +48,7 @@ NO_ARGUMENTS: Final = Arguments(b"", {})
 
 
 def check_arguments(declaration: Declaration, raw: bytes) -> Arguments:
-    """Validate arguments against a class. Raises InvalidArguments, which names the view and the parameter."""
+    """Validate arguments against a class. Raises InvalidArguments, which names the view and the parameter, or TooLarge."""
     if raw in (b"", b"{}"):
         return NO_ARGUMENTS
 
@@ -57,6 +58,11 @@ def check_arguments(declaration: Declaration, raw: bytes) -> Arguments:
         raise InvalidArguments(f"the arguments are not valid JSON: {error}") from None
 
     views = {view.name: view for view in declaration.views}
+    named = [(views[name], values) for name, values in asked.items() if name in views and isinstance(values, dict)]
+    typed = [(one.type, values.get(one.name)) for view, values in named for one in view.parameters]
+    if expansion.exceeds(typed, expansion.SLIGHT):
+        raise _too_large()
+
     given: dict[str, dict[str, Any]] = {}
     for name in sorted(asked):
         values = asked[name]
@@ -75,7 +81,14 @@ def check_arguments(declaration: Declaration, raw: bytes) -> Arguments:
         if members:
             given[name] = members
 
-    return Arguments(canonical_json.encode(given), given) if given else NO_ARGUMENTS
+    canonical = canonical_json.encode(given)
+    if len(canonical) > ARGUMENTS_BYTES_MAX:  # a view validates them again
+        raise _too_large()
+    return Arguments(canonical, given) if given else NO_ARGUMENTS
+
+
+def _too_large() -> TooLarge:
+    return TooLarge(f"the arguments must be at most {ARGUMENTS_BYTES_MAX} bytes with their defaults", limit="expansion_max")
 
 
 def _members(view: str, types: dict[str, Any], values: dict[str, Any]) -> dict[str, Any]:

@@ -514,6 +514,7 @@ class DocumentClasses:
             def write(document: Document, ctx: Command, *before: Before, **given: Any) -> Any:
                 return function.write(document, ctx, given, *before)
 
+            write._moot_body_type = function.body_type  # type: ignore[attr-defined]
             taken = [_SELF, Taken("ctx", _PLAIN, annotation=Command), *taken]
             if old is not None:
                 taken.append(Taken("before", _PLAIN, annotation=Before))
@@ -603,6 +604,7 @@ class DocumentClasses:
             kind = None if typed is None else state_type(typed, owner=Document)
             function.safe_integers = entry.safe_integers
             function.body_of = body_reader(entry.body, typed, kind)
+            function.body_type = kind
             if kind is not None and (why := table_warning(kind)):
                 self.warnings.append(("-".join(_manifest_path_of(do, name)), f"body: {why}"))
             taken.append(Taken("request", Taken.KEYWORD_ONLY, annotation=Request))

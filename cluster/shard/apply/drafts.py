@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
-from cluster.documents.canonical_json import encode, parse, parse_loosely
+from cluster.documents.canonical_json import SMALL_BYTES, encode, parse, parse_loosely
+from cluster.documents.execution.expanded_input import check_repair, checked_delivery
 from cluster.documents.execution.repairs import check_order, order_of
-from cluster.documents.handlers.outbox import decode_delivery
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
     ADOPT_CHANNEL,
@@ -25,6 +25,7 @@ from cluster.documents.runtime import (
     RESTORE_CHANNEL,
     THAW_CHANNEL,
 )
+from cluster.documents.state import expansion
 from cluster.documents.state.json_coercion import coerce_json, readable
 from cluster.errors import InvalidPayload, UnknownDocument
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL
@@ -78,8 +79,8 @@ class Leader(Protocol):
         """
         ...
 
-    def check_asked(self, operation: Operation) -> None:
-        """Raise AskClosed if the document has no open ask for the sender. This avoids decoding a large answer."""
+    def check_asked(self, operation: Operation, large_bytes: int = SMALL_BYTES) -> None:
+        """Raise AskClosed if the document has no open ask for the sender of an answer of at least `large_bytes`."""
         ...
 
 
@@ -131,6 +132,9 @@ def answer(leader: Leader, operation: Operation) -> Draft:
             raise InvalidPayload("cannot refuse the ask: the document's code predates release 0.3; deploy it again")
         return Draft(ANSWER_CHANNEL, encode({"ask": coerce_json(None, ask), "refused": parsed["refused"]}), code_hash)
     kind = None if pending is None else pending.answer_type(ask)
+    if kind is not None and len(payload) >= expansion.safe_bytes([kind], expansion.SLIGHT):
+        leader.check_asked(operation, large_bytes=0)
+        expansion.check("the answer", [(kind, parsed["value"])], expansion.UNMETERED_MAX)
     try:
         canonical = encode({"ask": coerce_json(None, ask), "value": readable(kind, parsed["value"])})
     except (TypeError, ValueError) as error:
@@ -140,15 +144,18 @@ def answer(leader: Leader, operation: Operation) -> Draft:
 
 def delivery(leader: Leader, operation: Operation) -> Draft:
     code_hash = leader.code_of(operation)
-    decode_delivery(operation.payload)  # apply validates the message, because the result must be stored for retries
-    return Draft(DELIVER_CHANNEL, operation.payload, code_hash)
+    limits = leader.metadata.settings.limits.get(operation.space)
+    # Apply validates the message, because the result must be stored for retries.
+    return Draft(DELIVER_CHANNEL, checked_delivery(leader.programs.get(code_hash), operation.payload, limits), code_hash)
 
 
 def repair(leader: Leader, operation: Operation) -> Draft:
     code_hash = leader.code_of(operation)
     program, target = leader.programs.get(code_hash), DocumentId(operation.space, operation.key)
     if operation.channel != RESTORE_CHANNEL:
-        return Draft(REPAIR_CHANNEL, check_order(operation.payload, program.settings), code_hash)
+        payload = check_order(operation.payload, program.settings)
+        check_repair(program, payload)
+        return Draft(REPAIR_CHANNEL, payload, code_hash)
     if operation.dry_run:
         repairs.check_target(leader.find(operation) or LiveDocument(target), order_of(operation.payload))
     payload = repairs.check_restore(target, operation.payload, program, leader.metadata.semantics)

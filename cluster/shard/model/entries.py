@@ -125,6 +125,12 @@ and send their next commands, simultaneously. Entries are cheap, because they sh
 ENTRY_BYTES_MAX = 4 * 1024 * 1024
 """The maximum payload size of one entry. A larger command gets an entry of its own."""
 
+SENDABLE_BYTES_MAX = 64 * 1024 * 1024 - 4 * 1024
+"""The maximum size of an encoded entry: what fits into one frame between nodes, beside the header of its Raft message."""
+
+COMMAND_BYTES_MAX = SENDABLE_BYTES_MAX - 60 * 1024
+"""The maximum payload size of one command. The difference holds the other fields of the command and of its entry."""
+
 ENTRY_STEPS_MAX = 200_000
 """Once a document's messages in an entry have used this many steps, its later ones are rejected for a retry."""
 

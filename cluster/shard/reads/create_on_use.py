@@ -2,7 +2,8 @@
 
 If the first use is a message, the leader places a creation before it in the same entry. A read or watch waits until a creation
 is applied and then runs normally, or receives the creation's failure. Only reads by the same principal share a creation,
-because the gate or the constructor may refuse one principal and accept the next.
+because the gate or the constructor may refuse one principal and accept the next. A message that is costly to decode
+waits in the same way, so that only an admitted sender causes that cost.
 
 The creation is an ordinary logged CREATE by the requesting principal, on `MISSING_CHANNEL`. The constructor runs, and the
 document is created only if the gate then admits the principal. If two creations are proposed, the second finds that the
@@ -14,9 +15,10 @@ documents.
 
 from __future__ import annotations
 
-from cluster.documents.runtime import MISSING_CHANNEL
+from cluster.documents.runtime import ADDED_CHANNEL, MISSING_CHANNEL
 from cluster.errors import DocumentExists, Overloaded
 from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 from cluster.ids import ShardId
 from cluster.shard.messages.ready import StreamKey
@@ -27,6 +29,11 @@ MISSING_MAX = 4096
 """The maximum number of reads and watches per shard that wait for a creation."""
 
 NO_PARAMETERS = b"{}"
+
+
+def may_create(operation: Operation) -> bool:
+    """Return whether a command is a message that counts as a first use."""
+    return operation.kind == Kind.SEND and operation.channel not in (ADDED_CHANNEL, IDENTIFY_CHANNEL) and not operation.pin
 
 
 def creation(space: str, key: str, principal: str, code_hash: bytes) -> LogCommand:
