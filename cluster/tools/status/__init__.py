@@ -19,7 +19,6 @@ divergences.py          merges the nodes' reports of documents whose replicas di
 load.py                 the current load on the nodes: `moot top`
 releases.py             the Moot and Python versions that the nodes run
 retired_copies.py       lists and describes the retired copies of all nodes
-lost_hosts.py           resolves the host labels in `moot shards recover --lost`
 lost_code.py            finds code that no running node has
 readiness.py            checks whether a cluster is healthy, and waits until it is
 """
