@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -100,7 +101,7 @@ async def _disturb(stage: EpisodeContext, blows: int) -> None:
     world = stage.world
     source = world.streams.named("replication/faults")
     injector = DisasterInjector(world, stage.traffic)
-    tasks = []
+    tasks: list[Awaitable[object]] = []
     if blows and source.random() < 0.5:
         interval = (await stage.leader(FIRST)).core.replicas[FIRST].cache.interval
         tasks.append(world.loop.begin(stage.split(FIRST, stage.traffic.near_middle(interval))))
