@@ -28,10 +28,11 @@ from cluster.shard import refusals
 from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.replica import ShardReplica
-from cluster.shard.storage import keys, wal_recovery
+from cluster.shard.storage import keys
 from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch, Engine, Family
 from cluster.shard.storage.log import ShardLog, _prefix_and_seed
+from cluster.shard.storage.wal import recovery as wal_recovery
 from cluster.simulate import driver
 
 MUTANTS, mutant = collector()

@@ -6,7 +6,7 @@ write-ahead log.
 
 A power cut is harsher: the first write after that prefix is lost, but all later ones are on the disk, and the engine must
 discard them. If a synced write is lost (`lose_a_synced_write`), the engine must report corruption and fail to open. Each write
-records what was durable before it, and `cluster.shard.storage.wal_recovery` uses that to tell the cases apart, as it does for
+records what was durable before it, and `cluster.shard.storage.wal.recovery` uses that to tell the cases apart, as it does for
 real files.
 
 An observer sees every batch, and `durable` returns the value that a key would have after a power failure. Checkers can
@@ -21,9 +21,9 @@ from collections.abc import Callable, Iterator
 from chaos.checkers.indexes import is_index_key
 from chaos.checkers.violation import Violation
 from cluster.errors import StorageDamaged, StorageError
-from cluster.shard.storage import wal_recovery
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.memory import MemoryEngine
+from cluster.shard.storage.wal import recovery as wal_recovery
 
 OnWrite = Callable[["Disk", Batch], None]
 

@@ -121,7 +121,7 @@ class Interrupted(Coroutine):
         return self._work.throw(*error)
 
     def __await__(self):
-        raise NotImplementedError("run it as a task")
+        raise TypeError("only a task can run this coroutine")
 
 
 @pytest.mark.parametrize("kind", [*KINDS, "new"])

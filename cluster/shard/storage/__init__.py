@@ -19,13 +19,11 @@ erased_ranges.py  the key ranges of deleted files that still await compaction
 reserve.py        the disk reserve: a ballast file for when the disk is full
 reserve_log.py    the write-ahead log that uses the disk reserve while the disk is full
 overlay.py        an in-memory copy of that log's changes, for reads
-wal_audit.py      the check that the open write-ahead logs still hold what RocksDB wrote
-wal_links.py      hard links that protect RocksDB's write-ahead logs from log cleaners
-wal_recovery.py   validation of RocksDB's write-ahead logs before they are opened
+wal/              the protection of RocksDB's write-ahead logs
 
 Invariant: a corrupt, misplaced or missing value raises StorageDamaged. It is never returned, skipped or mistaken for the end of
 the data.
 
-Only `rocks`, `live_copy`, `erased`, `reserve`, `reserve_log`, `wal_audit`, `wal_links` and `wal_recovery` access files.
-Documents and commands are opaque to this package.
+Only `rocks`, `live_copy`, `erased`, `reserve`, `reserve_log` and `wal` access files. Documents and commands are opaque to this
+package.
 """

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.foundation.durable_files import FULL, replace_file, replacing
-from cluster.shard.storage.wal_recovery import walk_log
+from cluster.shard.storage.wal.recovery import walk_log
 
 ATTEMPTS: Final = 3
 

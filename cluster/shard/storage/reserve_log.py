@@ -2,7 +2,7 @@
 
 After a write fails for lack of space, RocksDB accepts no more writes, and its recovery needs space that another program may
 take first. The reserve file is already allocated, so it becomes the next log: it is renamed to sort after all others, and
-receives records in RocksDB's format (cluster/shard/storage/wal_recovery.py). Any release that opens the directory replays them
+receives records in RocksDB's format (cluster/shard/storage/wal/recovery.py). Any release that opens the directory replays them
 after the older logs and flushes them to table files. The rest of the file is zeros, like a log whose end was never written.
 
 Invariants: the previous log durably ends with a complete batch before this file is renamed, so the sequence of batches has no
@@ -20,8 +20,8 @@ from typing import Final
 from cluster.errors import StorageFull
 from cluster.foundation.durable_files import sync_directory
 from cluster.shard.storage.engine import Batch, Family
-from cluster.shard.storage.wal_links import rename_log
-from cluster.shard.storage.wal_recovery import Truncation, apply_cuts, by_age, encode_batch, payloads, walk_log
+from cluster.shard.storage.wal.links import rename_log
+from cluster.shard.storage.wal.recovery import Truncation, apply_cuts, by_age, encode_batch, payloads, walk_log
 
 NUMBERS_AHEAD: Final = 1_000
 """The gap in file numbers that is left for RocksDB, which is still running and may create files of its own."""

@@ -7,7 +7,7 @@ from pathlib import Path
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.reserve_log import ReserveLog, family_numbers
 from cluster.shard.storage.rocks import RocksEngine
-from cluster.shard.storage.wal_recovery import BLOCK_BYTES, by_age, mark
+from cluster.shard.storage.wal.recovery import BLOCK_BYTES, by_age, mark
 
 VALUE = 1_000
 """The size of a value that is as long in its batch as one of 10,000 bytes, beside its content."""

@@ -9,8 +9,8 @@ import pytest
 
 from cluster.errors import StorageFull, SyncFailed
 from cluster.shard.storage.rocks import RocksEngine
-from cluster.shard.storage.wal_audit import PASS_MS
-from cluster.shard.storage.wal_recovery import BLOCK_BYTES
+from cluster.shard.storage.wal.audit import PASS_MS
+from cluster.shard.storage.wal.recovery import BLOCK_BYTES
 from tests.seeds import thinned
 from tests.shard.storage.logged_store import Store
 

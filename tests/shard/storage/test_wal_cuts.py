@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.errors import StorageDamaged
-from cluster.shard.storage.wal_recovery import BLOCK_BYTES, SECTOR_BYTES, WalScan, encode_batch, find_cuts, mark, walk_log
+from cluster.shard.storage.wal.recovery import BLOCK_BYTES, SECTOR_BYTES, WalScan, encode_batch, find_cuts, mark, walk_log
 
 HEADERS = 7 + 12
 CORRUPT = "corrupt"

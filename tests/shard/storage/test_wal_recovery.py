@@ -18,7 +18,7 @@ from rocksdict import DBRecoveryMode, Options, Rdict
 from cluster.errors import StorageDamaged
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.rocks import SYNCED_FILE, RocksEngine
-from cluster.shard.storage.wal_recovery import find_cuts, walk_log
+from cluster.shard.storage.wal.recovery import find_cuts, walk_log
 from tests.seeds import thinned
 
 pytestmark = pytest.mark.slow
@@ -154,7 +154,7 @@ def test_one_flipped_bit_anywhere_in_a_record_is_corruption(crashed: Path, tmp_p
 def test_rocksdb_alone_opens_a_damaged_log_as_a_shorter_one(
     crashed: Path, tmp_path: Path, record: int, field: int, bit: int, left: int
 ) -> None:
-    """Why wal_recovery.py exists: one flipped bit in a header, no error, synced entries gone. When this test fails,
+    """Why wal/recovery.py exists: one flipped bit in a header, no error, synced entries gone. When this test fails,
     RocksDB tells by itself, and the walk over its logs can go."""
     data = the_log(crashed).read_bytes()
     start = [0, *batch_ends(data)][record]
@@ -281,7 +281,7 @@ import os, random, shutil, sys
 from pathlib import Path
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.rocks import RocksEngine
-from cluster.shard.storage.wal_recovery import mark
+from cluster.shard.storage.wal.recovery import mark
 path, copies = Path(sys.argv[1]), Path(sys.argv[2])
 engine = RocksEngine.open(path)
 source = random.Random(2)

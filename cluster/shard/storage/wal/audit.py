@@ -22,7 +22,7 @@ from typing import BinaryIO, Final
 
 import google_crc32c
 
-from cluster.shard.storage.wal_recovery import BLOCK_BYTES, walk_log
+from cluster.shard.storage.wal.recovery import BLOCK_BYTES, walk_log
 
 PASS_MS: Final = 5_000.0
 """The time over which the reading of a whole log is spread."""

@@ -19,7 +19,7 @@ from typing import Final
 
 from cluster.foundation.durable_files import sync_directory
 from cluster.foundation.logs import log_event
-from cluster.shard.storage.wal_recovery import by_age
+from cluster.shard.storage.wal.recovery import by_age
 
 LOG: Final = ".log"
 LINK: Final = ".wal"
