@@ -143,12 +143,13 @@ async def test_a_request_costs_a_bounded_multiple_of_its_limit(seed, tmp_path):
             limit = REQUEST_BODY_BYTES_MAX if is_http else REQUEST_BYTES_MAX
             most = sheets.empty(int(limit / 4.2 if send == transports.typed else limit / 3.2))
             denied = "NOT_FOUND" if is_http else "PERMISSION_DENIED"
+            missing = "NOT_FOUND" if is_http else "UNKNOWN_DOCUMENT"
             for who, key, rows, reasons in [
                 (ALICE, send.__name__, most, {"TOO_LARGE"}),
                 (EVE, send.__name__, most, {denied}),
                 (EVE, send.__name__, allowed, {denied}),
-                (EVE, "missing", most, {"TOO_LARGE", denied}),
-                (EVE, "missing", allowed, {denied}),
+                (EVE, "missing", most, {"TOO_LARGE", missing}),
+                (EVE, "missing", allowed, {missing}),
             ]:
                 assert await send(who, key, rows) in reasons, (send.__name__, who, key)
                 assert peak_bytes(transports.node) - idle <= REJECTED_MULTIPLE * REQUEST_BYTES_MAX, (send.__name__, who, key)

@@ -16,9 +16,10 @@ documents.
 from __future__ import annotations
 
 from cluster.documents.runtime import ADDED_CHANNEL, MISSING_CHANNEL
-from cluster.errors import DocumentExists, Overloaded
+from cluster.errors import DocumentExists, Overloaded, UnknownDocument
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL
+from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 from cluster.ids import ShardId
 from cluster.shard.messages.ready import StreamKey
@@ -39,6 +40,13 @@ def may_create(operation: Operation) -> bool:
 def creation(space: str, key: str, principal: str, code_hash: bytes) -> LogCommand:
     """Return the command that creates a document on its first use by `principal`."""
     return LogCommand(CommandKind.CREATE, space, key, MISSING_CHANNEL, NO_PARAMETERS, principal, b"", 0, 0, code_hash)
+
+
+def _failure_for(operation: Operation, failure: Failure | None) -> Failure | None:
+    """Return what a creation's failure means for an operation. A message fails as if it had been logged behind the creation."""
+    if failure is None or failure.retryable or operation.kind != Kind.SEND:
+        return failure
+    return failure_of(UnknownDocument(f"{operation.space}/{operation.key} was never created"))
 
 
 class Creations:
@@ -97,7 +105,7 @@ class Creations:
             failure = reply.failure
             if failure is not None and failure.reason == DocumentExists.reason:
                 failure = None  # another client created it first
-            found += [(read, failure) for read in self._watches.take(waiting)]
+            found += [(read, _failure_for(read[1], failure)) for read in self._watches.take(waiting)]
         return found
 
     def refuse_all(self) -> list[Waiting]:

@@ -267,6 +267,14 @@ def test_an_entry_is_bounded_in_commands_and_bytes() -> None:
     assert [len(commands) for commands in entries] == [2, 1]
 
 
+def test_a_command_above_the_size_of_an_entry_gets_its_own() -> None:
+    parts = ready()
+    payloads = [b"{}", b'{"%s":1}' % (b"x" * ENTRY_BYTES_MAX), b"{}"]
+    operations = [parts.operation(Kind.SEND, "a", "add", payload) for payload in payloads]
+    _, entries = parts.make_entries(*operations)
+    assert [[command.payload for command in commands] for commands in entries] == [[payload] for payload in payloads]
+
+
 def with_many(count: int) -> tuple[Parts, list[str]]:
     """Documents that need newer code."""
     parts = Parts()

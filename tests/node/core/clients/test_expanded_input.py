@@ -194,14 +194,14 @@ def test_a_document_receives_a_rejection_as_the_result_of_an_oversized_message(s
     assert (msgspec.json.decode(reply.payload), built.count("Row")) == ({"reason": "TOO_LARGE"}, 0)
 
 
-@pytest.mark.parametrize("key", ["a", "never-created"])
-def test_a_denied_sender_causes_no_expansion_even_with_a_small_message(sheets, built, key):
+@pytest.mark.parametrize(("key", "reason"), [("a", "PERMISSION_DENIED"), ("never-created", "UNKNOWN_DOCUMENT")])
+def test_a_denied_sender_causes_no_expansion_even_with_a_small_message(sheets, built, key, reason):
     _, client = sheets
     message = {"rows": [{}] * 100}
     first = client.operation(Kind.SEND, key, "load", {"rows": []}, principal="eve@acme", **SHEETS)
     second = client.operation(Kind.SEND, key, "load", message, principal="eve@acme", **SHEETS)
     client.submit_all(first, second)
-    assert (failure_of(client.reply_to(second.id)).reason, built.count("Row")) == ("PERMISSION_DENIED", 0)
+    assert (failure_of(client.reply_to(second.id)).reason, built.count("Row")) == (reason, 0)
 
 
 def test_a_costly_message_creates_its_document_and_runs_once(sheets):
