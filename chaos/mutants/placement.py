@@ -72,7 +72,8 @@ def system_shard_ignores_the_factor(patch: Patch) -> None:
 def initial_nodes_disagree(patch: Patch) -> None:
     def first_map(around: assembly.CoreDependencies, decided: MapState | None) -> ShardMap:
         shard_count = 2 if around.node == "n1" else 3
-        return original(replace(around, shard_count=shard_count), decided)
+        shard_map: ShardMap = original(replace(around, shard_count=shard_count), decided)
+        return shard_map
 
     original = patch.set(assembly, "_first_map", first_map)
 

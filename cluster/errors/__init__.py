@@ -707,6 +707,7 @@ class WrongCluster(OperatorError):
 
     found: the ID of the other cluster. If the directory belongs to a different node, it is that node's name instead.
     contested: a node that both clusters list, if the newer cluster must stop because of it.
+    differences: the initial settings in which the two clusters differ, if they are known.
     """
 
 

@@ -37,6 +37,8 @@ CACHE_BYTES_DEFAULT = 256 << 20
 SHARDS_DEFAULT = 3
 PEER_PORT_DEFAULT = 7401
 REPLICATION_FACTOR_DEFAULT = 3
+REPLICATION_FACTORS = (1, 3, 5, 7)
+"""An even number of voters tolerates no more failures than one voter fewer."""
 PROCESSES_MAX = 64
 SHARDS_MAX = 16_384
 """Even ten thousand idle shards cost a node almost nothing. Only the shard map grows, by about 50 bytes per shard."""
@@ -409,7 +411,7 @@ class NodeConfig:
     )
     replication_factor: int = _setting(
         MUST_AGREE,
-        Choice((1, 3, 5, 7)),
+        Choice(REPLICATION_FACTORS),
         "The number of replicas of each shard. A shard with 3 replicas tolerates the failure of one node, and a shard with 5 "
         "tolerates the failure of two. To raise it in an existing cluster, run `moot shards replicate`.",
         change=NEW_CLUSTER,

@@ -8,7 +8,7 @@ import typer
 
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.output import changing, if_json, say
-from cluster.shard.placement.rules import REPLICATION_FACTORS
+from cluster.foundation.config import REPLICATION_FACTORS
 from cluster.tools.admin import replication
 
 Factor = Annotated[

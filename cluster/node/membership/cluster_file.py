@@ -55,6 +55,14 @@ def make_initial_settings(
     return InitialSettings(values, enforced)
 
 
+def lists_same_peers(one: InitialSettings | None, other: InitialSettings | None) -> bool:
+    """Whether two nodes were meant to create one cluster, because they have the same list of several initial nodes."""
+    if one is None or other is None:
+        return False
+    listed = one.values.get("initial_nodes", "")
+    return "," in listed and listed == other.values.get("initial_nodes")
+
+
 def peer_address(node: InitialNode) -> str:
     """Return the address at which peers dial a node."""
     return address_text(node.host, node.peer_port)

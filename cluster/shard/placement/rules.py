@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-REPLICATION_FACTORS = (1, 3, 5, 7)
-"""The factors that an operator may choose. An even number of voters tolerates no more failures than one voter fewer."""
-
 
 @dataclass(frozen=True, slots=True)
 class PlacementRules:

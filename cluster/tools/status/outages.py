@@ -92,7 +92,7 @@ def _explain_absence(model: ClusterModel, node: NodeId) -> Finding | None:
 def _is_stranded_on_loopback(model: ClusterModel, node: NodeId) -> bool:
     """Whether a node has a loopback address although the live nodes have network addresses."""
     on_loopback = {name for name, row in model.nodes.items() if row.get("peer_address", "").startswith(LOOPBACK)}
-    return node in on_loopback and on_loopback.isdisjoint(model.alive)
+    return node in on_loopback and bool(model.alive) and on_loopback.isdisjoint(model.alive)
 
 
 def clock_offset(row: Row) -> str:

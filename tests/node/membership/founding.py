@@ -36,8 +36,7 @@ def configured(data: Path, name: str = "n2", ports: tuple[int, ...] = PORTS, **m
         client_port=client,
         peer_port=peer,
         gossip_port=gossip,
-        disk_free_bytes_min=0,
-        **{"heartbeat_interval_ms": 20, "election_timeout_ms": 100, **more},
+        **{"disk_free_bytes_min": 0, "heartbeat_interval_ms": 20, "election_timeout_ms": 100, **more},
     )
 
 

@@ -10,12 +10,12 @@ request different factors at the same moment, the one that commits last applies.
 from __future__ import annotations
 
 from cluster.errors import InvalidRequest, TooFewNodes
+from cluster.foundation.config import REPLICATION_FACTORS
 from cluster.foundation.humanize import counted
 from cluster.gossip.messages import State
 from cluster.node.admin.context import AdminContext, Row
 from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement.draft import awaits_hosts
-from cluster.shard.placement.rules import REPLICATION_FACTORS
 
 
 async def raise_replication_factor(context: AdminContext, request: Row) -> Row:

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from types import SimpleNamespace
 
 import pytest
 
-from cluster.errors import ConfigurationInvalid, InvalidRequest, TooFewNodes
-from cluster.foundation.config import NodeConfig
+from cluster.errors import InvalidRequest, TooFewNodes
 from cluster.gossip.messages import State
 from cluster.node.admin.shards.replication import is_awaiting_hosts, raise_replication_factor
 from cluster.shard.map.nodes import MembershipState
-from cluster.shard.placement.rules import REPLICATION_FACTORS
 from tests.shard.system.node_commands import MAP, place
 from tests.shard.system.system_commands import code, fresh, run
 
@@ -72,14 +69,6 @@ async def test_an_illegal_factor_is_rejected(factor):
     with pytest.raises(InvalidRequest, match=f"one of 1, 3, 5, 7, not {factor}"):
         await node.replicate(factor)
     assert node.factor == 1
-
-
-def test_the_command_allows_the_same_factors_as_the_setting():
-    allowed = []
-    for factor in range(20):
-        with suppress(ConfigurationInvalid):
-            allowed.append(NodeConfig(node_id="n1", data_dir="d", replication_factor=factor).replication_factor)
-    assert tuple(allowed) == REPLICATION_FACTORS
 
 
 async def test_only_nodes_that_are_active_and_alive_count():

@@ -1,0 +1,84 @@
+"""Starts nodes with different values of every setting. A key has one history, and a member always starts again."""
+
+import asyncio
+import contextlib
+import random
+import re
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+import cluster.examples
+from cluster.documents.deploy.bundle import from_path
+from cluster.errors import ClusterError
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.node.backend import run_operation
+from tests.node.membership.founding import comes
+from tests.node.membership.starts import NAMES, ORIGINS, Machines, Start
+from tests.node.membership.varied_settings import VariedSettings
+from tests.seeds import share
+
+pytestmark = pytest.mark.slow
+
+COUNTER = from_path(Path(cluster.examples.__file__).with_name("counter.py"))
+DIFFERENCE = re.compile(r"(shard_count|replication_factor) is (. on n., but . on n.|derived)")
+KEYS = [f"k{number}" for number in range(24)]
+
+
+async def increment(node, key):
+    """Return the total after one more increment through this node, or None if it is not acknowledged."""
+    with contextlib.suppress(TimeoutError):
+        for _ in range(50):
+            await run_operation(node.loop, Operation(1, Kind.CREATE, "counter", key, "ann@acme", "", b"{}"), 5_000)
+            reply = await run_operation(node.loop, Operation(2, Kind.SEND, "counter", key, "ann@acme", "add", b"{}"), 5_000)
+            if reply.failure is None:
+                return int(reply.payload)
+            await asyncio.sleep(0.1)
+    return None
+
+
+async def assert_one_history(machines, totals, context):
+    """Increment every key through every ready node. totals: the highest acknowledged total of each key so far."""
+    for node in machines.ready.values():
+        with contextlib.suppress(ClusterError):
+            await node.network.system_document.decide("deploy", {"space": "counter", "bundle": COUNTER.encode()})
+        answers = await asyncio.gather(*(increment(node, key) for key in KEYS))
+        for key, total in zip(KEYS, answers, strict=True):
+            assert total is not None, f"{key} does not answer through {node.node}: {context}"
+            assert total > totals[key], f"{key} has a second history, which {node.node} serves: {context}"
+            totals[key] = total
+
+
+def list_agreed(machines):
+    """Return the members that a majority of equal first maps entitles to serve."""
+    maps = {name: machines.list_first_map(name) for name in NAMES}
+    ((usual, count),) = Counter(maps.values()).most_common(1)
+    return {name for name in NAMES if maps[name] == usual} if count > 1 else set()
+
+
+@pytest.mark.parametrize("seed", share(range(1, 81), 2))
+async def test_a_key_has_one_history_whatever_the_settings(tmp_path, caplog, seed):
+    source = random.Random(seed)
+    security = source.choice(("plain", "secrets_file"))
+    ways = ORIGINS[source.choice(("listed", "listed", "listed", "grown"))]
+    varied = VariedSettings(source, tmp_path)
+    totals = Counter()
+
+    async with Machines(tmp_path, security) as machines:
+        for name in source.sample(NAMES, len(NAMES)):
+            await machines.start(Start(name, "own", ways[name]), **varied.draw())
+        await machines.settle()
+        await assert_one_history(machines, totals, machines.describe_first_maps())
+
+        members = list_agreed(machines) if ways["n1"] == "initial_nodes" else set(NAMES)
+        await comes(lambda: set(machines.ready) == members)
+        if members != set(NAMES):
+            await comes(lambda: DIFFERENCE.search(f"{caplog.text} {[each.message for each in machines.errors.values()]}"))
+
+        await machines.stop(*NAMES)
+        for name in members:
+            await machines.start(Start(name, "own", ways[name]), **varied.draw())
+        await comes(lambda: members <= {*machines.ready, *machines.errors})
+        assert members.isdisjoint(machines.errors), "a setting that has no effect never prevents a start"
+        await assert_one_history(machines, totals, "after a restart with other settings")
