@@ -40,14 +40,18 @@ async def increment(node, key):
 
 async def assert_one_history(machines, totals, context):
     """Increment every key through every ready node. totals: the highest acknowledged total of each key so far."""
+    unanswered = []
     for node in machines.ready.values():
         with contextlib.suppress(ClusterError):
             await node.network.system_document.decide("deploy", {"space": "counter", "bundle": COUNTER.encode()})
         answers = await asyncio.gather(*(increment(node, key) for key in KEYS))
         for key, total in zip(KEYS, answers, strict=True):
-            assert total is not None, f"{key} does not answer through {node.node}: {context}"
+            if total is None:
+                unanswered.append((key, node.node))
+                continue
             assert total > totals[key], f"{key} has a second history, which {node.node} serves: {context}"
             totals[key] = total
+    assert not unanswered, f"every key answers through every ready node: {context}"
 
 
 def list_agreed(machines):
