@@ -5032,6 +5032,68 @@ class ExportDocumentsResponse(_message.Message):
 Global___ExportDocumentsResponse: _TypeAlias = ExportDocumentsResponse  # noqa: Y015
 
 @_typing.final
+class ExportLocalDocumentsRequest(_message.Message):
+    """Request message for `AdminService.ExportLocalDocuments`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    LIMIT_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The name of the space."""
+    page_token: _builtins.str
+    """The token from this node's previous page, or empty for the first page."""
+    limit: _builtins.int
+    """The maximum number of documents. The default and upper bound is 256."""
+    key: _builtins.str
+    """If set, only this document is returned, if it exists."""
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        page_token: _builtins.str = ...,
+        limit: _builtins.int = ...,
+        key: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "limit", b"limit", "page_token", b"page_token", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExportLocalDocumentsRequest: _TypeAlias = ExportLocalDocumentsRequest  # noqa: Y015
+
+@_typing.final
+class ExportLocalDocumentsResponse(_message.Message):
+    """Response message for `AdminService.ExportLocalDocuments`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DOCUMENTS_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    next_page_token: _builtins.str
+    """The token for the next page, or empty after the last page."""
+    @_builtins.property
+    def documents(self) -> _containers.RepeatedCompositeFieldContainer[Global___ExportedDocument]:
+        """The documents. An entry without a key reports a problem with a whole replica."""
+
+    def __init__(
+        self,
+        *,
+        documents: _abc.Iterable[Global___ExportedDocument] | None = ...,
+        next_page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "next_page_token", b"next_page_token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExportLocalDocumentsResponse: _TypeAlias = ExportLocalDocumentsResponse  # noqa: Y015
+
+@_typing.final
 class ExportedDocument(_message.Message):
     """A document in an export."""
 
@@ -5084,10 +5146,13 @@ class ExportFileRequest(_message.Message):
     DOCUMENT_FIELD_NUMBER: _builtins.int
     HASH_FIELD_NUMBER: _builtins.int
     CHUNK_FIELD_NUMBER: _builtins.int
+    LOCAL_FIELD_NUMBER: _builtins.int
     hash: _builtins.str
     """The file's SHA-256 hash, in hexadecimal."""
     chunk: _builtins.int
     """The number of the chunk, counting from 0."""
+    local: _builtins.bool
+    """Whether to read the serving node's own replicas, as `ExportLocalDocuments` does."""
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The document."""
@@ -5098,10 +5163,11 @@ class ExportFileRequest(_message.Message):
         document: _documents_pb2.Document | None = ...,
         hash: _builtins.str = ...,
         chunk: _builtins.int = ...,
+        local: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["chunk", b"chunk", "document", b"document", "hash", b"hash"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chunk", b"chunk", "document", b"document", "hash", b"hash", "local", b"local"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -275,6 +275,11 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.ExportDocumentsRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.ExportDocumentsResponse.FromString,
                 _registered_method=True)
+        self.ExportLocalDocuments = channel.unary_unary(
+                '/cluster.v1.AdminService/ExportLocalDocuments',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.ExportLocalDocumentsRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.ExportLocalDocumentsResponse.FromString,
+                _registered_method=True)
         self.ExportFile = channel.unary_unary(
                 '/cluster.v1.AdminService/ExportFile',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.ExportFileRequest.SerializeToString,
@@ -789,6 +794,14 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ExportLocalDocuments(self, request, context):
+        """Like `ExportDocuments`, but reads the serving node's own replicas, whatever the shard map says. The pages can be stale, and
+        can repeat a key. It saves the data of a cluster whose nodes have different shard maps.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ExportFile(self, request, context):
         """Returns a chunk of a document's large file. Returns NOT_FOUND if the document does not reference the file.
         """
@@ -1204,6 +1217,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.ExportDocuments,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.ExportDocumentsRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.ExportDocumentsResponse.SerializeToString,
+            ),
+            'ExportLocalDocuments': grpc.unary_unary_rpc_method_handler(
+                    servicer.ExportLocalDocuments,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.ExportLocalDocumentsRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.ExportLocalDocumentsResponse.SerializeToString,
             ),
             'ExportFile': grpc.unary_unary_rpc_method_handler(
                     servicer.ExportFile,
@@ -2608,6 +2626,33 @@ class AdminService:
             '/cluster.v1.AdminService/ExportDocuments',
             cluster_dot_v1_dot_admin__pb2.ExportDocumentsRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.ExportDocumentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ExportLocalDocuments(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/ExportLocalDocuments',
+            cluster_dot_v1_dot_admin__pb2.ExportLocalDocumentsRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.ExportLocalDocumentsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -120,6 +120,7 @@ TABLE = [
     call("ExplainNode", node_id="n3"),
     call("ExplainPlacement"),
     call("ExportDocuments", result(), space="items", limit=PAGE),
+    call("ExportLocalDocuments", result(), space="items", limit=PAGE),
     call("FinishUpgrade"),
     call("FreezePlacement", frozen=True),
     call("FundSpace", space="items", steps=10**9),

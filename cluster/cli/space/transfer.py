@@ -5,12 +5,13 @@ from __future__ import annotations
 import sys
 import zoneinfo
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.cluster_calls import AsPrincipal, Cluster
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, ask_first, run
 from cluster.cli.output import command, err, failure_of, if_json, named_file, progress, say
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.client import Client
@@ -20,7 +21,7 @@ from cluster.foundation.durable_files import replacing
 from cluster.foundation.humanize import counted
 from cluster.tools.transfer.calls import Problem, Report
 from cluster.tools.transfer.export_file import is_export, verify
-from cluster.tools.transfer.exporting import export_space
+from cluster.tools.transfer.exporting import export_space, from_own_replicas
 from cluster.tools.transfer.importing import import_export
 from cluster.tools.transfer.row_import import RowOptions, import_rows
 from cluster.tools.transfer.text_input import as_text, rereadable
@@ -69,6 +70,7 @@ def export(
     name: SpaceName,
     file: Annotated[Path, typer.Argument(help="File to write.", metavar="FILE")],
     force: Annotated[bool, typer.Option("--force", help="Replace the file if it exists.")] = False,
+    node: Annotated[str, typer.Option("--node", help="Export only what this node's own replicas hold.", metavar="NODE")] = "",
 ) -> Exit:
     """Write all documents of a space to a JSON Lines file.
 
@@ -76,6 +78,8 @@ def export(
     Only you can read it, and it appears only when it is complete.
 
     Each document is consistent, but documents are read at different times. To move a space, stop its clients first.
+
+    Use --node only to save a cluster whose nodes have different shard maps. It needs release 0.8 or later on the nodes.
 
     Exit codes: 0 success. 1 some documents were omitted (the reasons are printed). 2 the file exists or cannot be written. 3 no
     node is reachable. 4 the request was rejected.
@@ -90,7 +94,11 @@ def export(
     report, listed = _report(name)
     with named_file("write", file, "nothing was written"), replacing(file) as out, progress("exporting", None) as advance:
         report.on_progress = advance
-        cluster.call(lambda client: export_space(client.admin, name, out, report))
+        if node:
+            routes = [route.passed_on(cluster.node_id(node)) for route in cluster.routes]
+            run(export_space(from_own_replicas(partial(ask_first, routes)), name, out, report))
+        else:
+            cluster.call(lambda client: export_space(client.admin, name, out, report))
     if_json({"space": name, "file": str(file), "exported": report.transferred, "omitted": report.problems, "problems": listed})
     omitted = f"; {report.problems:,} omitted" if report.problems else ""
     say(f"exported {counted(report.transferred, 'document')} of {name} to {file}{omitted}")

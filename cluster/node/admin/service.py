@@ -110,6 +110,7 @@ METHODS_WITH_PRINCIPAL: Final[dict[str, Callable[[AdminContext, Row, str], Await
     "RepairDocument": documents.repair_document,
     "ThawDocument": documents.thaw_document,
     "ExportDocuments": transfer.export_documents,
+    "ExportLocalDocuments": transfer.export_local_documents,
     "ExportFile": transfer.export_file,
     "ImportDocuments": transfer.import_documents,
     "ForkDocument": documents.fork_document,

@@ -80,6 +80,7 @@ NEEDS: Final = {
     "RepairDocument": RequiredRole.OWNER,
     "ThawDocument": RequiredRole.OWNER,
     "ExportDocuments": RequiredRole.OWNER,
+    "ExportLocalDocuments": RequiredRole.OWNER,
     "ExportFile": RequiredRole.OWNER,
     "ImportDocuments": RequiredRole.OWNER,
     "ImportFile": RequiredRole.OWNER,

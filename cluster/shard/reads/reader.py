@@ -390,7 +390,11 @@ class Reader:
     def _part(self, operation: Operation) -> Reply:
         """Serve one chunk of a file. The gateway has already authorized the caller."""
         hash, _, part = operation.channel.partition("/")
-        return Reply(operation.id, payload=Unredacted(self._files.part(hash, int(part))))
+        return Reply(operation.id, payload=Unredacted(self.file_part(hash, int(part))))
+
+    def file_part(self, hash: str, number: int) -> bytes:
+        """Return one chunk of a file, counting from 1. The caller must check that the file may be read."""
+        return self._files.part(hash, number)
 
     def _upload(self, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: DeferredReads) -> Reply:
         """Handle one step of a file upload to a document."""
@@ -548,6 +552,9 @@ class Reader:
         return Reply(operation.id, 0, 0, Stateless(msgspec.json.encode({"documents": documents, "next_page_token": more})))
 
     def _export(self, operation: Operation) -> Reply:
+        return Reply(operation.id, payload=Unredacted(msgspec.json.encode(self.export_page(operation))))
+
+    def export_page(self, operation: Operation) -> export_pages.ExportPage:
         """Return a page of complete documents, or the one document that the operation names."""
         space, key = operation.space, operation.key
         if key:
@@ -557,8 +564,7 @@ class Reader:
             most = export_pages.PAGE_DOCUMENTS
             limit = operation.page_size if 0 < operation.page_size < most else most
             rows, last = self._rows(space, "", self._page_start(operation), limit, export_pages.PAGE_BYTES)
-        page = export_pages.page_of(self._cache, space, rows, last=last)
-        return Reply(operation.id, payload=Unredacted(msgspec.json.encode(page)))
+        return export_pages.page_of(self._cache, space, rows, last=last)
 
     def _export_chunk(self, operation: Operation) -> Reply:
         """Serve a chunk of a file, provided that the document references it. All spaces share one file store."""

@@ -83,8 +83,9 @@ async def test_a_space_arrives_whole_and_importing_it_again_changes_nothing(tmp_
         assert await imported("box", "rows.csv", "--zone", "Europe/Berlin", "--null", "") == (2, 0, [4, 5, 6])
         film = await client.upload("box", "a", bytes(range(256)) * 2_500)
         await client.send("box", "a", "hang", {"film": film})
-        with pytest.raises(UnknownBlob):
-            await client.admin("ExportFile", document={"space": "box", "key": "b"}, hash=film.hash)
+        for local in (False, True):
+            with pytest.raises(UnknownBlob):
+                await client.admin("ExportFile", document={"space": "box", "key": "b"}, hash=film.hash, local=local)
         await live.deploy_bundle("box", from_source(SOURCE.replace("version=1", "version=2")).encode())
         await client.create("box", "withdrawn", {"number": 3})
         await client.admin("RollbackSpace", space="box")
@@ -92,6 +93,8 @@ async def test_a_space_arrives_whole_and_importing_it_again_changes_nothing(tmp_
 
         assert (await moot("space", "export", "box", "box.jsonl")).json["exported"] == 3
         assert (await moot("space", "export", "box", "box.jsonl")).code == 2, "a file is not replaced without --force"
+        assert (await moot("space", "export", "box", "own.jsonl", "--node", "n1")).code == 0
+        assert contents(tmp_path / "own.jsonl") == contents(tmp_path / "box.jsonl")
         assert await imported("copy", "box.jsonl") == (3, 0, [])
         await moot("space", "export", "copy", "copy.jsonl")
         assert contents(tmp_path / "copy.jsonl") == contents(tmp_path / "box.jsonl")

@@ -8,4 +8,5 @@ deletion.py     deletes spaces
 examples.py     decides whether a deployment replaces an example
 hosts.py        changes the host names of spaces
 transfer.py     exports and imports the documents and files of a space
+local_pages.py  reads the pages of an export from this node's own replicas
 """
