@@ -69,6 +69,7 @@ async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, met
         ask_batch=ask_batch,
         cluster_id=core.context.cluster_id.hex(),
         versions=dict,
+        map_conflicts=list,
         code=SimpleNamespace(run_long=run_long),
         system_document=SystemDocumentClient(core, ask),
         read_archive=None if archive is None else read_archive,
