@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from cluster.errors import ClusterError, OperatorError
 from cluster.foundation.config import InitialNode
 from cluster.foundation.security.secrets import Secrets
+from cluster.node.membership.bootstrap import initialize
 from cluster.node.node import Node
 from cluster.shard.map import nodes as registry
 from cluster.tools.local.ports import choose_ports
@@ -30,7 +31,11 @@ SETTLE_S = 20.0
 
 @dataclass(frozen=True)
 class Start:
-    """One node's start. directory: empty, own (of the existing cluster) or foreign (of another single-node cluster)."""
+    """One node's start.
+
+    directory: empty, own (of the existing cluster), foreign (of a single-node cluster that has run at another address) or
+    initialized (by `moot node init`, with other ports).
+    """
 
     name: str
     directory: str
@@ -55,7 +60,10 @@ def generate_plan(seed):
         directory = "own" if name in ORIGINS[origin] else "empty"
         way = ORIGINS[origin].get(name, usual_way)
         if name == changed or source.random() < 0.15:
-            directory, way = source.choice((directory, "empty", "empty", "foreign")), source.choice((way, way, *WAYS))
+            directory, way = (
+                source.choice((directory, "empty", "empty", "foreign", "initialized")),
+                source.choice((way, way, *WAYS)),
+            )
         starts.append(Start(name, directory, way))
     return Plan(SECURITIES[seed % len(SECURITIES)], origin, tuple(starts))
 
@@ -103,6 +111,11 @@ class Machines:
         await comes(lambda: name in self.ready)
         await self.stop(name)
 
+    async def initialize(self, name):
+        """Create the directory of a single-node cluster that has never run."""
+        settings = await self._choose_settings(Start(name, "initialized", "init"))
+        initialize(configured(self.folder / "initialized" / name, name, **SETTINGS, **settings))
+
     async def start(self, start, **overrides):
         """Start a node in the background."""
         settings = {"ports": self.ports[start.name], **SETTINGS, **await self._choose_settings(start), **overrides}
@@ -136,13 +149,31 @@ class Machines:
         shard_count = int(config.processes) * len(NAMES) if by_processes else config.shard_count
         return shard_count, config.replication_factor, by_processes
 
+    def copy_first_map(self, name):
+        """Return the settings with which another node computes the same first map as this one."""
+        config = self._configs[name]
+        return {each: getattr(config, each) for each in ("shard_count", "replication_factor", "processes")}
+
     def describe_first_maps(self):
         return {name: self.list_first_map(name) for name in self._configs}
 
     def find_splits(self):
         """Return the pairs of ready nodes that can authenticate each other and should be one cluster, but are two."""
         pairs = itertools.permutations(self.ready.values(), 2)
-        return [(one.node, other.node) for one, other in pairs if self._share_secrets(one, other) and _is_split(one, other)]
+        return [
+            (one.node, other.node) for one, other in pairs if self._share_secrets(one, other) and self._is_split(one, other)
+        ]
+
+    def _is_split(self, one, other):
+        """Whether `one` lists `other`, or is alone and should have joined it, but they are in different clusters.
+
+        A cluster that has merely moved to a listed address is no part of a split.
+        """
+        nodes, has_other_id = one.core.metadata.current.nodes, one.storage.cluster_id != other.storage.cluster_id
+        if entry := registry.find(nodes, other.node):
+            has_moved = self._starts[other.node].directory == "foreign"
+            return not has_moved and (has_other_id or entry.directory not in (b"", other.core.liveness.store_id))
+        return has_other_id and len(nodes) == 1 and f"127.0.0.1:{other.config.peer_port}" in one.config.join
 
     def _is_settled(self, name):
         if name in self.errors or name in self.ready:
@@ -183,11 +214,3 @@ class Machines:
 
 def _join_target(name):
     return "n2" if name == "n1" else "n1"
-
-
-def _is_split(one, other):
-    """Whether `one` lists `other`, or is alone and should have joined it, but they are in different clusters."""
-    nodes, has_other_id = one.core.metadata.current.nodes, one.storage.cluster_id != other.storage.cluster_id
-    if entry := registry.find(nodes, other.node):
-        return has_other_id or entry.directory not in (b"", other.core.liveness.store_id)
-    return has_other_id and len(nodes) == 1 and f"127.0.0.1:{other.config.peer_port}" in one.config.join

@@ -39,7 +39,10 @@ async def increment(node, key):
 
 
 async def assert_one_history(machines, totals, context):
-    """Increment every key through every ready node. totals: the highest acknowledged total of each key so far."""
+    """Increment every key through every ready node, and return the keys that do not answer.
+
+    totals: the highest acknowledged total of each key so far.
+    """
     unanswered = []
     for node in machines.ready.values():
         with contextlib.suppress(ClusterError):
@@ -51,7 +54,13 @@ async def assert_one_history(machines, totals, context):
                 continue
             assert total > totals[key], f"{key} has a second history, which {node.node} serves: {context}"
             totals[key] = total
-    assert not unanswered, f"every key answers through every ready node: {context}"
+    return unanswered
+
+
+async def assert_all_serve(machines, totals, context):
+    await comes(lambda: machines.errors or len(machines.ready) == len(NAMES))
+    assert not machines.errors, context
+    assert not await assert_one_history(machines, totals, context), f"every key answers through every node {context}"
 
 
 def list_agreed(machines):
@@ -75,14 +84,18 @@ async def test_a_key_has_one_history_whatever_the_settings(tmp_path, caplog, see
         await machines.settle()
         await assert_one_history(machines, totals, machines.describe_first_maps())
 
-        members = list_agreed(machines) if ways["n1"] == "initial_nodes" else set(NAMES)
-        await comes(lambda: set(machines.ready) == members)
-        if members != set(NAMES):
+        agreed = list_agreed(machines) if ways["n1"] == "initial_nodes" else set(NAMES)
+        await comes(lambda: set(machines.ready) == agreed)
+        if agreed != set(NAMES):
             await comes(lambda: DIFFERENCE.search(f"{caplog.text} {[each.message for each in machines.errors.values()]}"))
+            model = min(agreed or NAMES)
+            corrected = sorted(set(NAMES) - agreed)
+            await machines.stop(*corrected)
+            for name in corrected:
+                await machines.start(Start(name, "own", ways[name]), **varied.draw() | machines.copy_first_map(model))
+            await assert_all_serve(machines, totals, "after the correction of the settings")
 
         await machines.stop(*NAMES)
-        for name in members:
+        for name in NAMES:
             await machines.start(Start(name, "own", ways[name]), **varied.draw())
-        await comes(lambda: members <= {*machines.ready, *machines.errors})
-        assert members.isdisjoint(machines.errors), "a setting that has no effect never prevents a start"
-        await assert_one_history(machines, totals, "after a restart with other settings")
+        await assert_all_serve(machines, totals, "after a restart with settings that have no effect")

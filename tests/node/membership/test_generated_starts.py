@@ -6,6 +6,7 @@ import re
 import pytest
 
 from cluster.cli.output import failure_of
+from cluster.node.membership.data_directory import FENCED_FILE
 from tests.node.membership.founding import comes
 from tests.node.membership.starts import ORIGINS, SECURITIES, Machines, generate_plan
 from tests.seeds import share
@@ -29,6 +30,8 @@ async def test_nodes_never_go_on_serving_as_two_clusters(tmp_path, seed):
         for start in plan.starts:
             if start.directory == "foreign":
                 await machines.create_foreign(start.name)
+            if start.directory == "initialized":
+                await machines.initialize(start.name)
 
         survivors = set()
         for start in plan.starts:
@@ -42,6 +45,10 @@ async def test_nodes_never_go_on_serving_as_two_clusters(tmp_path, seed):
             await comes(lambda: survivors <= {*machines.ready, *machines.errors})
             assert survivors.isdisjoint(machines.errors), f"a majority of the existing cluster keeps serving after {plan}"
         for start in plan.starts:
+            if start.directory == "foreign":
+                assert not (tmp_path / "foreign" / start.name / FENCED_FILE).exists(), (
+                    f"a healthy member is fenced after {plan}"
+                )
             if start.directory != "empty" and (error := machines.errors.get(start.name)):
                 advice = f"{error.message} {failure_of(error).next_step}"
                 assert not re.search("an empty|wipe", advice), f"{start.name} may have the only copy after {plan}"
