@@ -222,6 +222,10 @@ class Liveness(Protocol):
         """Return when any message last arrived from the peer's node, advanced by any later stall of this node."""
         ...
 
+    def round_trip_ms(self, peer: ReplicaId) -> float:
+        """Return the network's round trip to the peer's node, or 0 if it is unknown. It affects timing, but never safety."""
+        ...
+
 
 class LogStorage(Protocol):
     """Read access to a replica's stored Raft log.

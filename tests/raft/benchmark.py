@@ -62,6 +62,9 @@ class HeardJustNow:
     def promised_until_ms(self, peer: ReplicaId, term: Term) -> float:
         return -math.inf
 
+    def round_trip_ms(self, peer: ReplicaId) -> float:
+        return 0.0
+
     def promised_at_ms(self, leader: ReplicaId, term: Term) -> float:
         return -math.inf
 

@@ -135,6 +135,9 @@ class Solo:
     def promised_until_ms(self, peer: ReplicaId, term: Term) -> float:
         return self.acked_sent_ms(peer, term) + self.promises_ms.get(peer, self.core_config.election_timeout_ms_min)
 
+    def round_trip_ms(self, peer: ReplicaId) -> float:
+        return 0.0
+
     def promised_at_ms(self, leader: ReplicaId, term: Term) -> float:
         return max(self.heard.get((leader, term), -math.inf), self.promised.get((leader, term), -math.inf))
 

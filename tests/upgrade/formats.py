@@ -182,6 +182,7 @@ _SINCE_8: Mapping[str, str] = {
         ("Hello.settings", "Refused.settings", "Introduction.settings", "IntroductionResponse.settings", "InitialSettings"),
         "0.8.0: older releases ignore it or omit it; their initial settings are not compared",
     ),
+    "HeartbeatReply.held_us": "0.8.0: older releases ignore it or omit it; the round trip to them is then unknown",
     "Refusal.SETTINGS_DIFFER": "0.8.0: sent only to a node that has stated its settings",
 }
 ADDED: Mapping[str, Mapping[str, str]] = {

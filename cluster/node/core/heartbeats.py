@@ -109,7 +109,7 @@ class Heartbeats:
         reply, restarted = self._liveness.on_heartbeat(node, beat, now_ms, wall_ms, cluster_ms)
         if reply is not None:
             at_once = paused or beat.urgent or beat.led is not None or reply.list_needed or self._config.hasty
-            self._outbox.acknowledge(node, reply, at_once=at_once)
+            self._outbox.acknowledge(node, reply, now_ms, at_once=at_once)
 
         if not (beat.urgent and self._pacer.enabled):  # reads must not speed up the rounds of a whole large cluster
             self.due_ms = self._config.beat_due_ms(self.due_ms, now_ms)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import deque
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from cluster.foundation.session.operations import Delta, Reply
 from cluster.ids import NodeId, ShardId, Term
@@ -70,27 +71,28 @@ class Outbox:
         self._streams = streams
         self._files = files
         self.liveness: dict[NodeId, list[LivenessMessage]] = {}
-        self._acknowledgements: dict[NodeId, HeartbeatReply] = {}
-        """Replies that are delayed until the next heartbeat round, so that idle nodes wake each other half as often."""
+        self._acknowledgements: dict[NodeId, tuple[HeartbeatReply, float]] = {}
+        """Replies that wait for the next heartbeat round, and since when. Idle nodes then wake each other half as often."""
         self.resets: set[NodeId] = set()
         self.written = 0
         self.unsynced: deque[_Unsynced] = deque()
 
-    def acknowledge(self, node: NodeId, reply: HeartbeatReply, *, at_once: bool) -> None:
+    def acknowledge(self, node: NodeId, reply: HeartbeatReply, now_ms: float, *, at_once: bool) -> None:
         """Reply to a peer's heartbeat, immediately or with the next round. A newer reply replaces a delayed one."""
         if at_once:
             self._acknowledgements.pop(node, None)
             self.say(node, reply)
         else:
-            self._acknowledgements[node] = reply
+            self._acknowledgements[node] = (reply, now_ms)
 
-    def beat(self, beats: list[tuple[NodeId, Heartbeat]]) -> None:
+    def beat(self, beats: list[tuple[NodeId, Heartbeat]], now_ms: float) -> None:
         """Send a round of heartbeats, and the acknowledgements that waited for it."""
         for node, beat in beats:
             self.say(node, beat)
             waited = self._acknowledgements.pop(node, None)
             if waited is not None:
-                self.say(node, waited)
+                reply, since_ms = waited
+                self.say(node, replace(reply, held_us=round((now_ms - since_ms) * 1000)))
 
     def say(self, node: NodeId, message: LivenessMessage) -> None:
         """Queue a message for a peer's liveness connection."""

@@ -95,7 +95,7 @@ class Routers:
                 reply, _ = context.liveness.on_heartbeat(router, message, now_ms, wall_ms, cluster_ms)
                 if reply is not None:
                     at_once = message.led is not None or reply.list_needed or self._config.hasty
-                    self._outbox.acknowledge(router, reply, at_once=at_once)
+                    self._outbox.acknowledge(router, reply, now_ms, at_once=at_once)
             elif isinstance(message, HeartbeatReply) and not message.exceptions:
                 context.liveness.on_reply(router, message, now_ms)
                 self.attached[router].contact_ms = now_ms

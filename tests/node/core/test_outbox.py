@@ -98,14 +98,14 @@ def test_only_the_newest_delayed_acknowledgement_joins_the_next_round():
     outbox, _ = open_outbox()
     beat, old, new = Heartbeat(1, b"", 1, b"", None), *[HeartbeatReply(1, b"", number, False, ()) for number in (1, 2)]
     for peer in ("n2", "n3", "n4"):
-        outbox.acknowledge(peer, old, at_once=False)
-    outbox.acknowledge("n2", new, at_once=False)
+        outbox.acknowledge(peer, old, 0, at_once=False)
+    outbox.acknowledge("n2", new, 1, at_once=False)
     assert outbox.emit(0) is NOTHING
 
-    outbox.acknowledge("n3", new, at_once=True)
+    outbox.acknowledge("n3", new, 1, at_once=True)
     outbox.resets.add("n4")
     outbox.forget_peer("n4")
     assert (list_items(outbox.emit(0)), outbox.resets) == ([new], set())
-    for expected in ([beat, new, beat, beat], [beat] * 3):
-        outbox.beat([(peer, beat) for peer in ("n2", "n3", "n4")])
+    for expected in ([beat, HeartbeatReply(1, b"", 2, False, (), held_us=2_000), beat, beat], [beat] * 3):
+        outbox.beat([(peer, beat) for peer in ("n2", "n3", "n4")], 3)
         assert list_items(outbox.emit(0)) == expected

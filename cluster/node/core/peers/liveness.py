@@ -25,6 +25,7 @@ from msgspec import Struct
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core.peers.pacing import Pace, Pacer
+from cluster.node.core.peers.round_trips import RoundTrip
 from cluster.shard.members import Members
 
 NEVER = float("-inf")
@@ -85,6 +86,7 @@ class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
     leases are disabled.
     wall_ms: the replying node's wall clock, or 0 if unknown.
     cluster_ms: the replying node's cluster time if that is ahead of the wall clocks, or 0.
+    held_us: for how long the replying node held the reply back, or None from a release before 0.8.
     """
 
     generation: int
@@ -95,6 +97,7 @@ class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
     promise_ms: int = 0
     wall_ms: int = 0
     cluster_ms: int = 0
+    held_us: int | None = None
 
 
 class Fenced(Struct, frozen=True, array_like=True, tag=3):
@@ -183,6 +186,7 @@ class _Peer:
     acking: whether the peer acknowledged a round within the last election timeout.
     acked: the latest acknowledged round and its send time.
     promise_ms, exceptions: the lease promise and the exceptions in that acknowledgement.
+    round_trip: the network's round trip, measured by these acknowledgements.
     """
 
     __slots__ = (
@@ -204,6 +208,7 @@ class _Peer:
         "promised",
         "repeated_ms",
         "round",
+        "round_trip",
         "sent_list",
     )
 
@@ -229,6 +234,7 @@ class _Peer:
         self.round = 0
         self.repeated_ms = NEVER
         self.pace = Pace()
+        self.round_trip = RoundTrip()
 
     @property
     def contact_ms(self) -> float:
@@ -515,7 +521,7 @@ class NodeLiveness:
             peer.denied = tuple([shard for shard, term in peer.led.items() if self._excepts(shard, term)])
             peer.denied_at = (b"", -1) if needed else (peer.digest, self._terms_version)
         reply = HeartbeatReply(
-            self.generation, self.store_id, beat.round, needed, peer.denied, self.promise_ms, wall_ms, cluster_ms
+            self.generation, self.store_id, beat.round, needed, peer.denied, self.promise_ms, wall_ms, cluster_ms, 0
         )
         return reply, restarted
 
@@ -539,6 +545,8 @@ class NodeLiveness:
         sent_ms = self._rounds[-1 - age]
         peer.acked = (reply.round, sent_ms)
         peer.acking = True
+        if reply.held_us is not None:
+            peer.round_trip.record(now_ms - sent_ms - reply.held_us / 1000, now_ms)
         if reply.exceptions or peer.exceptions:
             exceptions = frozenset(reply.exceptions)
             self._news.shards |= exceptions - peer.exceptions
@@ -716,6 +724,11 @@ class NodeLiveness:
         peer = self._peers.get(node)
         return peer.heard_ms if peer else NEVER
 
+    def round_trip_ms(self, node: NodeId) -> float:
+        """Return the network's round trip to a peer. It is 0 if unknown, as for a peer of a release before 0.8."""
+        peer = self._peers.get(node)
+        return peer.round_trip.ms if peer else 0.0
+
     def expected_ms(self, node: NodeId) -> float:
         """Like `heard_ms`, plus any pause that the peer has announced. The result may be in the future."""
         peer = self._peers.get(node)
@@ -767,6 +780,10 @@ class GroupLiveness:
     def heard_ms(self, peer: ReplicaId) -> float:
         node = self._members.node_of(peer)
         return self._liveness.heard_from_ms(node) if node is not None else NEVER
+
+    def round_trip_ms(self, peer: ReplicaId) -> float:
+        node = self._members.node_of(peer)
+        return self._liveness.round_trip_ms(node) if node is not None else 0.0
 
     def promised_until_ms(self, peer: ReplicaId, term: Term) -> float:
         node = self._members.node_of(peer)

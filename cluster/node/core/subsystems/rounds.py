@@ -52,7 +52,7 @@ class HeartbeatRounds:
         self._heartbeats.greeting_due = False
         peers = self._context.heartbeat_peers()
         self._liveness.lacks_code = self._code.bundles.may_get_more(peers)
-        self._outbox.beat(self._liveness.begin_greeting(peers + sorted(self._routers.connected), now_ms))
+        self._outbox.beat(self._liveness.begin_greeting(peers + sorted(self._routers.connected), now_ms), now_ms)
 
     def beat_for_reads(self, now_ms: float) -> None:
         """Send a round to only the nodes that can confirm the waiting reads, unless a full round is due anyway."""
@@ -64,7 +64,8 @@ class HeartbeatRounds:
             members = {
                 node for shard in context.schedule.reading for _, node in context.replicas[shard].raft.configuration.places
             }
-            self._outbox.beat(self._liveness.begin_read_round(sorted((members & context.connected) - context.barred), now_ms))
+            beats = self._liveness.begin_read_round(sorted((members & context.connected) - context.barred), now_ms)
+            self._outbox.beat(beats, now_ms)
         context.turn.round_needed = False
 
     def beat(self, now_ms: float) -> None:
@@ -93,9 +94,8 @@ class HeartbeatRounds:
             pacer.wanted.update(self._streams.take_used_nodes())
             pacer.wanted.update(self._routers.connected)  # during a pause, a router would expire and miss new metadata
             self._code.compilations.notify_new_neighbors()
-        self._outbox.beat(
-            self._liveness.begin_round(peers + sorted(self._routers.connected), now_ms, urgent=urgent, pacer=pacer)
-        )
+        beats = self._liveness.begin_round(peers + sorted(self._routers.connected), now_ms, urgent=urgent, pacer=pacer)
+        self._outbox.beat(beats, now_ms)
         context.pacer.wanted.clear()
         self._liveness.update_silence_due(self._config.election_timeout_ms)
 
