@@ -9,11 +9,13 @@ from cluster.documents.declaration.aggregates import AGGREGATES_MAX, MEASURES_MA
 from cluster.documents.declaration.class_reader import PARAMETERS_MAX
 from cluster.documents.declaration.links import LINKS_MAX
 from cluster.documents.declaration.routes import ROUTES_MAX
+from cluster.documents.declaration.type_sizes import EXPANDED_TYPES_MAX
 from cluster.documents.deploy.bundle import BUNDLE_BYTES_MAX, FILE_BYTES_MAX, FILES_MAX
 from cluster.documents.deploy.checks.lint import MEMBERS_MAX
 from cluster.documents.execution.upgrades import ROW_STEPS
 from cluster.documents.handlers.links import KEYS_STEPS_MAX
 from cluster.documents.state.node import DEPTH_MAX
+from cluster.documents.state.schema_definitions import REPEATED_ITEMS_MAX
 from cluster.documents.state.values.blob import BLOB_BYTES_MAX
 from cluster.documents.state.values.scalars import INT_MAX
 from cluster.documents.views.arguments import ARGUMENTS_BYTES_MAX
@@ -33,6 +35,7 @@ def test_the_page_has_the_limits_of_the_code() -> None:
         *(QUERY_TERMS_MAX, KEYS_STEPS_MAX, LINKS_MAX, AGGREGATES_MAX, MEASURES_MAX, ROUTES_MAX, MEMBERS_MAX),
         *(PARAMETERS_MAX, ARGUMENTS_BYTES_MAX),
         *(ROW_STEPS, BLOB_BYTES_MAX, KEY_BYTES_MAX, INT_MAX.bit_length() + 1, DEPTH_MAX),
+        *(EXPANDED_TYPES_MAX, REPEATED_ITEMS_MAX),
         *(BUNDLE_BYTES_MAX, FILES_MAX, FILE_BYTES_MAX, MODULE_BYTES_MAX),
     ]
 

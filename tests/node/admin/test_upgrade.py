@@ -47,7 +47,7 @@ def context():
 OBSTACLES = {
     "older node": (lambda context: context.versions().update(n2=3), "older release is running on n2;"),
     "older router": (lambda context: context.router_versions().update({"r1+0a": 4}), "older release is running on r1;"),
-    "older router of another node": (lambda context: context.remote["n2"].update(r3="0.5.0.dev0"), "is running on r3;"),
+    "older router of another node": (lambda context: context.remote["n2"].update(r3="0.6.0"), "is running on r3;"),
     "silent node": (lambda context: context.remote.clear(), "no response from n2;"),
     "disconnected node": (lambda context: context.versions().clear(), "no response from n2;"),
 }
@@ -74,7 +74,7 @@ def code_in(format):
 
 @pytest.mark.parametrize(
     ("obstacle", "name", "supported"),
-    [("older node", "n2", 3), ("older router", "r1", 4), ("older router of another node", "r3", 5)],
+    [("older node", "n2", 3), ("older router", "r1", 4), ("older router of another node", "r3", 6)],
 )
 async def test_a_new_edition_waits_until_every_node_and_router_has_it(context, obstacle, name, supported):
     await _check_releases(context, code_in(bundle.FORMAT))
