@@ -8,4 +8,5 @@ disasters.py   the disasters of a run
 journal.py     the commands that clients send during a disaster run
 large.py       the machines of a large cluster
 privacy.py     the episodes of a non-interference run
+topology.py    the regions of a cluster and the links between them
 """
