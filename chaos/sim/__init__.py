@@ -18,6 +18,8 @@ The simulated cluster:
     disk.py                 its disk, which can lose, corrupt and reject data
     store.py                the archive's object store, with injected faults
     network.py              connections between nodes
+    bottleneck.py           the limited bandwidth of a link
+    regions.py              spreads the nodes and clients of a scenario over regions
     clients.py              client sessions and unary calls
     payment_workers.py      worker processes that answer asks, using the real worker code
     gateway.py              client streams, served by the real gateway session

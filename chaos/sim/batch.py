@@ -7,7 +7,7 @@ import multiprocessing
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
 
@@ -20,6 +20,7 @@ from chaos.sim.focused.draw import FOCUSED_MARKS, draw_focused
 from chaos.sim.large.draw import LARGE_MARKS, draw_growth, draw_large, draw_maintenance
 from chaos.sim.privacy.draw import draw_privacy
 from chaos.sim.privacy.paths import PAIRS
+from chaos.sim.regions import Layout, parse_layout, sometimes_in_regions
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario, draw
 
@@ -35,23 +36,39 @@ FAILURES_MAX = 20
 class Suite:
     """A family of simulator scenarios, with its generator and its coverage goals.
 
+    draw: generates a seed's scenario, without a topology.
     option: the command-line option that selects the suite.
     marks: the rare events that its seeds should reach.
     exhaustive: whether a sweep over many seeds fails if it misses one of those events.
+    layout_options: the command-line options that select `layout`.
     """
 
     draw: ScenarioGenerator
     option: str
     marks: tuple[str, ...]
     exhaustive: bool = False
+    layout: Layout = sometimes_in_regions
+    layout_options: str = ""
+
+    def scenario(self, seed: int) -> Scenario:
+        """The scenario that `moot chaos sim` runs for a seed."""
+        return self.layout(self.draw(seed))
+
+    def in_regions(self, regions: str, bandwidth: str | None = None) -> Suite:
+        """This suite with the values of `--regions` and `--bandwidth`. Raises ConfigurationInvalid."""
+        layout, options = parse_layout(regions, bandwidth)
+        return replace(self, layout=layout, layout_options=options)
 
     def replay_command(self, seed: int) -> str:
         """The command that replays a seed. On the same commit, it reproduces the run exactly."""
-        return f"moot chaos sim --seed {seed} {self.option}".rstrip()
+        return self._with_options(f"moot chaos sim --seed {seed}")
 
     def shrink_command(self, seed: int) -> str:
         """The command that reduces a failing seed."""
-        return f"moot chaos shrink {seed} {self.option}".rstrip()
+        return self._with_options(f"moot chaos shrink {seed}")
+
+    def _with_options(self, command: str) -> str:
+        return " ".join(filter(None, (command, self.option, self.layout_options)))
 
 
 ORDINARY = Suite(draw, "", tuple(MARKS))
@@ -110,13 +127,16 @@ class Totals:
             self.failures.append(outcome)
 
 
-def run_seeds(seeds: list[int], drawn: ScenarioGenerator = draw) -> list[Outcome]:
+def run_seeds(seeds: list[int], drawn: ScenarioGenerator = ORDINARY.scenario) -> list[Outcome]:
     """Run seeds in this process."""
     return [run(drawn(seed)) for seed in seeds]
 
 
 def sweep(
-    seeds: Iterable[int], jobs: int, on_outcome: Callable[[Outcome], None] | None = None, drawn: ScenarioGenerator = draw
+    seeds: Iterable[int],
+    jobs: int,
+    on_outcome: Callable[[Outcome], None] | None = None,
+    drawn: ScenarioGenerator = ORDINARY.scenario,
 ) -> Totals:
     """Run seeds until all have run or FAILURES_MAX have failed. on_outcome: called after each. drawn: gives the scenarios."""
     totals = Totals()

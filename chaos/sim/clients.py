@@ -84,6 +84,7 @@ class SessionClient:
         limits = world.scenario.limits
         self.world = world
         self.name = f"c{number}"
+        self._number = number
         self.principal = world.principals[self.name] = world.scenario.principal(number)
         self.stream: SessionStream | None = None
         self._lost: SessionStream | None = None
@@ -288,7 +289,8 @@ class SessionClient:
             self._redial()
             return
         place = (self.world, node, self.principal, self._source, self._on_events, self._on_end)
-        self.stream = SessionStream(*place, name=self.machine.session, earlier=lost, is_balanced=self._is_balanced)
+        distance_ms = self.world.distance_ms(self._number, node)
+        self.stream = SessionStream(*place, distance_ms, name=self.machine.session, earlier=lost, is_balanced=self._is_balanced)
         if self.stream.resumes:
             self.world.marks["clients_resumed"] += 1
         self.world.opened(self.stream)
@@ -403,6 +405,7 @@ class UnaryCall:
 
     once: whether to stop retrying as soon as the operation may have taken effect. Such a call has no idempotency key.
     gateways: the nodes to try; all by default.
+    client: the number of the client, which determines its region.
     """
 
     def __init__(
@@ -415,8 +418,10 @@ class UnaryCall:
         once: bool = False,
         patience_ms: float = float("inf"),
         gateways: list[NodeId] | None = None,
+        client: int | None = None,
     ) -> None:
         self._world = world
+        self._client = client
         self._gateways = gateways or world.fleet.joined or world.names
         self._on_reply = on_reply
         self._source = source
@@ -446,7 +451,8 @@ class UnaryCall:
             return
         self.attempts += 1
         self._sent_ms = self._world.now_ms
-        self._stream = UnaryStream(self._world, node, self._operation.principal, self._source, self._on_events, self._on_end)
+        place = (self._world, node, self._operation.principal, self._source, self._on_events, self._on_end)
+        self._stream = UnaryStream(*place, self._world.distance_ms(self._client, node))
         self._world.opened(self._stream)
         self._world.after(UNARY_TIMEOUT_MS, "call", self._overdue, self.attempts)
         self._stream.send(Frame(b"", [msgspec.structs.replace(self._operation, id=1)], []))

@@ -36,7 +36,7 @@ def _unfinished(world: World) -> list[str]:
     found += [
         f"a delayed frame is in flight on {link}"
         for link in world.network.links.values()
-        if max(link.arrives_ms) > world.now_ms + 2 * link.delay_ms
+        if max(link.arrives_ms) > world.now_ms + link.distance_ms + 2 * link.delay_ms
     ]
     found += world.operator.unfinished()
     for observer in world.observers[Observer.unfinished]:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 DELAY_MS = (0.1, 1.0)
-"""The range of one-way latencies between a client and its node."""
+"""The range of one-way latencies between a client and a node in its region."""
 GRACE_MS: Final = 500.0
 """The grace period for resuming a session. It is shorter than in a real gateway, so that clients sometimes miss it."""
 LIMITS: Final = Limits(watches_max=100_000, outgoing_bytes_pause=500, outgoing_bytes_max=1_000)
@@ -46,6 +46,8 @@ class Stream:
     """The base class of a simulated ordered stream between a client and one node process.
 
     It does not survive a node restart.
+
+    distance_ms: the additional one-way latency if the client is in another region.
     """
 
     def __init__(
@@ -56,8 +58,10 @@ class Stream:
         source: random.Random,
         on_events: Callable[[Stream, list[Reply | Delta]], None],
         on_end: Callable[[Stream], None],
+        distance_ms: float = 0.0,
     ) -> None:
         self.node = node
+        self._distance_ms = distance_ms
         self.life = node.lives
         self.open = True
         self._world = world
@@ -70,7 +74,7 @@ class Stream:
 
     def send(self, frame: Frame) -> None:
         """Send a frame. Frames arrive in the order in which they were sent."""
-        self._up_ms = max(self._up_ms, self._world.now_ms + self._source.uniform(*DELAY_MS))
+        self._up_ms = max(self._up_ms, self._world.now_ms + self._distance_ms + self._source.uniform(*DELAY_MS))
         self._world.after(self._up_ms - self._world.now_ms, "call", self._arrived, frame)
 
     def _arrived(self, frame: Frame) -> None:
@@ -82,7 +86,7 @@ class Stream:
         """Handle a frame that arrives at the gateway."""
 
     def _deliver(self, events: list[Reply | Delta]) -> None:
-        self._down_ms = max(self._down_ms, self._world.now_ms + self._source.uniform(*DELAY_MS))
+        self._down_ms = max(self._down_ms, self._world.now_ms + self._distance_ms + self._source.uniform(*DELAY_MS))
         self._world.after(self._down_ms - self._world.now_ms, "call", self._received, events)
 
     def _received(self, events: list[Reply | Delta]) -> None:

@@ -135,7 +135,7 @@ class SimulatedGossip:
         """Send something to the process that runs on `host` when it arrives."""
         link = self._world.network.links.get((self._node.name, NodeId(host)))
         if link is not None and not link.cuts:
-            delay_ms = link.delay_ms * self._source.uniform(0.7, 1.3) + link.slow_ms
+            delay_ms = link.distance_ms + link.delay_ms * self._source.uniform(0.7, 1.3) + link.slow_ms
             self._world.after(delay_ms, "call", self._arrive, NodeId(host), self._key, arrives)
 
     @property

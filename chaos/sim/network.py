@@ -6,6 +6,8 @@ others continue. A partitioned link buffers frames, as TCP does, until it is hea
 whose process is down is refused, which proves that the process is down. Dialing an unreachable host gets no response, which
 proves nothing.
 
+With a `Topology`, a link between regions delays each frame by half its round trip, and may have limited bandwidth.
+
 Only `Unruly` links violate these guarantees, and only for Raft, liveness and snapshot frames, which must tolerate that. Client
 operations and responses are never duplicated, because the session protocol relies on it.
 """
@@ -16,9 +18,12 @@ import random
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Protocol
 
 from chaos.plans.faults import Link, Unruly
+from chaos.plans.topology import Topology
+from chaos.sim.bottleneck import Bottleneck
 from cluster.ids import NodeId, is_router
 from cluster.node.core.peers.lanes import Lane
 
@@ -26,6 +31,8 @@ DIAL_MS = (5.0, 60.0)
 """The range of delays between two attempts to reconnect."""
 SILENCE_MS = 1_500.0
 """The time without a response after which a connection breaks."""
+HANDSHAKE_ROUND_TRIPS = 2
+"""What TLS and the exchange of greetings cost, after the round trip in which the host accepts or refuses a connection."""
 LANES = len(Lane)
 
 
@@ -67,6 +74,8 @@ class Endpoint(Protocol):
 class Connection:
     """The state of a simulated one-way connection between two nodes, including the faults that affect it.
 
+    delay_ms: the average one-way delay within a region.
+    distance_ms: what the distance between regions adds to that.
     life: incremented on every connect and break, to recognize frames from an earlier connection.
     broken: the traffic class (`Lane`) that is down while the others work, if any.
     cuts: the number of active partitions on the link.
@@ -85,6 +94,8 @@ class Connection:
     receiver: NodeId
     source: random.Random
     delay_ms: float
+    distance_ms: float = 0.0
+    bottleneck: Bottleneck | None = None
     up: bool = False
     life: int = 0
     broken: Lane | None = None
@@ -114,8 +125,15 @@ class Network:
     dials_on_request: whether a node dials only the peers passed to `connect`. Otherwise every node dials all others.
     """
 
-    def __init__(self, clock: Clock, nodes: dict[NodeId, Endpoint], source_of: dict[Link, random.Random]) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        nodes: dict[NodeId, Endpoint],
+        source_of: dict[Link, random.Random],
+        topology: Topology | None = None,
+    ) -> None:
         self._clock = clock
+        self._topology = topology
         self._nodes = nodes
         self.tell_barred: Callable[[NodeId, NodeId], None] = lambda node, by: None
         """Called when a removed node dials a node that has fenced it."""
@@ -124,10 +142,15 @@ class Network:
         """If above 0, connections are attempted only at multiples of this time."""
         self.believes: Callable[[NodeId, NodeId], bool] = lambda node, other: True
         """Whether a node accepts another node's credentials."""
-        self.links = {
-            (sender, receiver): Connection(sender, receiver, source, source.uniform(0.05, 1.5))
-            for (sender, receiver), source in source_of.items()
-        }
+        self.links = {pair: self._new_link(pair, source) for pair, source in source_of.items()}
+
+    def _new_link(self, pair: Link, source: random.Random, *, wanted: bool = True) -> Connection:
+        link = Connection(*pair, source, source.uniform(0.05, 1.5), wanted=wanted)
+        if self._topology is not None:
+            link.distance_ms = self._topology.round_trip_ms(*pair) / 2
+            if link.distance_ms and self._topology.bytes_per_s is not None:
+                link.bottleneck = Bottleneck(self._clock, self._topology.bytes_per_s)
+        return link
 
     # -- frames ------------------------------------------------------------------------------------------------------
 
@@ -147,9 +170,15 @@ class Network:
         return True
 
     def _transmit(self, link: Connection, lane: Lane, frame: bytes, number: int) -> None:
+        if link.bottleneck is None:
+            self._propagate(link, lane, frame, number)
+        else:
+            link.bottleneck.put(lane, len(frame), partial(self._propagate, link, lane, frame, number))
+
+    def _propagate(self, link: Connection, lane: Lane, frame: bytes, number: int) -> None:
         """Schedule a frame's arrival. number: its sequence number, or 0 if an unruly link may drop, duplicate or reorder it."""
         source = link.source
-        delay_ms = link.delay_ms * (0.7 + 0.6 * source.random())
+        delay_ms = link.distance_ms + link.delay_ms * (0.7 + 0.6 * source.random())
         if link.slow_ms:
             delay_ms += source.expovariate(1 / link.slow_ms)
         at_ms = self._clock.now_ms + delay_ms
@@ -240,8 +269,11 @@ class Network:
             return
         link.broken = lane
         link.due[lane].clear()
+        if link.bottleneck is not None:
+            link.bottleneck.drop(lane)
         self._nodes[link.sender].on_disconnected(link.receiver, False)
-        self._clock.after(outage_ms or link.source.uniform(*DIAL_MS), "call", self._dial_lane, link, link.life)
+        dial_ms = (1 + HANDSHAKE_ROUND_TRIPS) * 2 * link.distance_ms
+        self._clock.after(outage_ms or link.source.uniform(*DIAL_MS) + dial_ms, "call", self._dial_lane, link, link.life)
 
     def _dial_lane(self, link: Connection, life: int) -> None:
         """Connect the broken lane again. If that fails, the others break too."""
@@ -269,19 +301,21 @@ class Network:
         link.early.clear()
         for due in link.due:
             due.clear()
+        if link.bottleneck is not None:
+            link.bottleneck.drop(*Lane)
         link.refused = False
         link.arrives_ms = [0.0] * LANES
 
     def _dial_later(self, link: Connection) -> None:
         if not link.dialing:
             link.dialing = True
-            delay_ms = link.source.uniform(*DIAL_MS)
+            delay_ms = link.source.uniform(*DIAL_MS) + 2 * link.distance_ms
             if self.dial_tick_ms:
                 delay_ms += -(self._clock.now_ms + delay_ms) % self.dial_tick_ms
             self._clock.after(delay_ms, "dial", link)
 
-    def dial(self, link: Connection) -> None:
-        """Try to connect."""
+    def dial(self, link: Connection, shook_hands: bool = False) -> None:
+        """Try to connect. shook_hands: whether the time of the handshake has passed."""
         link.dialing = False
         sender, receiver = self._nodes[link.sender], self._nodes[link.receiver]
         if link.up or not sender.up or not link.wanted:
@@ -296,6 +330,9 @@ class Network:
                 link.refused = True
                 sender.on_disconnected(link.receiver, True)
             self._dial_later(link)
+        elif link.distance_ms and not shook_hands:
+            link.dialing = True
+            self._clock.after(HANDSHAKE_ROUND_TRIPS * 2 * link.distance_ms, "dial", link, True)
         elif not receiver.answers or not self._proven(link) or not _introduced(sender, receiver):
             self._dial_later(link)
         else:
@@ -325,7 +362,7 @@ class Network:
         self._nodes[router.name] = router
         for member in members:
             for pair in ((router.name, member), (member, router.name)):
-                self.links[pair] = Connection(*pair, source, source.uniform(0.05, 1.5), wanted=False)
+                self.links[pair] = self._new_link(pair, source, wanted=False)
 
     def forget(self, node: NodeId, router: NodeId) -> None:
         """Like `TcpPeerTransport.forget`."""
@@ -351,7 +388,7 @@ class Network:
                 if host_down:
                     self._clock.after(SILENCE_MS, "silence", link, link.life)
                 else:
-                    self._clock.after(link.delay_ms, "reset", link, link.life)
+                    self._clock.after(link.distance_ms + link.delay_ms, "reset", link, link.life)
 
     def process_new(self, node: NodeId) -> None:
         """A new process of `node` listens: connections to the old process break, and the new one dials."""

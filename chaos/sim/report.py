@@ -20,6 +20,7 @@ def lines_of(scenario: Scenario, outcome: Outcome) -> list[str]:
         f"seed {scenario.seed}, Python {platform.python_version()}, trace {outcome.trace}",
         f"limits   {limits}",
         f"bounds   {', '.join(map(str, scenario.bounds)) or 'as in a real node'}",
+        f"network  {scenario.topology.options if scenario.topology is not None else 'one region'}",
         "",
         "faults",
     ]

@@ -23,6 +23,7 @@ from chaos.plans.focus import Focus
 from chaos.plans.large import LargePlan
 from chaos.plans.operations import ScheduledOperation
 from chaos.plans.privacy import PrivacyPlan
+from chaos.plans.topology import Topology
 from chaos.sim import expensive_workload, uploading
 from chaos.sim.authored import AuthoredPlan
 from chaos.sim.bounds import PACED, PACED_SHARE, Bound, draw_bounds
@@ -252,6 +253,7 @@ class Scenario:
     large: the hosts, zones and joins of a cluster with dozens of nodes (`chaos.sim.large`).
     disasters: failures that only an operator can recover from. Such a run has its own workload (`chaos.sim.disasters`).
     privacy: scripts that run twice with different secrets, as the only workload (`chaos.sim.privacy`).
+    topology: the regions of the nodes and clients, or None for a single data center (`chaos.sim.regions`).
     """
 
     seed: int
@@ -291,6 +293,7 @@ class Scenario:
     large: LargePlan | None = None
     disasters: DisasterPlan | None = None
     privacy: PrivacyPlan | None = None
+    topology: Topology | None = None
 
     @property
     def nodes(self) -> int:
@@ -312,6 +315,11 @@ class Scenario:
         """The rules of the placement controller. None if it is off."""
         source = self.story or self.placement or self.disasters or self.large
         return source.rules if source is not None else None
+
+    @property
+    def round_trip_ms(self) -> float:
+        """The longest round trip between regions, or 0 without a topology."""
+        return self.topology.farthest_ms if self.topology is not None else 0.0
 
     @property
     def restored(self) -> bool:

@@ -48,6 +48,8 @@ class Shrinker:
 
     def shrink(self) -> ShrinkResult:
         """Shrink until nothing more can be left out, or `runs_max` is reached."""
+        if self.best.scenario.topology is not None:
+            self._fails(replace(self.best.scenario, topology=None))
         if self.best.scenario.story is not None:
             self._fails(replace(self.best.scenario, story=None))
         if self.best.scenario.crowd is not None:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from cluster.cli.output import command, if_json, out, progress, say, styled, table
+from cluster.errors import ConfigurationInvalid
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted
 
@@ -45,6 +46,19 @@ Large = Annotated[bool, typer.Option("--large", help="Run the large suite, in wh
 Episode = Annotated[
     str, typer.Option("--episode", help="Scripted episode to run, such as lost-code. Seeds vary its timing.", metavar="NAME")
 ]
+Regions = Annotated[
+    str,
+    typer.Option(
+        "--regions",
+        help="Round trips in ms between three regions (A-B, B-C, A-C), such as 30,70,140, or one for all nodes. "
+        "'drawn' gives each seed its own, and 'none' no seed. Default: drawn for a fifth of the seeds.",
+        metavar="MS",
+    ),
+]
+Bandwidth = Annotated[
+    str | None,
+    typer.Option("--bandwidth", help="Bytes per second between nodes in different regions, such as 300KB.", metavar="RATE"),
+]
 
 
 @command
@@ -74,6 +88,8 @@ def sim(
     large: Large = False,
     aimed: Aimed = False,
     focused: Focused = False,
+    regions: Regions = "",
+    bandwidth: Bandwidth = None,
 ) -> Exit:
     """Simulate clusters under faults, and check their invariants.
 
@@ -100,6 +116,9 @@ def sim(
     With --focused, each seed is a short run of one feature and one or two mechanisms. At its rarest moments, the run forks a
     branch that destroys one node and must lose nothing.
 
+    With --regions, nodes and clients are assigned to the regions in turn, and election timeouts grow to at least seven times
+    the longest round trip. It combines with any suite.
+
     With FILE::CLASS, the users and checks come from a chaos test of your own document. A failing run is shrunk to the faults
     and user actions that are needed to reproduce the failure, and the command that reproduces it is printed.
 
@@ -118,6 +137,9 @@ def sim(
         aimed=aimed,
         focused=focused,
     )
+    suite = _in_regions(suite, regions, bandwidth)
+    if test and regions:
+        raise WrongUsage("--regions cannot be combined with a test file", next_step="omit it, or use moot chaos live")
     if test and suite.option:
         option = suite.option.split()[0]
         raise WrongUsage(f"{option} has its own workload and cannot be combined with a test file", next_step="omit one of them")
@@ -146,7 +168,7 @@ def sim(
                 tell_failure(outcome, suite.replay_command(outcome.seed))
             advance()
 
-        totals = sweep(range(first, first + seeds), jobs, report_outcome, suite.draw)
+        totals = sweep(range(first, first + seeds), jobs, report_outcome, suite.scenario)
     found = summary(totals, first, time.monotonic() - began, suite)
     if_json(found)
     if coverage:
@@ -178,13 +200,20 @@ def _suite(episode: str, **flags: bool) -> Suite:
     return episodes[episode]
 
 
+def _in_regions(suite: Suite, regions: str, bandwidth: str | None) -> Suite:
+    try:
+        return suite.in_regions(regions, bandwidth)
+    except ConfigurationInvalid as error:
+        raise WrongUsage(error.message, next_step="for example: --regions 30,70,140 --bandwidth 300KB") from None
+
+
 def _one(seed: int, suite: Suite) -> Exit:
     from chaos.sim.batch import Totals
     from chaos.sim.report import lines_of, summary
     from chaos.sim.run import run
 
     began = time.monotonic()
-    scenario = suite.draw(seed)
+    scenario = suite.scenario(seed)
     outcome = run(scenario, detailed=True)
     totals = Totals()
     totals.add(outcome)
@@ -232,6 +261,8 @@ def shrink(
     large: Large = False,
     aimed: Aimed = False,
     focused: Focused = False,
+    regions: Regions = "",
+    bandwidth: Bandwidth = None,
 ) -> None:
     """Shrink a failing seed to the faults and calls that are needed to reproduce the failure.
 
@@ -262,7 +293,8 @@ def shrink(
     )
     if mutant and not suite.option:
         suite = MUTANTS[mutant].reach.suite
-    scenario = suite.draw(seed)
+    suite = _in_regions(suite, regions or ("none" if mutant else ""), bandwidth)  # as in the hunt for the mutant
+    scenario = suite.scenario(seed)
     with MUTANTS[mutant].planted() if mutant else nullcontext(), progress("runs", runs) as advance:
         try:
             small = Shrinker(scenario, runs, lambda _: advance()).shrink()
