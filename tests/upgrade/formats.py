@@ -183,6 +183,10 @@ _SINCE_8: Mapping[str, str] = {
         "0.8.0: older releases ignore it or omit it; their initial settings are not compared",
     ),
     "HeartbeatReply.held_us": "0.8.0: older releases ignore it or omit it; the round trip to them is then unknown",
+    **dict.fromkeys(
+        ("ReportItem.round_trips", "ShardState.callers"),
+        "0.8.0: older releases ignore it or omit it; leaders of shards with a voter on them do not follow their clients",
+    ),
     "Refusal.SETTINGS_DIFFER": "0.8.0: sent only to a node that has stated its settings",
 }
 ADDED: Mapping[str, Mapping[str, str]] = {

@@ -40,6 +40,7 @@ class CoreContext:
     replicas: the local replicas.
     peers: the other nodes of the cluster.
     connected: the nodes to which frames can be sent. Routers are tracked separately (`cluster.node.core.routers`).
+    routers: the attached routers to which frames can be sent.
     barred: fenced nodes, which were declared permanently lost. Their frames are dropped (see
     `cluster.node.core.replicas.quorum_recovery`).
     clock: returns monotonic milliseconds. The core uses it to bound time slices, and to check that the leader lease still holds
@@ -82,6 +83,7 @@ class CoreContext:
     on_failure: InitVar[OnFailure]
 
     connected: set[NodeId] = field(init=False, default_factory=set)
+    routers: set[NodeId] = field(init=False, default_factory=set)
     clocks: Clocks = field(init=False, default_factory=Clocks)
     turn: ReadyBuilder = field(init=False, default_factory=ReadyBuilder)
     containment: Containment = field(init=False, default_factory=Containment)

@@ -525,8 +525,11 @@ def check_orders(item: OrderItem) -> None:
 
 def check_report(item: ReportItem) -> None:
     numbers: list[int] = [item.base, item.version, *item.lost, *[for_ms for _, for_ms in item.unheard]]
+    numbers += [round_trip_ms for _, round_trip_ms in item.round_trips]
     for state in item.led:
         numbers += [state.shard, state.term, state.index, state.highest, state.last_index, *state.lags]
+        if not all(0 < calls <= NUMBER_MAX for _, calls in state.callers):
+            raise InvalidRequest(f"a gateway's number of calls must be between 1 and {NUMBER_MAX}")
         weight = state.weight
         if weight is not None:
             numbers += [weight.end, weight.documents, weight.bytes, weight.load_permille]

@@ -80,7 +80,7 @@ class Routers:
         self._outbox = outbox
         self._config = config
         self.attached: dict[NodeId, AttachedRouter] = {}
-        self.connected: set[NodeId] = set()
+        self.connected = context.routers
         self.departed: list[NodeId] = []
 
     def on_frame(self, router: NodeId, frame: bytes, now_ms: float) -> None:

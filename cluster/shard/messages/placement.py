@@ -11,6 +11,11 @@ from msgspec import Struct
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.messages import ReplicaNodes
 
+Callers = tuple[tuple[NodeId, int], ...]
+"""The gateways from which a shard's recent calls came, each with its number of calls. A gateway is a node or a router."""
+RoundTrips = tuple[tuple[NodeId, int], ...]
+"""A node's peers and routers, each with the round trip to it in milliseconds. It is 0 within a data center."""
+
 
 class Weight(Struct, frozen=True, array_like=True, gc=False):
     """The size and load of a shard, as measured by its leader. Small values are reported as 0.
@@ -39,6 +44,7 @@ class ShardState(Struct, frozen=True, array_like=True, gc=False):
     lags: the lag of each member, in the order of `places`.
     held: why the controller must not change the membership now, or empty if it may.
     weight: None if the shard is small and idle.
+    callers: empty in a single data center, and until the leader has had enough calls.
     """
 
     shard: ShardId
@@ -54,6 +60,7 @@ class ShardState(Struct, frozen=True, array_like=True, gc=False):
     last_index: LogIndex
     held: str
     weight: Weight | None = None
+    callers: Callers = ()
 
 
 class ReportItem(Struct, frozen=True, array_like=True, tag=26):
@@ -62,6 +69,7 @@ class ReportItem(Struct, frozen=True, array_like=True, tag=26):
     base, version: the report covers the changes between these two versions. With `base` 0, it is a full report.
     lost: the shards that the node no longer leads.
     unheard: the nodes that are not acknowledging this node's heartbeats, and for how many milliseconds.
+    round_trips: all that the node knows, or none if nothing is far from it.
     """
 
     base: int
@@ -69,6 +77,7 @@ class ReportItem(Struct, frozen=True, array_like=True, tag=26):
     led: list[ShardState]
     lost: list[ShardId]
     unheard: list[tuple[NodeId, int]]
+    round_trips: RoundTrips = ()
 
 
 class OrderedMove(Struct, frozen=True, array_like=True, gc=False, tag=1):

@@ -8,6 +8,8 @@ controller.py          computes a plan from a view
 plan.py                its output: orders for shards, with explanations
 draft.py               a plan under construction: counts, limits and eligible nodes
 leaders.py             moves leadership off unsuitable nodes, and rebalances leaders
+following.py           moves leadership toward a shard's callers
+latency.py             estimates the callers' latency with each voter as the leader
 clocks.py              identifies voters whose clocks are too skewed to lead
 repair.py              replaces dead, missing or badly placed voters
 splits.py              decides which shards to split

@@ -4,7 +4,8 @@
     2. Repair shards: first unsafe ones, then those with a dead voter, then those whose voters share a zone or host, and
        finally those with a replica on a decommissioning node.
     3. Split shards that are too large or too busy.
-    4. Once the nodes have been stable for a while, rebalance leaders and replicas.
+    4. Move leadership toward the shards' callers, if the cluster spans regions.
+    5. Once the nodes have been stable for a while, rebalance leaders and replicas.
 
 Planning for thousands of shards takes longer than a node may go without heartbeats, so the planner is a generator that yields
 to its caller between small steps.
@@ -26,6 +27,7 @@ from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement import leaders, splits
 from cluster.shard.placement.copyset_rebalancer import CopysetRebalancer
 from cluster.shard.placement.draft import Draft
+from cluster.shard.placement.following import Following
 from cluster.shard.placement.plan import Cause, NodeSummary, Plan, State, Transfer
 from cluster.shard.placement.repair import Repair, find_repair, order_repair
 from cluster.shard.placement.rules import PlacementRules
@@ -54,6 +56,7 @@ class Controller:
         self._term = Term(0)
         self._warm = False
         self._regrouping = CopysetRebalancer()
+        self._following = Following()
 
         self._nodes: NodeStates = ()
         self._unchanged_since_ms = 0.0
@@ -102,6 +105,7 @@ class Controller:
             self._nodes = ()
             self._load_moved_ms = view.led_since_ms
             self._splittable_since_ms = {}
+            self._following = Following()
         elif len(view.shards) != self._shards:
             self._reshaped_ms = now_ms
         self._shards = len(view.shards)
@@ -169,6 +173,7 @@ class Controller:
         stable = [shard for shard in sound if shard not in draft.orders and shard not in draft.explained]
         load_due_ms = self._schedule_load_splits(draft, stable)
         splits.order_splits(draft, stable, load_due_ms)
+        yield from self._following.order_transfers(draft, free)
         yield from self._balance(draft, [shard for shard in stable if shard not in draft.explained])
         splits.explain_busy(draft, stable, load_due_ms)
 
@@ -207,9 +212,11 @@ class Controller:
         if splits.order_growth(draft):
             return
 
-        measured_ms = self._load_moved_ms + LOAD_PERIODS_MAX * self._rules.split_load_after_ms
-        if leaders.balance_load(draft, shards, measured_ms):
+        measuring_ms = LOAD_PERIODS_MAX * self._rules.split_load_after_ms
+        relieved = leaders.balance_load(draft, shards, self._load_moved_ms + measuring_ms)
+        if relieved is not None:
             self._load_moved_ms = self._reshaped_ms = draft.now_ms
+            self._following.hold(relieved, draft.now_ms + measuring_ms)
         yield from leaders.balance_counts(draft, shards)
         yield from self._regrouping.rebalance(draft, shards)
 

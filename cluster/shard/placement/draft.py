@@ -19,6 +19,7 @@ from collections.abc import Iterable, Iterator, Mapping, Set
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.map.nodes import MembershipState, PlacementSettings, covers
 from cluster.shard.placement.clocks import worse_clocks
+from cluster.shard.placement.latency import Latencies
 from cluster.shard.placement.plan import NEVER, Cause, Explanation, Move, Order, PlannedSplit, State, Transfer
 from cluster.shard.placement.rules import PlacementRules
 from cluster.shard.placement.view import ClusterView, Liveness, NodeView, ShardNodes, ShardReport
@@ -96,6 +97,7 @@ class Draft:
     uneven: whether replica rebalancing is pending.
     wrong_clocks: the nodes whose clocks are far from the cluster-wide median. `worse_clocks` decides whether such a node may
     lead a given shard.
+    latencies: the distances between the nodes, and what they cost the callers of each shard.
     """
 
     def __init__(
@@ -128,6 +130,7 @@ class Draft:
         self._must_not_lead: dict[NodeId, str] = {}
         self._clocks_ms = {node: each.clock_ahead_ms for node, each in view.nodes.items() if each.clock_ahead_ms is not None}
         self.wrong_clocks = worse_clocks(self._clocks_ms, len(view.nodes))
+        self.latencies = Latencies(view)
         self._maintained = self._under_maintenance()
         self.targets = tuple(sorted(node for node in view.nodes if self.takes_replicas(node)))
         hosts = {each.host for each in view.nodes.values() if not each.liveness.away}
@@ -140,6 +143,7 @@ class Draft:
         here = {node for node, view in self.view.nodes.items() if not view.liveness.away}
         special = self._special()
         lag_max = self.rules.catch_up_entries
+        spans_regions = self.latencies.spans_regions
 
         at_rest: dict[ShardNodes, list[ShardId]] = {}
         for shard, report in self.view.shards.items():
@@ -148,7 +152,7 @@ class Draft:
             else:
                 self.known[shard] = report
                 calm = report.stable and not report.held and report.weight is None and report.lag <= lag_max
-                if calm and shard not in special:
+                if calm and shard not in special and not (spans_regions and report.callers):
                     at_rest.setdefault(report.place, []).append(shard)
                 else:
                     self.looked_at.append(shard)

@@ -10,6 +10,9 @@ last hop first, so that no intermediate node ever leads more shards than before.
 A leader whose replica is to be removed transfers leadership first. The successor is chosen here rather than by the move, which
 could pick a node that should not lead and would be ordered to transfer it back.
 
+Across regions, leaders are balanced only among voters that are equally good for the shard's callers. A transfer that is needed
+for any other reason goes to the voter that is best for them.
+
 A node that fails to take over leadership for an unknown reason is tried last for a while (`Draft.avoid`).
 
 A node with a wrong clock is never a rebalancing target, because it would immediately give up leadership. For a mandatory
@@ -109,7 +112,7 @@ def _order_one(draft: Draft, successors: Successors) -> bool:
         if transfer is not None:
             leader, to = transfer
             why = f"{start} leads {draft.leads[start]} shards and another node only {least}; its leader is {leader}"
-            alike = min(successors[leader][to], key=lambda shards: (_load(draft, shards[-1]), shards[-1]))
+            alike = min(successors[leader][to], key=lambda shards: (load_of(draft, shards[-1]), shards[-1]))
             draft.transfer(alike.pop(), to, Cause.LEADERS, why)
             if not alike:
                 _drop_empty(successors[leader])
@@ -149,21 +152,25 @@ def _possible_successors(draft: Draft, shards: list[ShardId]) -> Successors:
                 successors[leader].setdefault(to, []).append(alike)
 
     for placement, at_rest in draft.at_rest.items():
-        add(placement.leader, _able_to_lead(draft, draft.known[at_rest[0]]), at_rest[::-1])
+        add(placement.leader, _equals(draft, draft.known[at_rest[0]]), at_rest[::-1])
     others: dict[tuple[NodeId | None, tuple[NodeId, ...]], list[ShardId]] = {}
-    for shard in sorted(shards, key=lambda shard: (_load(draft, shard), shard), reverse=True):
+    for shard in sorted(shards, key=lambda shard: (load_of(draft, shard), shard), reverse=True):
         report = draft.known[shard]
         # Leave the system shard alone: its leader runs the controller, and a new one would have to collect all reports again.
         if shard != SYSTEM_SHARD and shard not in draft.orders and report.stable:
-            able = tuple([to for to in _able_to_lead(draft, report) if (shard, to) not in draft.avoid])
+            able = tuple([to for to in _equals(draft, report) if (shard, to) not in draft.avoid])
             others.setdefault((report.place.leader, able), []).append(shard)
     for (leader, able), alike in others.items():
         add(leader, able, alike)
     return successors
 
 
-def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> bool:
-    """Transfer one busy shard from an overloaded leader to a less loaded node. Returns whether a transfer was ordered.
+def _equals(draft: Draft, report: ShardReport) -> list[NodeId]:
+    return draft.latencies.equals(report, able_to_lead(draft, report))
+
+
+def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> ShardId | None:
+    """Transfer one busy shard from an overloaded leader to a less loaded node. Returns that shard, or None.
 
     Nothing is ordered before `due_ms`. Even counts are not enough, because both halves of a shard that was split for load could
     stay on one node.
@@ -175,25 +182,35 @@ def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> bool:
     for shard in shards:
         report = draft.known[shard]
         leader = report.status.leader
-        load = _load(draft, shard)
+        load = load_of(draft, shard)
         if not load or shard == SYSTEM_SHARD or loads[leader] <= limit or not report.stable:
             continue
-        for to in _able_to_lead(draft, report):
-            assert leader is not None, "only leaders report"
-            highest = max(loads[leader] - load, loads[to] + load)
-            if _is_relief(draft, loads[leader], highest) and draft.leads[to] <= draft.leads[leader]:
-                best = min(best or (highest, shard, to), (highest, shard, to))
+        assert leader is not None, "only leaders report"
+        highest = {to: max(loads[leader] - load, loads[to] + load) for to in able_to_lead(draft, report)}
+        relieving = [
+            to for to in highest if _is_relief(draft, loads[leader], highest[to]) and draft.leads[to] <= draft.leads[leader]
+        ]
+        for to in draft.latencies.cheapest(report, relieving):
+            best = min(best or (highest[to], shard, to), (highest[to], shard, to))
 
     if best is None:
-        return False
+        return None
     if draft.now_ms < due_ms:
         draft.look_again(due_ms)  # a steady load triggers no report, so set a timer
-        return False
+        return None
 
     _, shard, to = best
     busy = draft.known[shard].status.leader
     draft.transfer(shard, to, Cause.LEADERS, f"the shards that {busy} leads use {loads[busy] / 10:.0f} % of a core")
-    return True
+    return shard
+
+
+def would_overload(draft: Draft, shard: ShardId, to: NodeId, loads: Counter[NodeId | None]) -> bool:
+    """Return whether `balance_load` could take a shard away again if `to` led it. `loads` is from `leader_loads`."""
+    load = load_of(draft, shard)
+    after = loads[to] + load
+    is_overloaded = load > 0 and after > 1000 * draft.rules.split_load
+    return is_overloaded and _is_relief(draft, after, max(loads[to], loads[draft.known[shard].place.leader]))
 
 
 def leader_loads(draft: Draft) -> Counter[NodeId | None]:
@@ -202,15 +219,15 @@ def leader_loads(draft: Draft) -> Counter[NodeId | None]:
     for shard in draft.looked_at:  # shards in `at_rest` have no significant load
         leader = draft.known[shard].place.leader
         if leader in loads:
-            loads[leader] += _load(draft, shard)
+            loads[leader] += load_of(draft, shard)
     return loads
 
 
 def can_hand_over_half(draft: Draft, shard: ShardId, loads: Counter[NodeId | None]) -> bool:
     """Return whether `balance_load` would find another leader for half of a shard. `loads` is from `leader_loads`."""
-    report, half = draft.known[shard], _load(draft, shard) / 2
+    report, half = draft.known[shard], load_of(draft, shard) / 2
     before = loads[report.place.leader]
-    return any(_is_relief(draft, before, max(before - half, loads[to] + half)) for to in _able_to_lead(draft, report))
+    return any(_is_relief(draft, before, max(before - half, loads[to] + half)) for to in able_to_lead(draft, report))
 
 
 def _is_relief(draft: Draft, before: float, after: float) -> bool:
@@ -218,16 +235,20 @@ def _is_relief(draft: Draft, before: float, after: float) -> bool:
     return after < before - LOAD_GAIN_MIN * 1000 * draft.rules.split_load
 
 
-def _load(draft: Draft, shard: ShardId) -> int:
+def load_of(draft: Draft, shard: ShardId) -> int:
+    """Return the measured load of a shard, in permille of a core."""
     weight = draft.known[shard].weight
     return weight.load_permille if weight is not None else 0
 
 
 def _successor(draft: Draft, report: ShardReport) -> NodeId | None:
-    return next(iter(_allowed_to_lead(draft, report)), None)
+    """Return the voter to take over when the leader must go: the best for the callers among the least objectionable."""
+    allowed = _allowed_to_lead(draft, report)
+    unobjectionable = [node for node in able_to_lead(draft, report) if (report.status.shard, node) not in draft.avoid]
+    return next(iter(draft.latencies.cheapest(report, unobjectionable) or allowed), None)
 
 
-def _able_to_lead(draft: Draft, report: ShardReport) -> list[NodeId]:
+def able_to_lead(draft: Draft, report: ShardReport) -> list[NodeId]:
     """Return the other voters that may take over leadership and would keep it, those with the fewest leaderships first."""
     wrong = draft.worse_clocks(report.place)
     return [node for node in _allowed_to_lead(draft, report) if node not in wrong]

@@ -37,6 +37,8 @@ class Cause(enum.IntEnum):
     """Replicas are unevenly distributed."""
     LEFT_OVER = 7
     """The shard has a learner that no move needs."""
+    CALLERS = 8
+    """Another voter is nearer to the shard's callers."""
 
 
 class State(enum.Enum):

@@ -25,6 +25,7 @@ class PlacementRules:
     for `split_load_after_ms`, and another node can lead one half.
     splits_max: the maximum number of concurrent splits. In a split, each node with a replica copies half of the shard.
     shard_per_node: whether shards are split until there is one for each node that takes replicas.
+    follow_clients: whether leaders are placed where their callers' latency is lowest. If not, distances are ignored.
     """
 
     dead_after_ms: float = 300_000.0
@@ -42,3 +43,4 @@ class PlacementRules:
     split_load_after_ms: float = 180_000.0
     splits_max: int = 1
     shard_per_node: bool = False
+    follow_clients: bool = True

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from cluster.ids import NodeId, ShardId, Term
 from cluster.shard.map.map import Shard, Split
 from cluster.shard.map.nodes import MembershipState, PlacementSettings
-from cluster.shard.messages.placement import Weight
+from cluster.shard.messages.placement import Callers, Weight
 from cluster.shard.placement.clocks import CLOCK_OFF_MS_MAX
 from cluster.shard.placement.move import ConfigurationStatus
 
@@ -85,6 +85,7 @@ class ShardReport:
 
     held: the reason why an operator or another component currently controls the shard's replicas, or empty.
     weight: the shard's size and load, or None if it is small or has not been measured.
+    callers: the gateways of its recent calls, if the leader has counted them.
 
     These fields are derived once per report, because every plan reads them:
 
@@ -96,6 +97,7 @@ class ShardReport:
     status: ConfigurationStatus
     held: str = ""
     weight: Weight | None = None
+    callers: Callers = ()
     place: ShardNodes = field(init=False)
     lag: int = field(init=False)
     stable: bool = field(init=False)
@@ -134,6 +136,7 @@ class ClusterView:
     splits: the planned splits.
     ranges: the map's entries for the shards that own a hash range.
     expects_hosts: whether the cluster is known or likely to be meant for several hosts (`ClusterMetadata.expects_hosts`).
+    round_trips_ms: for each node that is far from something, its round trips to other nodes and to routers.
     """
 
     term: Term
@@ -146,3 +149,4 @@ class ClusterView:
     splits: tuple[Split, ...] = ()
     ranges: tuple[Shard, ...] = ()
     expects_hosts: bool = False
+    round_trips_ms: Mapping[NodeId, Mapping[NodeId, float]] = field(default_factory=dict)

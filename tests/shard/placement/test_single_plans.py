@@ -85,7 +85,7 @@ def test_load_is_transferred_only_from_an_overloaded_node_and_only_if_that_helps
     assert not leaders.balance_load(draft, draft.looked_at, due_ms=1)
     assert draft.again_ms == (1 if expected else NEVER)
 
-    assert leaders.balance_load(draft, draft.looked_at, due_ms=0) == bool(expected)
+    assert leaders.balance_load(draft, draft.looked_at, due_ms=0) == next(iter(expected), None)
     assert transfers(draft) == expected
 
 

@@ -9,6 +9,7 @@ from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import COMMAND_KINDS, Kind, Operation, Reply, are_commands
 from cluster.ids import NodeId, ShardId
+from cluster.node.core.clients.call_counter import CallCounter
 from cluster.node.core.clients.unreachable_leaders import UnreachableLeaders
 from cluster.node.core.context import CoreContext
 from cluster.raft.quorum import has_quorum
@@ -57,6 +58,7 @@ class Routes:
         self._used = used
 
         self.unreachable_leaders = UnreachableLeaders(context, self.reachable_leader, patience_ms, now_ms)
+        self.calls = CallCounter()
         self.forwarded = 0
         """The number of operations that this node has forwarded to other nodes."""
         self.storage_full = ""
@@ -186,6 +188,8 @@ class Routes:
             self._schedule.watches(shard, stream)
         if operations and is_document(operations[0].principal):  # documents and clients never share a stream
             self._chains.record_arrival(operations)
+        if self.calls.enabled and operations and replica.leads:
+            self.calls.count(shard, stream[0], operations[0])
         replica.submit(stream, operations)
         self._schedule.ready[shard] = None
         self._schedule.moved[shard] = None

@@ -8,4 +8,6 @@ controller.py    runs the placement controller while this node leads the system 
 orders.py        executes the controller's orders
 map_sync.py      updates the shard map after a shard's configuration has changed
 load.py          measures the size and load of the shards that this node leads
+callers.py       samples the gateways from which their calls come
+distances.py     decides which peers are far from this node, and how far
 """

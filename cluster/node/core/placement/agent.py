@@ -12,10 +12,13 @@ import math
 from collections.abc import Callable, Iterator
 
 from cluster.ids import NodeId, ShardId
+from cluster.node.core.clients.call_counter import CallCounter
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.context import CoreContext
+from cluster.node.core.placement.callers import CallerSampler
 from cluster.node.core.placement.confchange import ConfigurationChanges
 from cluster.node.core.placement.controller import ControllerRunner
+from cluster.node.core.placement.distances import Distances
 from cluster.node.core.placement.load import LoadMeter
 from cluster.node.core.placement.map_sync import MapSync
 from cluster.node.core.placement.orders import OrderExecutor
@@ -36,6 +39,7 @@ class PlacementAgent:
     On the node that leads the system shard, it also runs the controller.
 
     leader: returns a shard's leader, as far as this node knows.
+    calls: counts the calls to the shards that this node leads.
     rules: the placement rules, or None for manual placement, in which case the agent sends nothing and ignores orders.
     """
 
@@ -45,14 +49,18 @@ class PlacementAgent:
         changes: ConfigurationChanges,
         streams: Streams,
         leader: Callable[[ShardId], NodeId | None],
+        calls: CallCounter,
         rules: PlacementRules | None,
     ) -> None:
         self._node = context.node
+        self._peers = context.peers
+        self._routers = context.routers
         self._replicas = context.replicas
         self._turn = context.turn
         self._clocks = context.clocks
         self._slice = context.slice
         self._builds = changes.builds
+        self._calls = calls
 
         self._due_ms = 0.0
         self.deadline_ms = math.inf  # heartbeats trigger turns often enough, so no timer is needed
@@ -61,9 +69,12 @@ class PlacementAgent:
 
         self.automatic = rules is not None
         rules = rules or PlacementRules()
+        self._follows_clients = rules.follow_clients
+        self.distances = Distances(context.liveness)
         self.map_sync = MapSync(streams, context.routing)
-        self.load = LoadMeter(context.routing, rules, self._weight_changed)
-        self.reporter = PlacementReporter(context, changes, leader, self._report, self.load.weight)
+        self.load = LoadMeter(context.routing, rules, self._measured)
+        self._callers = CallerSampler(calls, self._measured)
+        self.reporter = PlacementReporter(context, changes, leader, self._report, self.load.weight, self._callers.callers)
         self.orders = OrderExecutor(changes, self.reporter, rules)
         self.controller = ControllerRunner(context, rules, self._order, self.map_sync.plan_split)
 
@@ -84,9 +95,10 @@ class PlacementAgent:
         """Handle a change of a shard's leader."""
         if self.automatic:
             self.load.forget(shard)
+            self._callers.forget(shard)
             self.reporter.look_at(shard)
 
-    def _weight_changed(self, shard: ShardId) -> None:
+    def _measured(self, shard: ShardId) -> None:
         self.reporter.look_at(shard)
 
     @property
@@ -96,18 +108,27 @@ class PlacementAgent:
 
     def tick(self, now_ms: float) -> None:
         """Report once per interval, plan if this node runs the controller, and advance the current orders."""
+        if now_ms >= self._due_ms and self._round is None:
+            self._begin_round(now_ms)
         if not self.automatic:
             return
-        if now_ms >= self._due_ms and self._round is None:
-            self._due_ms = now_ms + INTERVAL_MS
-            self.controller.wall_ms = self._clocks.read_ms(now_ms)
-            self._round = self._report_and_decide(now_ms)
         self.load.tick(self._replicas, now_ms)
         if self._round is not None:
             self._advance(self._round)
         self.orders.tick(now_ms)
 
+    def _begin_round(self, now_ms: float) -> None:
+        self._due_ms = now_ms + INTERVAL_MS
+        self.distances.measure([*self._peers, *self._routers])  # even with manual placement, clients are kept in their region
+        if self.automatic:
+            self.controller.wall_ms = self._clocks.read_ms(now_ms)
+            self._round = self._report_and_decide(now_ms)
+
     def _report_and_decide(self, now_ms: float) -> Iterator[None]:
+        if self._follows_clients:
+            self._calls.enabled = bool(self.distances.round_trips)
+            self.reporter.set_round_trips(self.distances.round_trips)
+            yield from self._callers.sample(now_ms)
         yield from self.reporter.report(now_ms)
         yield from self.controller.decide(now_ms)
 

@@ -40,11 +40,13 @@ class _Reporter:
     version: the version of the latest report.
     led: the shards that the node leads.
     unheard: the nodes that it cannot reach, each with the time at which it lost contact.
+    round_trips_ms: its round trips to other nodes and to routers.
     """
 
     version: int = 0
     led: set[ShardId] = field(default_factory=set)
     unheard: dict[NodeId, float] = field(default_factory=dict)
+    round_trips_ms: dict[NodeId, float] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -80,6 +82,7 @@ class ControllerRunner:
         self._metadata = context.metadata
         self._liveness = context.liveness
         self._clocks = context.clocks
+        self._follows_clients = rules.follow_clients
         self._send = send
         self._plan_split = plan_split
         self._splits_asked_ms = float("-inf")
@@ -127,6 +130,9 @@ class ControllerRunner:
         if item.base == 0 or item.led or item.lost or unheard.keys() != known.unheard.keys():
             self._news = True  # replan only after a change, because planning visits every shard
         known.unheard = unheard
+        if self._follows_clients and dict(item.round_trips) != known.round_trips_ms:
+            known.round_trips_ms = dict(item.round_trips)
+            self._news = True
         for shard in item.lost:
             known.led.discard(shard)
             self._forget(shard, node)
@@ -203,6 +209,7 @@ class ControllerRunner:
             splits=shard_map.state.splits,
             ranges=shard_map.shards[1:],
             expects_hosts=self._metadata.current.expects_hosts,
+            round_trips_ms={node: each.round_trips_ms for node, each in self._reporters.items() if node in nodes},
         )
 
         for shard in shard_map.shards:
@@ -270,7 +277,7 @@ def _report_on(shard: Shard, reported: _ReportedShard | None) -> ShardReport | N
         return None
     if reported.report is None:
         state = reported.state
-        reported.report = ShardReport(_status(reported.node, state), state.held, state.weight)
+        reported.report = ShardReport(_status(reported.node, state), state.held, state.weight, state.callers)
     report = reported.report
     return replace(report, weight=None) if report.weight is not None and report.weight.end != shard.end else report
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.core.context import CoreContext
 from cluster.node.core.placement.confchange import ConfigurationChanges, status_of
-from cluster.shard.messages.placement import ReportItem, ShardState, Weight
+from cluster.shard.messages.placement import Callers, ReportItem, RoundTrips, ShardState, Weight
 from cluster.shard.placement.move import CATCH_UP_ENTRIES
 
 IDLE_REPORT_MS = 10_000.0
@@ -35,6 +35,7 @@ class PlacementReporter:
     leader: returns a shard's leader, as far as this node knows.
     send: sends a report to the controller's node, which may be this one.
     weigh: returns the size and load to report for a shard.
+    callers: returns the callers to report for a shard.
     """
 
     def __init__(
@@ -44,6 +45,7 @@ class PlacementReporter:
         leader: Callable[[ShardId], NodeId | None],
         send: Callable[[NodeId, ReportItem, float], None],
         weigh: Callable[[ShardId], Weight | None],
+        callers: Callable[[ShardId], Callers],
     ) -> None:
         self._peers = context.peers
         self._replicas = context.replicas
@@ -52,6 +54,7 @@ class PlacementReporter:
         self._leader = leader
         self._send = send
         self._weigh = weigh
+        self._callers = callers
 
         self._dirty: dict[ShardId, None] = {}
         self._watching: dict[ShardId, None] = {}
@@ -64,6 +67,7 @@ class PlacementReporter:
         self._unheard: dict[NodeId, float] = {}
         """The nodes that this node cannot reach, each with the time since when."""
         self._reported_unheard: frozenset[NodeId] = frozenset()
+        self._round_trips: RoundTrips = ()
         self._controller: NodeId | None = None
         self._version = 1
         self._confirmed = 0
@@ -78,6 +82,12 @@ class PlacementReporter:
     def watch(self, shard: ShardId) -> None:
         """Check a shard before every report until its upcoming change is complete."""
         self._watching[shard] = None
+
+    def set_round_trips(self, round_trips: RoundTrips) -> None:
+        """Set the round trips that every report contains. A change is reported like that of a shard."""
+        if round_trips != self._round_trips:
+            self._round_trips = round_trips
+            self._version += 1
 
     def on_confirmed(self, controller: NodeId, version: int) -> None:
         """Handle the controller's confirmation of a version. Version 0 requests a full report."""
@@ -123,7 +133,7 @@ class PlacementReporter:
             self._reported_unheard = frozenset(unheard)
             self._sent = (self._version, now_ms)
             silences = [(node, int(now_ms - since_ms)) for node, since_ms in unheard.items()]
-            self._send(controller, ReportItem(base, self._version, led, lost, silences), now_ms)
+            self._send(controller, ReportItem(base, self._version, led, lost, silences, self._round_trips), now_ms)
 
     def _find_unheard(self, now_ms: float) -> Iterator[None]:
         for node in self._peers:
@@ -164,6 +174,7 @@ class PlacementReporter:
             last_index=status.last_index,
             held=self._changes.hold_reason(shard, now_ms),
             weight=self._weigh(shard),
+            callers=self._callers(shard),
         )
 
         behind = tuple(
@@ -180,7 +191,8 @@ class PlacementReporter:
         else:
             self._watching.pop(shard, None)
 
-        digest = hash((state.term, status.index, status.committed, len(status.outgoing), state.held, behind, state.weight))
+        measured = (state.weight, state.callers)
+        digest = hash((state.term, status.index, status.committed, len(status.outgoing), state.held, behind, measured))
         if self._known.get(shard) != digest:
             self._known[shard] = digest
             self._version += 1

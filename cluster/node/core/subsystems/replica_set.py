@@ -74,7 +74,8 @@ class ReplicaSet:
         self.transfers = transfers
         self.peer_failures = PeerFailures(context, clients.streams, transfers, config.election_timeout_ms)
         self.changes = ConfigurationChanges(context)
-        self.placement = PlacementAgent(context, self.changes, clients.streams, clients.routes.leader, config.placement)
+        routes = clients.routes
+        self.placement = PlacementAgent(context, self.changes, clients.streams, routes.leader, routes.calls, config.placement)
         self.registry = registry = ReplicaRegistry(
             context, stored.records, stored.relocated, storage.open_replica, transfers, outbox, clients.document_streams
         )

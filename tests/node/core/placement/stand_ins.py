@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 from dataclasses import replace
 from types import SimpleNamespace
 
 import msgspec
 
+from cluster.node.core.clients.call_counter import CallCounter
 from cluster.node.core.placement.agent import PlacementAgent
 from cluster.node.core.placement.confchange import ConfigurationChanges
 from cluster.raft.messages import Configuration
@@ -67,17 +69,21 @@ class Node:
         self.connected, self.unheard, self.controller = set(self.peers), set(), "e"
         self.sent, self.proposed, self.halted, self.changed, self.streams = [], [], [], [], 0
         self.slice_expired = False
+        self.routers, self.round_trips_ms, self._beats, self.calls = set(), {}, itertools.count(2), CallCounter()
         self.routing = SimpleNamespace(map=bootstrap(list("abc"), shards, 3), hint_for=lambda shard: "b")
         registry = tuple(RegisteredNode(each, MembershipState.ACTIVE, b"directory", each, 1, 2, 3) for each in NAMES)
         self.metadata = SimpleNamespace(current=ClusterMetadata(1, nodes=registry))
         self.liveness = SimpleNamespace(
-            acknowledges=lambda node: node in self.peers and node not in self.unheard, acked_sent_ms=lambda *_: 0.0
+            acknowledges=lambda node: node in self.peers and node not in self.unheard,
+            acked_sent_ms=lambda *_: 0.0,
+            round_trip_ms=lambda node: self.round_trips_ms.get(node, 0.0),
+            alive_ms=lambda node: 1.0 if node in self.unheard else next(self._beats),
         )
         self.clocks = SimpleNamespace(off=False, read_ms=lambda now_ms: 1_000_000 + int(now_ms), worse=lambda replica: ())
         self.turn = SimpleNamespace(send_now=lambda *sent: self.sent.append(sent), batch=SimpleNamespace(operations=[]))
         self.schedule = SimpleNamespace(ready={})
         self.changes = ConfigurationChanges(self)
-        self.agent = PlacementAgent(self, self.changes, self, lambda shard: self.controller, rules)
+        self.agent = PlacementAgent(self, self.changes, self, lambda shard: self.controller, self.calls, rules)
 
     def slice(self):
         return lambda: self.slice_expired
