@@ -67,7 +67,7 @@ def test_an_upload_may_make_a_restore_lose_only_the_commands_of_a_torn_base(is_t
 @pytest.mark.slow
 @pytest.mark.parametrize("offset", range(1 if fuzz_seed() is None else FRESH_SEEDS))
 def test_a_seed_passes(offset):
-    outcome = run(COMPOSED.draw(first_seed() + offset))
+    outcome = run(COMPOSED.scenario(first_seed() + offset))
     assert not outcome.failed, "\n".join(failure_lines(outcome, suite=COMPOSED))
     assert outcome.marks["targets_checked"]
 

@@ -16,7 +16,7 @@ FRESH_SEEDS = 20
 
 @pytest.mark.parametrize("offset", share(range(2), 1) if fuzz_seed() is None else range(FRESH_SEEDS))
 def test_a_seed_passes(offset):
-    outcome = run(CUSTODY.draw(first_seed() + offset))
+    outcome = run(CUSTODY.scenario(first_seed() + offset))
     assert not outcome.failed, "\n".join(failure_lines(outcome, suite=CUSTODY))
 
 

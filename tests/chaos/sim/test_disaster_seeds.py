@@ -18,5 +18,5 @@ FRESH_SEEDS = 20
 @pytest.mark.parametrize("offset", range(1 if fuzz_seed() is None else FRESH_SEEDS))
 @pytest.mark.extended
 def test_the_operator_repairs_the_disasters_of_a_seed(offset):
-    outcome = run(DISASTERS.draw(first_seed() + offset))
+    outcome = run(DISASTERS.scenario(first_seed() + offset))
     assert not outcome.failed, "\n".join(failure_lines(outcome, suite=DISASTERS))

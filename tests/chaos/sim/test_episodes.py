@@ -75,7 +75,7 @@ IN_CI = (
 @pytest.mark.slow
 @pytest.mark.parametrize("episode", share([*IN_CI, *[each for each in SCRIPTED if each not in IN_CI]], len(IN_CI)))
 def test_the_operator_repairs_an_episode(episode):
-    outcome = run(SCRIPTED[episode].draw(first_seed()))
+    outcome = run(SCRIPTED[episode].scenario(first_seed()))
     assert not outcome.failed, "\n".join(failure_lines(outcome, suite=SCRIPTED[episode]))
 
 

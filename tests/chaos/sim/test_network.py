@@ -9,11 +9,12 @@ from functools import partial
 
 import pytest
 
+from chaos.plans.topology import Topology
 from chaos.sim.network import SILENCE_MS, Network
 from cluster.ids import NodeId
 from cluster.node.core.peers.lanes import Lane
 
-A, B = NodeId("a"), NodeId("b")
+A, B = NodeId("n1"), NodeId("n2")
 
 
 class _Clock:
@@ -85,3 +86,49 @@ def test_a_connection_breaks_when_its_host_returns_without_the_process() -> None
     network.process_gone(B, host_down=True)
     clock.run_until(100.0 + 2 * SILENCE_MS)
     assert refusals == [False, True]
+
+
+def _distant(bandwidth=None):
+    """Return a clock, a network whose two nodes are 100 ms apart, and when each frame has arrived. A has begun to dial."""
+    clock, receiver, arrivals_ms = _Clock(), _End(B), {}
+    sources = {(A, B): random.Random(1), (B, A): random.Random(2)}
+    network = Network(clock, {A: (sender := _End(A)), B: receiver}, sources, Topology.parse("100", bandwidth))
+    clock.handlers = {"dial": network.dial, "frame": network.arrive, "call": lambda action, *given: action(*given)}
+    sender.on_disconnected = lambda node, refused: None
+    receiver.on_frame = lambda sender, lane, frame: arrivals_ms.update({frame[:1]: clock.now_ms})
+    network.process_new(A)
+    return clock, network, arrivals_ms
+
+
+def test_a_connection_costs_three_round_trips_and_a_frame_half_of_one():
+    clock, network, arrivals_ms = _distant()
+    clock.run_until(300.0)
+    assert not network.send(A, B, Lane.RAFT, b"a", orderly=True)
+    clock.run_until(400.0)
+    assert network.send(A, B, Lane.RAFT, b"b" * 1_000_000, orderly=True)
+    clock.run_until(1_000.0)
+    assert arrivals_ms == pytest.approx({b"b": 450}, abs=2)
+
+
+def test_lanes_share_the_bandwidth_equally():
+    clock, network, arrivals_ms = _distant("100KB")
+    clock.run_until(1_000.0)
+    for lane, frame in ((Lane.BULK, b"a" * 100_000), (Lane.BULK, b"b" * 1_000), (Lane.RAFT, b"c" * 10_000)):
+        network.send(A, B, lane, frame, orderly=True)
+    clock.run_until(1_500.0)
+    network.send(A, B, Lane.LIVENESS, b"d" * 1_000, orderly=True)
+    clock.run_until(5_000.0)
+    assert arrivals_ms == pytest.approx({b"c": 1_250, b"d": 1_570, b"a": 2_160, b"b": 2_170}, abs=2)
+
+
+@pytest.mark.parametrize("whole", [False, True])
+def test_the_frames_of_a_broken_connection_free_their_bandwidth(whole):
+    clock, network, arrivals_ms = _distant("100KB")
+    clock.run_until(1_000.0)
+    network.send(A, B, Lane.BULK, b"a" * 1_000_000, orderly=True)
+    link = network.links[A, B]
+    network.break_off(link) if whole else network.break_lane(link, Lane.BULK)
+    clock.run_until(2_000.0)
+    network.send(A, B, Lane.BULK, b"b" * 10_000, orderly=True)
+    clock.run_until(60_000.0)
+    assert arrivals_ms == pytest.approx({b"b": 2_150}, abs=2)

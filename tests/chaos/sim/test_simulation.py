@@ -15,7 +15,7 @@ import pytest
 from chaos.determinism.guard import AmbientAccess, sealed
 from chaos.mutants.runner import MUTANTS
 from chaos.sim import shrink as shrinking
-from chaos.sim.batch import Totals, sweep
+from chaos.sim.batch import ORDINARY, Totals, sweep
 from chaos.sim.coverage import MARKS
 from chaos.sim.report import failure_lines, lines_of, summary
 from chaos.sim.run import Outcome, run
@@ -82,7 +82,7 @@ def swept() -> Swept:
 @pytest.fixture(scope="module")
 def first_outcome() -> Outcome:
     """The only one of these seeds for which CI has time."""
-    return run(draw(first_seed()))
+    return run(ORDINARY.scenario(first_seed()))
 
 
 def test_the_first_seed_upholds_every_guarantee(first_outcome: Outcome) -> None:
@@ -101,7 +101,7 @@ def test_a_range_of_seeds_upholds_every_guarantee(swept: Swept) -> None:
     for seed in range(first + FRESH_SEEDS_MIN, first + FRESH_SEEDS_MAX):
         if totals.failures or (set(totals.marks) >= RARE and len(totals.faults) >= 15):
             break
-        totals.add(run(draw(seed)))
+        totals.add(run(ORDINARY.scenario(seed)))
     told = "\n\n".join("\n".join(failure_lines(outcome)) for outcome in totals.failures[:3])
     assert not totals.failures, f"{len(totals.failures)} of {totals.seeds} seeds from {first} failed\n{told}"
     assert totals.seeds >= FRESH_SEEDS_MIN
@@ -112,7 +112,7 @@ def test_a_range_of_seeds_upholds_every_guarantee(swept: Swept) -> None:
 @pytest.mark.extended
 @pytest.mark.parametrize("offset", range(FRESH_SEEDS_MIN, 8))
 def test_a_further_seed_passes(offset: int) -> None:
-    outcome = run(draw(first_seed() + offset))
+    outcome = run(ORDINARY.scenario(first_seed() + offset))
     assert not outcome.failed, "\n".join(failure_lines(outcome))
 
 
@@ -120,7 +120,7 @@ def test_a_further_seed_passes(offset: int) -> None:
 def test_a_seed_is_reproducible(swept: Swept) -> None:
     """The digests of all events are equal, also in another process with other string hashes."""
     seeds = list(swept.outcomes)
-    code = f"from chaos.sim.run import run; from chaos.sim.scenario import draw; print([run(draw(s)).trace for s in {seeds}])"
+    code = f"from chaos.sim.batch import ORDINARY, run_seeds; print([outcome.trace for outcome in run_seeds({seeds})])"
     environment = {**os.environ, "PYTHONHASHSEED": "4711", "PYTHONPATH": str(ROOT)}
     other = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True)
     own = [swept.outcomes[seed].trace for seed in seeds]

@@ -71,6 +71,38 @@ def test_a_failing_episode_is_reported_with_the_commands_that_repeat_it(monkeypa
     assert "replay: moot chaos sim --seed 1 --episode lost-code\n" in shown.out
 
 
+@pytest.mark.parametrize("options", ["--regions drawn", "--custody --regions 30,70,140 --bandwidth 300KB"])
+def test_a_seed_that_fails_across_regions_is_replayed_with_its_topology(options, monkeypatch, tmp_path):
+    scenarios = []
+
+    def run(scenario, detailed=False):
+        scenarios.append(scenario)
+        return Outcome(scenario.seed, "too slow", "liveness", 100, 1000.0, 0.0, "", faults={}, marks={})
+
+    monkeypatch.setattr("chaos.sim.batch.run", run)
+    monkeypatch.setattr("chaos.sim.run.run", run)
+    found = called("chaos", "sim", *options.split(), "--seeds", "1", "--jobs", "1", "--json", cwd=tmp_path).json
+    shown = called(*found["failures"][0]["replay"].split()[1:], cwd=tmp_path)
+    swept, replayed = scenarios
+    assert swept == replayed
+    assert f"network  {swept.topology.options}" in shown.out
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        ("--regions 30,70", "--regions has 2 numbers"),
+        ("--regions 70 --bandwidth fast", "'fast' is not a rate"),
+        ("--bandwidth 300KB", "needs their round trips"),
+        ("test_cards.py::Table --regions 70", "cannot be combined with a test file"),
+    ],
+)
+def test_an_invalid_topology_is_refused(options, cause, tmp_path):
+    shown = called("chaos", "sim", *options.split(), cwd=tmp_path)
+    assert shown.code == 2
+    assert cause in shown.err
+
+
 @pytest.mark.parametrize("command", [("sim",), ("shrink", "1")])
 def test_an_unknown_episode_is_refused_with_the_known_ones(command, tmp_path):
     refused = called("chaos", *command, "--episode", "flood", cwd=tmp_path)
