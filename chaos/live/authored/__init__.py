@@ -7,7 +7,8 @@ tested_cluster.py         the interface to the cluster under test, which has two
     temporary_cluster.py  a temporary local cluster, which supports every fault
     running_cluster.py    an existing cluster, which supports only the faults that its operators allow
 network.py                a fault-injecting proxy for the traffic between nodes
-links.py                  the model of one directed link under faults
+relay.py                  the TCP relay on which that proxy is built
+links.py                  the model of one directed link, given the topology and the faults
 actors.py                 the actors and workers, each with its own client
 web.py                    sends an actor's HTTP requests
 log.py                    replays the document's history and checks every position

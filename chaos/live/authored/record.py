@@ -81,6 +81,7 @@ class LiveRecord(msgspec.Struct, frozen=True, kw_only=True):
     schedule: the faults as a schedule file, for repeating the run.
     positions: the number of document states checked.
     missed: the test's `reached()` labels that the run did not reach.
+    topology: the command-line options that placed the nodes in regions, if any.
     """
 
     test: str
@@ -99,3 +100,4 @@ class LiveRecord(msgspec.Struct, frozen=True, kw_only=True):
     ran: list[HandlerRun] = []
     missed: list[str] = []
     context: str = ""
+    topology: str = ""

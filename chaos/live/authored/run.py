@@ -15,6 +15,8 @@ from random import Random
 from types import MappingProxyType
 from typing import Any, Final
 
+import msgspec
+
 import cluster
 from chaos.authored.checks import made
 from chaos.authored.code import Version, creations_of, spaces_of, versions_of
@@ -38,6 +40,7 @@ from chaos.live.authored.temporary_cluster import TemporaryCluster
 from chaos.live.authored.tested_cluster import TestedCluster
 from chaos.live.authored.web import HttpClient
 from chaos.live.processes import LiveCluster, patient_client, until
+from chaos.plans.topology import Topology
 from cluster.chaos.actor import Run
 from cluster.chaos.declaration import Chaos, Declaration
 from cluster.client.worker_runner import WorkerPool
@@ -290,17 +293,20 @@ async def run_live(
     seed: int,
     folder: Path,
     on_second: Callable[[], None] = lambda: None,
+    topology: Topology | None = None,
 ) -> LiveRecord:
     """Run a test in a new cluster under `folder`. `test` is as given on the command line. `on_second` is called every second.
+    The faults apply on top of `topology`.
 
     Raises NotReached if the cluster does not recover, Violation if the test class cannot be instantiated, and ClusterError.
     """
     mine = made(declaration)
     live = LiveCluster(folder, schedule.nodes, shards=1)
     (space, _), *others = spaces_of(declaration.document, declaration.beside).items()
-    async with Network(live.local, Random(seed)) as network, live:
+    async with Network(live.local, Random(seed), topology) as network, live:
         tested, document = TemporaryCluster(live, network), DocumentId(space, declaration.key or KEY)
-        return await LiveRun(tested, mine, declaration, schedule, seed, on_second, document, dict(others)).go(test)
+        record = await LiveRun(tested, mine, declaration, schedule, seed, on_second, document, dict(others)).go(test)
+    return msgspec.structs.replace(record, topology=topology.options if topology is not None else "")
 
 
 async def run_there(

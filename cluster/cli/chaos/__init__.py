@@ -12,4 +12,5 @@ gossip.py    `moot chaos gossip`
 history.py   `moot chaos history`
 live.py      `moot chaos live FILE::CLASS`
 privacy.py   `moot chaos privacy`
+topology.py  the options --regions and --bandwidth
 """

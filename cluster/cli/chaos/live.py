@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from cluster.cli.chaos.authored import load_chaos_test, show_outcomes
+from cluster.cli.chaos.topology import Bandwidth, Regions, parse_topology
 from cluster.cli.cluster_calls import run
 from cluster.cli.output import command, named_file, note, only_text, out, print_json, progress, say, wants_json
 from cluster.cli.target_cluster import resolve_cluster
@@ -24,6 +25,7 @@ from cluster.tools.local.connections import NamedCluster
 if TYPE_CHECKING:
     from chaos.live.authored.record import LiveRecord
     from chaos.live.authored.schedule import Schedule
+    from chaos.plans.topology import Topology
     from cluster.chaos.declaration import Declaration
 
 SECONDS: Final = 60
@@ -54,12 +56,16 @@ def live(
         ),
     ] = "",
     report: Annotated[Path | None, typer.Option("--report", help="File to write an HTML report to.")] = None,
+    regions: Regions = "",
+    bandwidth: Bandwidth = None,
 ) -> Exit:
     """Run a chaos test of your own document against real processes.
 
     The command starts three local nodes and connects the test's users as clients. During the run, nodes are killed and paused,
     and the network between them is partitioned, delayed or lossy. Afterwards, the document's history is replayed in this
     process and every state is checked. All processes and data are removed on exit.
+
+    With --regions, the nodes are assigned to the regions in turn, and the faults apply on top of those delays.
 
     A seed reproduces the fault schedule, but not the exact execution.
 
@@ -77,6 +83,10 @@ def live(
     context = context or global_target().context
     if context and declaration.later:
         raise WrongUsage("a test that upgrades its document must start its own cluster", next_step="omit --context")
+    topology = parse_topology(regions, bandwidth) if regions or bandwidth is not None else None
+    if context and topology is not None:
+        raise WrongUsage("--regions applies only to a cluster that the test starts", next_step="omit --context or --regions")
+    spread = topology.options.split() if topology is not None else []
     cluster = resolve_cluster(Target(context=context)) if context else None
     if schedule is not None:
         planned = _read(schedule, _nodes_of(cluster) if cluster is not None else ())
@@ -87,12 +97,12 @@ def live(
     if write is not None:
         _write(write, planned.to_toml())
         only_text()
-        use = _command(test, "--schedule", str(write), context=context)
+        use = _command(test, "--schedule", str(write), *spread, context=context)
         say(f"{counted(len(planned.faults), 'fault')} written to {write}", hint=use)
         return Exit.DONE
     if report is not None and not report.absolute().parent.is_dir():
         raise WrongUsage(f"cannot write {report}: no such directory", state="nothing was started")
-    record = _run(test, declaration, planned, seed, context, cluster)
+    record = _run(test, declaration, planned, seed, context, cluster, topology)
     if report is not None:
         from chaos.live.authored.report import page
 
@@ -103,7 +113,7 @@ def live(
         print_json(msgspec.to_builtins(record))
     else:
         options = ("--seconds", f"{planned.seconds:g}") if schedule is None else ("--schedule", str(schedule))
-        _show(record, declaration, _command(test, *options, "--seed", str(seed), context=context))
+        _show(record, declaration, _command(test, *options, "--seed", str(seed), *spread, context=context))
         if report is not None:
             say(f"report   {report}")
     return Exit.NO if record.violations else Exit.DONE
@@ -151,9 +161,18 @@ def _draw_for(cluster: NamedCluster, seed: int, seconds: float) -> Schedule:
 
 
 def _run(
-    test: str, declaration: Declaration, schedule: Schedule, seed: int, context: str, cluster: NamedCluster | None
+    test: str,
+    declaration: Declaration,
+    schedule: Schedule,
+    seed: int,
+    context: str,
+    cluster: NamedCluster | None,
+    topology: Topology | None,
 ) -> LiveRecord:
-    """Run the test on the cluster `cluster`, or on a new one if that is None. Raises CommandFailed and ClusterError."""
+    """Run the test on the cluster `cluster`, or on a new one with `topology` if that is None.
+
+    Raises CommandFailed and ClusterError.
+    """
     from chaos.checkers.violation import Violation
     from chaos.live.authored.guard import guarded
     from chaos.live.authored.run import run_live, run_there
@@ -166,7 +185,7 @@ def _run(
             if cluster is not None:
                 return run(run_there(test, declaration, schedule, seed, context, cluster, advance))
             with guarded() as folder:
-                return run(run_live(test, declaration, schedule, seed, folder, advance))
+                return run(run_live(test, declaration, schedule, seed, folder, advance, topology))
         except NotReached as error:
             raise CommandFailed(f"the cluster did not recover: {error}", reason="NOT_RECOVERED") from None
         except Violation as broken:

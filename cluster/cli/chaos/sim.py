@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from cluster.cli.chaos.topology import Bandwidth
 from cluster.cli.output import command, if_json, out, progress, say, styled, table
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.command_errors import Exit, WrongUsage
@@ -54,10 +55,6 @@ Regions = Annotated[
         "'drawn' gives each seed its own, and 'none' no seed. Default: drawn for a fifth of the seeds.",
         metavar="MS",
     ),
-]
-Bandwidth = Annotated[
-    str | None,
-    typer.Option("--bandwidth", help="Bytes per second between nodes in different regions, such as 300KB.", metavar="RATE"),
 ]
 
 

@@ -156,7 +156,7 @@ def timeline_section(record: LiveRecord) -> Element:
 
 def _again(record: LiveRecord) -> Element:
     """Render the instructions for repeating the run."""
-    there = ["--context", record.context] if record.context else []
+    there = ["--context", record.context] if record.context else record.topology.split()
     command = shlex.join(
         ["moot", "chaos", "live", record.test, "--schedule", "faults.toml", "--seed", str(record.seed), *there]
     )

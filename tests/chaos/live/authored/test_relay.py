@@ -1,0 +1,89 @@
+"""Tests for the relay that gives loopback connections a topology. Only lower bounds on time are checked."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import asynccontextmanager, closing
+
+import pytest
+
+from chaos.live.authored import relay as relay_module
+from chaos.live.authored.links import WHOLE, Link, TrafficShaper
+from chaos.live.authored.relay import Relay, Route
+from chaos.plans.topology import Topology
+from cluster.tools.local.ports import HOST
+
+WAY = ("n1", "n2")
+ROUND_TRIP_S = 0.02
+WITHIN_S = 30
+
+
+@asynccontextmanager
+async def connection(relay):
+    """Yield the writer of a new connection from n1 to n2, and the reader at its other end."""
+    accepted = asyncio.Queue()
+
+    async def route(_):
+        return Route(WAY, WAY[::-1])
+
+    far = await asyncio.start_server(lambda *ends: accepted.put_nowait(ends), HOST, 0)
+    with closing(far), closing(await relay.listen(0, far.sockets[0].getsockname()[1], route)) as near:
+        _, writer = await asyncio.open_connection(*near.sockets[0].getsockname())
+        reader, far_writer = await accepted.get()
+    with closing(writer), closing(far_writer):
+        yield writer, reader
+
+
+def test_faults_apply_on_top_of_the_topology_and_heal_to_it():
+    relay = Relay(Topology.parse("30,70,140", "2000"))
+    standing = Link(delay_s=0.07, bytes_per_s=2000)
+    assert relay.link(("n3", "n1")) == standing
+    assert relay.link(("n1", "n4")) == WHOLE, "both are in the first region"
+
+    relay.change({("n3", "n1"): Link(delay_s=0.07, bytes_per_s=5000, lost=0.5)})
+    assert relay.link(("n3", "n1")) == Link(delay_s=0.14, bytes_per_s=2000, lost=0.5)
+    assert relay.link(("n1", "n3")) == standing
+
+    relay.change({})
+    assert relay.link(("n3", "n1")) == standing
+
+
+def test_a_late_timer_costs_no_bandwidth_but_an_idle_link_saves_none():
+    link = Link(bytes_per_s=1000)
+    pace = TrafficShaper()
+    pace.passed(link, 500, now_s=10.0)
+    pace.passed(link, 500, now_s=10.501)
+    assert pace.wait_s(link, 10.0, now_s=10.6) == pytest.approx(0.4)
+    pace.passed(link, 500, now_s=20.0)
+    assert pace.wait_s(link, 20.0, now_s=20.0) == 0.5
+
+
+async def test_a_connection_costs_a_handshake_and_a_round_trip_per_window(monkeypatch):
+    monkeypatch.setattr(relay_module, "WINDOW_BYTES", 1000)
+    data = bytes(range(250)) * 20
+    async with asyncio.timeout(WITHIN_S), Relay(Topology((1000 * ROUND_TRIP_S,))) as relay:
+        began_s = time.monotonic()
+        async with connection(relay) as (writer, reader):
+            connected_s = time.monotonic()
+            writer.write(data)
+            assert await reader.readexactly(len(data)) == data
+            received_s = time.monotonic()
+    assert connected_s - began_s >= 1.5 * ROUND_TRIP_S
+    assert received_s - connected_s >= 4 * ROUND_TRIP_S, "five windows, of which the last needs no acknowledgement"
+    assert relay.carried[WAY] == len(data)
+
+
+async def test_a_bulk_transfer_does_not_starve_another_connection():
+    size = 1 << 20
+    async with (
+        asyncio.timeout(WITHIN_S),
+        Relay(Topology((1.0,), bytes_per_s=size)) as relay,
+        connection(relay) as (bulk, bulk_reader),
+        connection(relay) as (heartbeats, heartbeat_reader),
+    ):
+        bulk.write(bytes(size))
+        await bulk_reader.readexactly(1)
+        heartbeats.write(b"!")
+        await heartbeat_reader.readexactly(1)
+        assert relay.carried[WAY] < size
