@@ -10,6 +10,7 @@ pauses/       the longest turn and the p99.9 latency as the data grows, compared
 http.py       the CPU cost of an HTTP POST, compared with the same message over gRPC
 typed.py      the cost of typed gRPC writes and watches, compared with generic ones
 failover.py   write unavailability when a leader is killed, paused or transferred, optionally compared with etcd
+regions/      latency, moves, leader placement, files and failover with delays between the nodes
 flood.py      the throughput of other principals while one principal floods a node
 runaways.py   the latency of a document while code in its shard's other documents loops forever, for every trigger
 unmetered_runaways.py  the same without step metering, for one runaway at a time

@@ -177,10 +177,16 @@ class EtcdResult:
         return {**asdict(self), "in_flight": self.load.shape.in_flight}
 
 
-def command_of(program: str, folder: Path, ports: Sequence[Sequence[int]], place: int) -> list[str]:
-    """Return the command line of member number `place`. `ports` holds each member's client and peer port."""
+def command_of(
+    program: str, folder: Path, ports: Sequence[Sequence[int]], place: int, advertised: Sequence[int] = ()
+) -> list[str]:
+    """Return the command line of member number `place`. `ports` holds each member's client and peer port.
+
+    advertised: the ports at which the members reach each other, if those are not their peer ports.
+    """
     client, peer = (f"http://127.0.0.1:{port}" for port in ports[place])
-    initial = ",".join(f"etcd{each}=http://127.0.0.1:{port}" for each, (_, port) in enumerate(ports))
+    urls = [f"http://127.0.0.1:{port}" for port in advertised or [port for _, port in ports]]
+    initial = ",".join(f"etcd{each}={url}" for each, url in enumerate(urls))
     return [
         program,
         f"--name=etcd{place}",
@@ -188,7 +194,7 @@ def command_of(program: str, folder: Path, ports: Sequence[Sequence[int]], place
         f"--listen-client-urls={client}",
         f"--advertise-client-urls={client}",
         f"--listen-peer-urls={peer}",
-        f"--initial-advertise-peer-urls={peer}",
+        f"--initial-advertise-peer-urls={urls[place]}",
         f"--initial-cluster={initial}",
         "--initial-cluster-token=bench",
     ]
@@ -197,8 +203,9 @@ def command_of(program: str, folder: Path, ports: Sequence[Sequence[int]], place
 class EtcdCluster:
     """A local etcd cluster of `size` members. Entering starts it and waits until it is healthy; leaving kills it."""
 
-    def __init__(self, folder: Path, *, loaded: bool = True, size: int = 3) -> None:
+    def __init__(self, folder: Path, *, loaded: bool = True, size: int = 3, advertised_peer_ports: Sequence[int] = ()) -> None:
         """Prepare a cluster in the existing directory `folder`. Set `loaded` if `put` will be used, which requires h2load.
+        With `advertised_peer_ports`, the members reach each other at those ports, which the caller must relay.
 
         Raises ToolMissing if a program is not installed.
         """
@@ -208,7 +215,9 @@ class EtcdCluster:
         self._folder = folder
         self._size = size
         self.members: list[Member] = []
-        self._ports: list[tuple[int, ...]] = []
+        self._advertised = advertised_peer_ports
+        self.ports = choose_ports(size, 2)
+        """The client port and the peer port of each member."""
 
     def __enter__(self) -> EtcdCluster:
         self.start()
@@ -225,7 +234,6 @@ class EtcdCluster:
 
     def start(self) -> None:
         """Start all members, and wait until there is a leader and a put succeeds. If not, stop them and raise EtcdFailed."""
-        self._ports = choose_ports(self._size, 2)
         try:
             for place in range(self._size):
                 self.members.append(self._spawn(place))
@@ -240,12 +248,12 @@ class EtcdCluster:
         self.members[place] = self._spawn(place)
 
     def _spawn(self, place: int) -> Member:
-        name, command = f"etcd{place}", command_of(self._program, self._folder, self._ports, place)
+        name, command = f"etcd{place}", command_of(self._program, self._folder, self.ports, place, self._advertised)
         # The environment can have settings for another etcd on this machine.
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD")}
         with (self._folder / f"{name}.log").open("ab") as log:
             process = subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT, env=environment, start_new_session=True)
-        return Member(name, self._ports[place][0], process)
+        return Member(name, self.ports[place][0], process)
 
     def _wait_healthy(self) -> None:
         deadline = time.monotonic() + HEALTHY_WITHIN_S

@@ -65,7 +65,7 @@ class Contender(Protocol):
 
     async def leader(self) -> int: ...
     async def kill(self, member: int) -> None: ...
-    def start(self, member: int) -> None: ...
+    async def start(self, member: int) -> None: ...
     async def signal(self, member: int, number: signal.Signals) -> None: ...
     async def transfer(self) -> None: ...
     async def healthy(self) -> None: ...
@@ -86,10 +86,12 @@ def longest_gap_s(acks_s: Sequence[float], from_s: float, to_s: float) -> float:
 class Writers:
     """An open-loop load generator that writes to `members` round-robin.
 
+    steady_gap_s: the longest gap between the acknowledgements of steady writes.
     acks_s: the time of each acknowledgement.
     """
 
     contender: Contender
+    steady_gap_s: float = FLOWING_GAP_S
     members: list[int] = field(default_factory=list)
     sent: int = 0
     acks_s: list[float] = field(default_factory=list)
@@ -118,7 +120,7 @@ class Writers:
         """Wait at least `least_s`, and until writes are steady. Raises NotReached."""
         deadline_s = time.monotonic() + RECOVER_TIMEOUT_S
         await asyncio.sleep(least_s)
-        while longest_gap_s(self.acks_s, (now_s := time.monotonic()) - FLOWING_S, now_s) > FLOWING_GAP_S:
+        while longest_gap_s(self.acks_s, (now_s := time.monotonic()) - FLOWING_S, now_s) > self.steady_gap_s:
             if now_s > deadline_s:
                 raise NotReached(f"{self.contender.name} took no steady writes for {RECOVER_TIMEOUT_S:.0f} s")
             await asyncio.sleep(WRITE_INTERVAL_S)
@@ -145,31 +147,34 @@ async def bench_failover(
     }
     # Construct it first, so that a missing etcd raises ToolMissing before any measurement.
     other = EtcdCluster(folder / "etcd", loaded=False) if etcd else None
-    async with LiveCluster(folder / "moot", 3, shards=1) as live, _channels(live.addresses) as channels:
+    async with LiveCluster(folder / "moot", 3, shards=1) as live, channels_to(live.addresses) as channels:
         await live.deploy(SPACE, example(SPACE))
         async with live.client() as client:
             await client.create(SPACE, KEY)
-        await _measure(MootContender(live, channels), say, kills, kinds, random.Random(seed), found["kinds"])
+        await measure_gaps(Writers(MootContender(live, channels)), say, kills, kinds, random.Random(seed), found["kinds"])
     if other is not None:
         (folder / "etcd").mkdir()
         with other:
             found["etcd_version"] = other.version()
-            async with _channels(f"127.0.0.1:{member.client_port}" for member in other.members) as channels:
-                await _measure(EtcdContender(other, channels), say, kills, kinds, random.Random(seed), found["kinds"])
+            async with channels_to(f"127.0.0.1:{member.client_port}" for member in other.members) as channels:
+                await measure_gaps(
+                    Writers(EtcdContender(other, channels)), say, kills, kinds, random.Random(seed), found["kinds"]
+                )
         for values in found["kinds"].values():
             values["ratio_p50"] = round(values["moot"]["p50_ms"] / values["etcd"]["p50_ms"], 3)
     return found
 
 
-async def _measure(
-    contender: Contender,
+async def measure_gaps(
+    writers: Writers,
     say: ProgressCallback,
     kills: int,
     kinds: tuple[str, ...],
     source: random.Random,
     found: dict[str, Any],
 ) -> None:
-    writers = Writers(contender)
+    """Cause `kills` events of each kind, and store their gaps in `found`, by kind and system. Raises RunFailed."""
+    contender = writers.contender
     try:
         async with meanwhile(writers.run()):
             for kind in kinds:
@@ -202,7 +207,7 @@ async def _event(contender: Contender, writers: Writers, kind: str, source: rand
         await writers.flow(PAUSE_S if kind == "pause" else FLOWING_S)
         gap_s = longest_gap_s(writers.acks_s, began_s, time.monotonic())
     if kind == "kill":
-        contender.start(leader)
+        await contender.start(leader)
     return gap_s
 
 
@@ -233,7 +238,7 @@ class MootContender:
     async def kill(self, member: int) -> None:
         await self._live.kill(self._live.nodes[member])
 
-    def start(self, member: int) -> None:
+    async def start(self, member: int) -> None:
         self._live.local.start(self._live.nodes[member])
 
     async def signal(self, member: int, number: signal.Signals) -> None:
@@ -276,7 +281,7 @@ class EtcdContender:
         process.kill()
         await asyncio.to_thread(process.wait)
 
-    def start(self, member: int) -> None:
+    async def start(self, member: int) -> None:
         self._cluster.restart(member)
 
     async def signal(self, member: int, number: signal.Signals) -> None:
@@ -306,7 +311,7 @@ class EtcdContender:
 
 
 @asynccontextmanager
-async def _channels(addresses: Iterable[str]) -> AsyncIterator[list[aio.Channel]]:
+async def channels_to(addresses: Iterable[str]) -> AsyncIterator[list[aio.Channel]]:
     """Channels that reconnect quickly, so that gRPC's backoff has no influence on the result."""
     waits = {"initial": 50, "min": 50, "max": 100}
     options = [(f"grpc.{which}_reconnect_backoff_ms", value) for which, value in waits.items()]

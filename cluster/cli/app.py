@@ -170,6 +170,7 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
             ".bench.operations": "operations",
             ".bench.failures": "failures",
             ".bench.scale": "scale",
+            ".bench.regions": "regions",
             ".bench.typed": "typed",
         },
     ),

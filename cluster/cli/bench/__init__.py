@@ -10,5 +10,6 @@ operations.py  `moot bench operations`
 failures.py    `moot bench failures`
 search.py      `moot bench search`
 scale.py       `moot bench scale`
+regions.py     `moot bench regions`
 typed.py       `moot bench typed`
 """
