@@ -51,6 +51,9 @@ def why(cluster: Cluster, shard: OptionalShard = None) -> Exit:
     - frozen: automatic moves are paused by `moot shards freeze`.
     - unknown: the shard has no leader, or its leader has not reported.
 
+    In a cluster that spans regions, naming a shard also shows where its calls come from, and their latency with each voter as
+    the leader. Leadership moves to a voter that is clearly better.
+
     Exit codes: 0 no shard is listed, except busy ones. 1 a shard is in another state. 3 the leader of shard 0 is unreachable. 4
     no such shard.
 
@@ -96,6 +99,8 @@ def _print(row: dict[str, Any], shard: int | None) -> None:
         if line:
             say(f"\n{line}", hint=f"{row['controller']} decides")
 
+    if row["callers"]:
+        say(row["callers"], "dim")
     for node in row["nodes"]:
         if shard is None and node["why"]:
             say(f"{node['node_id']}: {node['why']}", "dim")

@@ -14,6 +14,7 @@ from rich.live import Live
 from cluster.cli.cluster_calls import Cluster, document_of, run
 from cluster.cli.output import command, if_json, note, out, print_json, print_line, say, state, styled, table, wants_json
 from cluster.cli.status.report import not_shown, overview, routers_table
+from cluster.cli.status.round_trips import round_trips_table
 from cluster.foundation.command_errors import Exit
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.tools.rpc.calls import NodeRoute
@@ -118,11 +119,15 @@ def nodes(
     why: Annotated[
         str, typer.Option("--why", metavar="NODE", help="Node whose liveness to explain, as seen by every other node.")
     ] = "",
+    round_trips: Annotated[bool, typer.Option("--round-trips", help="Also show the round trips between the nodes.")] = False,
 ) -> Exit:
     """List the nodes with their state, address, leader and replica counts, versions and labels.
 
     If the nodes run different releases or Python minor versions, a line below the table counts the nodes on each.
     A second table lists the routers, if there are any.
+
+    With --round-trips, a further table shows the network's round trip from each node to the other nodes and to the routers. It
+    is unknown if either side does not respond, or runs a release before 0.8.
 
     Each node decides for itself which nodes are alive. With --why NODE, every reachable node reports whether it considers NODE
     alive. It also reports the evidence: which nodes failed to reach NODE, which node passed that suspicion on, and whether NODE
@@ -155,6 +160,9 @@ def nodes(
     if data["routers"]:
         say("")
         out.print(routers_table(data["routers"]))
+    if round_trips:
+        say("")
+        out.print(round_trips_table(data["nodes"], data["routers"]))
     return Exit.DONE
 
 

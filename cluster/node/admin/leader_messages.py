@@ -229,6 +229,7 @@ class ExplainPlacementResponse(Struct, frozen=True):
     moves_waiting: int | UnsetType = UNSET
     moves_finished: int | UnsetType = UNSET
     remaining_ms: int | UnsetType = UNSET
+    callers: str | UnsetType = UNSET
 
 
 MOVE_REPLICA: Final = LeaderMethod("MoveReplica", MoveReplicaRequest, MoveReplicaResponse)

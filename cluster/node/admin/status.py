@@ -122,6 +122,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         ],
         "peer_problems": [{"node_id": node, "why": why} for node, why in problems],
         "shard_map_conflicts": map_conflicts,
+        "round_trips_us": _round_trips_us(core),
         "rejected_hosts": context.rejected_hosts() if is_observer else [],
         "documents_ahead_ms": ahead_ms,
         "documents_right_in_ms": right_in_ms,
@@ -131,6 +132,12 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "recent_work": recent_work(context, principal),
         "expiries": [{"what": what, "at_ms": round(at_s * 1000)} for what, at_s in context.expiries().items()],
     }
+
+
+def _round_trips_us(core: NodeCore) -> dict[NodeId, int]:
+    """Return the measured round trips to the peers and routers that respond."""
+    peers = [peer for peer in (*core.context.peers, *core.context.routers) if core.liveness.acknowledges(peer)]
+    return {peer: round(1000 * ms) for peer in peers if (ms := core.liveness.round_trip_ms(peer))}
 
 
 async def list_nodes(context: AdminContext, request: Row) -> Row:

@@ -27,7 +27,7 @@ KEYS: Final = {
 
 NULL_IF_EMPTY: Final = {
     "ArchiveProgress": ("trouble", "ended"),
-    "ExplainPlacementResponse": ("standstill",),
+    "ExplainPlacementResponse": ("standstill", "callers"),
     "FailureDomain": ("why",),
     "GetShardConfigurationResponse": ("leader", "transferring_to"),
     "Member": ("node_id",),

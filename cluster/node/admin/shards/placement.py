@@ -19,6 +19,7 @@ from cluster.node.admin.leader_messages import (
     ShardPlacement,
 )
 from cluster.node.core.placement.controller import ControllerRunner
+from cluster.shard.placement.latency import Latencies
 from cluster.shard.placement.plan import Explanation, Move, Plan, State
 
 NO_PLAN_YET = "the leader of shard 0 has not computed a plan yet"
@@ -74,7 +75,14 @@ def _with_plan(
         moves_waiting=sum(each.state is State.WAITING for each in plan.shards.values()),
         moves_finished=controller.move_times.finished,
         remaining_ms=int(remaining_ms) if remaining_ms is not None else UNSET,
+        callers=_callers(controller, ShardId(only)) if only is not None else UNSET,
     )
+
+
+def _callers(controller: ControllerRunner, shard: ShardId) -> str:
+    view = controller.view
+    report = view.shards.get(shard) if view is not None else None
+    return Latencies(view).describe(report) if view is not None and report is not None else ""
 
 
 def _shard_placement(shard: ShardId, explained: Explanation, controller: ControllerRunner, now_ms: float) -> ShardPlacement:
