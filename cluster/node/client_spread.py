@@ -1,6 +1,7 @@
 """Rebalances client connections across nodes, using the policies in `cluster.foundation.session.spreading` and `steering`.
 
-To avoid further disruption, no client is moved while the cluster is changing or this node cannot reach all leaders.
+To avoid further disruption, no client is moved while the cluster is changing or this node cannot reach all leaders. Nor is one
+moved to another region: it would wait longer, and its calls would seem to come from there, which misleads leader placement.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ LOOK_EVERY_S: Final = 30.0
 def other_gateways(nodes: Iterable[NodeStatus], own: NodeId, avoided: Collection[NodeId]) -> list[tuple[str, int]]:
     """Return the address and client count of each gateway that may receive clients.
 
-    avoided: nodes that are drained or leaving.
+    avoided: nodes that are drained, leaving or far from this one.
     """
     return [
         (each.client_address, each.load.clients)

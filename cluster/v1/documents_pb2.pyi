@@ -2126,8 +2126,8 @@ class SessionResponse(_message.Message):
     GOAWAY_FIELD_NUMBER: _builtins.int
     LEADER_GATEWAY_FIELD_NUMBER: _builtins.int
     leader_gateway: _builtins.str
-    """The gateway, as `host:port`, of the node that leads `Open.near`. Set in frames with events while another node is the
-    leader. The client may reopen its session there, or stay.
+    """The gateway, as `host:port`, of the node that leads `Open.near`. Set in frames with events while another node in the same
+    region is the leader. The client may reopen its session there, or stay.
     """
     @_builtins.property
     def opened(self) -> Global___Opened:

@@ -56,12 +56,14 @@ class _Distance:
 class Distances:
     """This node's distances to its peers and routers.
 
-    round_trips: the known distances, sorted by name. Empty unless some peer is far, as in a single data center.
+    far: the peers and routers in other regions.
+    round_trips: the known distances, sorted by name. Empty in a single data center, where nothing is far.
     """
 
     def __init__(self, liveness: NodeLiveness) -> None:
         self._liveness = liveness
         self._peers: dict[NodeId, _Distance] = {}
+        self.far: frozenset[NodeId] = frozenset()
         self.round_trips: RoundTrips = ()
 
     def measure(self, peers: Collection[NodeId]) -> None:
@@ -75,9 +77,5 @@ class Distances:
                 distance.record(sample_ms)
 
         known = [(peer, distance.ms) for peer, distance in self._peers.items() if distance.ms is not None]
-        self.round_trips = tuple(sorted(known)) if any(ms for _, ms in known) else ()
-
-    @property
-    def far(self) -> frozenset[NodeId]:
-        """The peers and routers in other regions."""
-        return frozenset(peer for peer, ms in self.round_trips if ms)
+        self.far = frozenset(peer for peer, ms in known if ms)
+        self.round_trips = tuple(sorted(known)) if self.far else ()
