@@ -72,6 +72,7 @@ What clients see:
     upgrades.py              documents whose code is upgraded during the run
     newest_code.py           reads after a deployment use the new code
     access.py                token revocations and issuer keys persist
+    leader_distances.py      leaders move to their clients, and stay there
     leaderships.py           leadership is not transferred to a node whose clock is wrong
     clock_offsets.py         nodes detect a wrong clock, and it does not advance document time
     traces.py                spans of traced commands

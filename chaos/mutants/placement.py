@@ -19,7 +19,8 @@ from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.shard.map.map import MapState, ShardMap
 from cluster.shard.placement import repair, splits
 from cluster.shard.placement.draft import Draft
-from cluster.shard.placement.view import ShardNodes
+from cluster.shard.placement.latency import Latencies
+from cluster.shard.placement.view import ShardNodes, ShardReport
 
 MUTANTS, mutant = collector()
 
@@ -86,6 +87,14 @@ def placement_grows_too_far(patch: Patch) -> None:
         return bool(original(miscounted))
 
     original = patch.set(splits, "order_growth", order_growth)
+
+
+@mutant("leaders are balanced across regions, away from their clients", episode("moving-clients"), checker="leader distances")
+def placement_ignores_distances(patch: Patch) -> None:
+    def equals(latencies: Latencies, report: ShardReport, voters: list[NodeId]) -> list[NodeId]:
+        return voters
+
+    patch.set(Latencies, "equals", equals)
 
 
 @mutant(

@@ -31,9 +31,11 @@ class LargePlan:
 
     lasts_ms: the duration of joins, faults and client operations.
     maintained: the host that goes through maintenance afterwards, if any.
+    travels: whether the clients then move between regions.
     """
 
     members: tuple[Member, ...]
     rules: PlacementRules
     lasts_ms: float
     maintained: str = ""
+    travels: bool = False

@@ -17,7 +17,7 @@ from chaos.sim.coverage import DISASTER_MARKS, MARKS
 from chaos.sim.disasters.draw import draw_composed, draw_custody, draw_disasters, draw_episode
 from chaos.sim.disasters.episodes import EPISODES
 from chaos.sim.focused.draw import FOCUSED_MARKS, draw_focused
-from chaos.sim.large.draw import LARGE_MARKS, draw_growth, draw_large, draw_maintenance
+from chaos.sim.large.draw import LARGE_MARKS, draw_growth, draw_large, draw_maintenance, draw_travel
 from chaos.sim.privacy.draw import draw_privacy
 from chaos.sim.privacy.paths import PAIRS
 from chaos.sim.regions import Layout, parse_layout, sometimes_in_regions
@@ -88,6 +88,7 @@ SCRIPTED = {name: Suite(partial(draw_episode, name), f"--episode {name}", ("epis
 ROUTINES = {
     "host-maintenance": Suite(draw_maintenance, "--episode host-maintenance", ("hosts_maintained",)),
     "shard-growth": Suite(draw_growth, "--episode shard-growth", ("shards_divided",)),
+    "moving-clients": Suite(draw_travel, "--episode moving-clients", ("clients_followed",)),
 }
 """The episodes that are not disasters."""
 

@@ -2,4 +2,5 @@
 
 draw.py         generates the scenario of a seed
 maintenance.py  takes a host through maintenance
+travel.py       moves the clients between regions
 """

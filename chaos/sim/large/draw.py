@@ -12,6 +12,7 @@ from typing import Final
 
 from chaos.plans.faults import SAFETY_MS, Crash, Fault, LeaderCrash, Partition
 from chaos.plans.large import LargePlan, Member
+from chaos.plans.topology import Topology
 from chaos.sim.bounds import Bound
 from chaos.sim.network import SILENCE_MS
 from chaos.sim.randomness import Streams
@@ -85,6 +86,15 @@ def draw_maintenance(seed: int) -> Scenario:
     scenario, plan = _small(seed)
     host = Streams(seed).named("large/maintenance").choice(plan.members).host
     return replace(scenario, large=replace(plan, maintained=host))
+
+
+def draw_travel(seed: int) -> Scenario:
+    """Draw three nodes in three regions, whose clients move between the regions. Half of the seeds have a router in each."""
+    scenario, plan = _small(seed)
+    members = tuple(each for each in plan.members if each.joins_ms is None)
+    routers = Streams(seed).named("large/travel").choice((0, len(members)))
+    large = replace(plan, members=members, travels=True)
+    return replace(scenario, topology=Topology((30.0, 70.0, 140.0)), routers=routers, large=large)
 
 
 def _small(seed: int) -> tuple[Scenario, LargePlan]:
