@@ -12,7 +12,7 @@ from cluster.raft.configuration import highest_of, leave_joint, next_configurati
 from cluster.raft.messages import Configuration
 from cluster.shard.map.map import Split
 from cluster.shard.map.nodes import MembershipState, PlacementSettings
-from cluster.shard.messages.placement import Weight
+from cluster.shard.messages.placement import Callers, Weight
 from cluster.shard.placement.controller import Controller
 from cluster.shard.placement.move import CATCH_UP_ENTRIES, Action, ConfigurationStatus, Member, next_step
 from cluster.shard.placement.plan import Move, Plan, Transfer
@@ -40,6 +40,7 @@ class Shard:
     filled: set[NodeId] = field(default_factory=set)
     held: str = ""
     weight: Weight | None = None
+    callers: Callers = ()
 
     @property
     def voters(self) -> list[NodeId]:
@@ -97,6 +98,7 @@ class Executor:
         self.splits: list[Split] = []
         """Planned, and carried out when a test says so."""
         self.expects_hosts = False
+        self.round_trips_ms: dict[NodeId, dict[NodeId, float]] = {}
         self.moves: Counter[str] = Counter()
         self.plan = made(self.controller.plan(self.view(), self.now_ms))
 
@@ -147,7 +149,7 @@ class Executor:
         reports: dict[ShardId, ShardReport | None] = {}
         for shard in self.shards.values():
             known = shard.leader is not None and shard.id not in self.silent
-            reports[shard.id] = ShardReport(shard.status(), shard.held, shard.weight) if known else None
+            reports[shard.id] = ShardReport(shard.status(), shard.held, shard.weight, shard.callers) if known else None
         unheard = {
             node: {other: view.since_ms for other, view in self.nodes.items() if view.liveness.away}
             for node in self.nodes
@@ -157,7 +159,7 @@ class Executor:
         view = ClusterView(
             self.term, self.led_since_ms, wall_ms, self.nodes, reports, unheard, self.settings, tuple(self.splits)
         )
-        return replace(view, expects_hosts=self.expects_hosts)
+        return replace(view, expects_hosts=self.expects_hosts, round_trips_ms=self.round_trips_ms)
 
     def elect_controller(self) -> None:
         """Another node leads the system shard, and knows nothing of what the one before remembered."""
@@ -187,6 +189,7 @@ class Executor:
                 assert order.to in shard.voters
                 assert not self.away(order.to)
                 shard.leader = order.to
+                shard.callers = ()
                 self.moves["transfers"] += 1
             else:
                 self._take(shard, order)
