@@ -1,9 +1,12 @@
 """Tests for the idempotency keys and marked retries of DocumentService."""
 
+import json
+
 import pytest
 from grpc import aio
 
 from cluster.errors import HandlerRefused, UnknownDocument
+from cluster.foundation.http2.limits import Http2Limits
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Reply
 from cluster.router import Limits
@@ -103,3 +106,9 @@ async def test_a_retried_read_applies_nothing(caller):
 
 def test_the_manual_shows_the_published_service_config():
     assert sample("retryPolicy") == (ROOT / "deploy" / "grpc-service-config.json").read_text()
+
+
+def test_the_manual_shows_the_published_keepalive_options_and_nodes_allow_them():
+    published = (ROOT / "deploy" / "grpc-channel-options.json").read_text()
+    assert sample("keepalive_time_ms") == published
+    assert json.loads(published)["grpc.keepalive_time_ms"] >= 2 * Http2Limits().ping_interval_min_ms, "jitter earns no strike"
