@@ -127,7 +127,7 @@ class ClusterModel:
         """Return the shards that have a voter on one of these nodes."""
         return {shard for shard, halves in self.voters.items() if any(half & nodes for half in halves)}
 
-    # -- hosts -------------------------------------------------------------------------------------------------------
+    # -- hosts and zones ---------------------------------------------------------------------------------------------
 
     def hosts(self, nodes: Iterable[NodeId]) -> list[tuple[str, list[NodeId]]]:
         """Group nodes by their host label. A node without one is a group of its own, with an empty label."""
@@ -136,6 +136,15 @@ class ClusterModel:
             host = self.nodes[node]["labels"].get("host", "")
             groups.setdefault((host, "" if host else node), []).append(node)
         return [(host, there) for (host, _), there in groups.items()]
+
+    @property
+    def lost_zones(self) -> list[tuple[str, list[NodeId]]]:
+        """The zones whose nodes are all down or silent, each with its nodes."""
+        zones: dict[str, list[NodeId]] = {}
+        for node in sorted(self.nodes, key=natural_order):
+            zones.setdefault(self.nodes[node]["labels"].get("zone", ""), []).append(node)
+        absent = self.down | self.silent
+        return [(zone, there) for zone, there in zones.items() if zone and absent.issuperset(there)]
 
     @property
     def vital_hosts(self) -> list[str]:

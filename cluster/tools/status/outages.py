@@ -44,18 +44,34 @@ def _error(about: str, text: str, next_step: str = "") -> Finding:
 
 
 def _nodes_down(model: ClusterModel) -> Iterator[Finding]:
-    """Report the nodes that are down or silent. A host whose nodes are all down for no known reason is one finding."""
+    """Report the nodes that are down or silent. A zone or host whose nodes are all down for no known reason is one finding."""
     absent = model.down | model.silent
-    for host, nodes in model.hosts(model.nodes):
+    remaining = set(model.nodes)
+    for zone, nodes in model.lost_zones:
+        if not any(_explain_absence(model, node) for node in nodes):
+            yield _report_lost_zone(model, zone, nodes)
+            remaining.difference_update(nodes)
+    for host, nodes in model.hosts(remaining):
         explained = {node: _explain_absence(model, node) for node in nodes if node in absent}
         if len(explained) == len(nodes) > 1 and not any(explained.values()):
-            text = f"host {host} ({', '.join(nodes)}) {'is down' if model.silent.isdisjoint(nodes) else 'does not answer'}"
-            yield _error("node", text, remedies.for_down_nodes(model, nodes, host))
+            yield _error("node", _describe_loss(model, f"host {host}", nodes), remedies.for_down_nodes(model, nodes))
             continue
         for node, found in explained.items():
-            yield found or _error("node", _absence(model.nodes[node]), remedies.for_down_nodes(model, [node], ""))
+            yield found or _error("node", _absence(model.nodes[node]), remedies.for_down_nodes(model, [node]))
     for address in sorted(set(model.data["unreachable"]) - {row["gateway_address"] for row in model.nodes.values()}):
         yield _error("node", f"{address} does not answer", "check the address against moot nodes")
+
+
+def _report_lost_zone(model: ClusterModel, zone: str, nodes: Sequence[NodeId]) -> Finding:
+    if len(nodes) > 1:
+        text = _describe_loss(model, f"zone {zone}", nodes)
+    else:  # one node is no evidence that its whole zone has failed
+        text = f"{_absence(model.nodes[nodes[0]])}, and zone {zone} has no other node"
+    return _error("node", text, remedies.for_down_nodes(model, nodes))
+
+
+def _describe_loss(model: ClusterModel, domain: str, nodes: Sequence[NodeId]) -> str:
+    return f"{domain} ({', '.join(nodes)}) {'is down' if model.silent.isdisjoint(nodes) else 'does not answer'}"
 
 
 def _absence(row: Row) -> str:

@@ -13,15 +13,20 @@ from cluster.tools.status.model import ClusterModel
 _RESTORE = "the only copy of shard 0 is corrupt, which rules out a recovery: moot backup restore --help"
 
 
-def for_down_nodes(model: ClusterModel, nodes: Sequence[NodeId], host: str) -> str:
-    """Return the remedy for one node that is down, or for all nodes of `host`."""
+def for_down_nodes(model: ClusterModel, nodes: Sequence[NodeId]) -> str:
+    """Return the remedy for one node that is down, or for all nodes of a host or zone."""
     if set(nodes) <= set(model.data["recovery_unfinished"]):
         return ""  # they may be fenced already
     start = f"start it, or investigate: moot nodes --why {nodes[0]}"
     if not model.can_change_members:
         return start
     first = "add a machine (moot node invite), then: " if model.lacks_nodes_without(set(nodes)) else ""
-    return f"{start}; if it is permanently lost: {first}moot node decommission {f'--host {host}' if host else nodes[0]}"
+    whole_hosts = model.hosts(model.nodes)
+    targets: list[str] = []
+    for host, there in model.hosts(nodes):
+        targets += [f"--host {host}"] if len(there) > 1 and (host, there) in whole_hosts else there
+    removals = " && ".join(f"moot node decommission {target}" for target in targets)
+    return f"{start}; if it is permanently lost: {first}{removals}"
 
 
 def for_full_disk(model: ClusterModel, nodes: Sequence[NodeId]) -> str:

@@ -98,6 +98,34 @@ def test_a_lost_host_is_one_cause_and_is_removed_as_a_whole():
     assert found[0]["next"].endswith("lost: moot node decommission --host c")
 
 
+def causes_in_zones(faults, hosts, zones):
+    data = status_of(faults, hosts)
+    for row, zone in zip(data["nodes"], zones, strict=True):
+        row["labels"]["zone"] = zone.strip()
+    return [each for each in diagnose(data, 0, whole=False)["findings"] if each["about"] == "node"]
+
+
+@pytest.mark.parametrize(
+    ("hosts", "removals"),
+    [
+        ("abcd", "moot node decommission n3 && moot node decommission n4"),
+        ("abcc", "moot node decommission --host c"),
+    ],
+)
+def test_a_lost_zone_is_one_cause(hosts, removals):
+    (found,) = causes_in_zones(["", "", "dead", "dead"], hosts, "xyzz")
+    assert found["text"] == "zone z (n3, n4) is down"
+    assert found["next"].endswith(removals)
+
+
+@pytest.mark.parametrize(
+    ("zones", "text"),
+    [("xyzx", "n3 is dead, and zone z has no other node"), ("xyzz", "n3 is dead"), ("xy x", "n3 is dead")],
+)
+def test_a_zone_is_named_only_if_none_of_its_nodes_is_left(zones, text):
+    assert [each["text"] for each in causes_in_zones(["", "", "dead", ""], "abcd", zones)] == [text]
+
+
 @pytest.mark.parametrize(
     ("hosts", "exception", "topics"),
     [
