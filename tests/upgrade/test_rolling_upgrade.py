@@ -5,14 +5,19 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
+from functools import partial
+from itertools import permutations
 from pathlib import Path
+from random import Random
 
 import pytest
 
 import cluster
 from chaos.bench.search import seeding
+from chaos.live.authored.network import Network
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import until
+from chaos.plans.topology import Topology
 from cluster.client import Client
 from cluster.documents.deploy.bundle import FORMAT
 from cluster.errors import InvalidBundle
@@ -99,6 +104,30 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
         await check_replicas(live)
 
 
+@pytest.mark.parametrize("release", share(peer_releases()[::-1], 1), indirect=True, ids=lambda release: release.version)
+async def test_a_cluster_in_three_regions_is_upgraded_under_load(tmp_path, release, code, monkeypatch):
+    """Nodes behave differently once they measure a long round trip, so old ones must cope with more than on loopback."""
+    live = MixedCluster(tmp_path / "cluster", shards=2)
+    live.code = code
+    live.patch = monkeypatch
+    async with Network(live.local, Random(1), Topology.parse("30,70,140")) as network, live:
+        await live.deploy("ledger", LEDGER, format=samples_of(release.version)["versions"]["bundle"])
+        async with Load(live, KEYS, clients=3, in_flight=8) as load:
+            for upgraded, node in enumerate(live.nodes):
+                await until(partial(run_releases, live, [cluster.__version__] * upgraded, release.version), "the releases")
+                await live.restart_each([node], None, load)
+            await load.settle()
+            assert await load.verify() > 0
+        await until(partial(same_record, live, "ledger", KEYS[0]), "equal replicas")
+        await check_nodes(live)
+    assert all(network.carried[way] for way in permutations(live.pids, 2)), "every link was delayed"
+
+
+async def run_releases(live, first, others):
+    """Whether the first nodes run the releases in the list `first`, and the other nodes the release `others`."""
+    return await releases_of(live) == first + [others] * (len(live.nodes) - len(first))
+
+
 async def erase_and_upgrade_again(live: MixedCluster, notes: SearchedNotes) -> None:
     """The earlier release leaves the indexes out of date. The operator drops them only on the last node."""
     word = await notes.change()
@@ -133,6 +162,11 @@ async def check_replicas(live: MixedCluster, *more: tuple[str, str]) -> None:
     """All replicas are equal, and no node has noticed anything wrong. more: documents beside the usual ones."""
     for space, key in (*DOCUMENTS, *more):
         await until(lambda space=space, key=key: same_record(live, space, key), f"equal replicas of {space}/{key}")  # type: ignore[misc]
+    await check_nodes(live)
+
+
+async def check_nodes(live: MixedCluster) -> None:
+    """No node has halted a replica, found a divergence or logged an error."""
     await until(lambda: none_halted(live), "every replica takes part")
     for node in live.nodes:
         assert not (await live.ask(node, "ListDivergences")).divergences
