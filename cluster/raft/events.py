@@ -222,6 +222,13 @@ class Liveness(Protocol):
         """Return when any message last arrived from the peer's node, advanced by any later stall of this node."""
         ...
 
+    def is_blocked(self, peer: ReplicaId) -> bool:
+        """Return whether the link to the peer's node fails to carry data, even if small messages pass.
+
+        While it does, `acked_sent_ms` and `heard_ms` return "never".
+        """
+        ...
+
     def round_trip_ms(self, peer: ReplicaId) -> float:
         """Return the network's round trip to the peer's node, or 0 if it is unknown. It affects timing, but never safety."""
         ...

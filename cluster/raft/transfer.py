@@ -19,6 +19,7 @@ from cluster.ids import LogIndex, ReplicaId
 from cluster.raft import election
 from cluster.raft.events import Transfer
 from cluster.raft.messages import RequestVoteReply, TimeoutNow
+from cluster.raft.quorum import VoteResult, vote_result
 from cluster.raft.state import State
 
 
@@ -40,6 +41,8 @@ def on_transfer(state: State, event: Transfer, now_ms: float) -> None:
 
 def _is_there(state: State, voter: ReplicaId, now_ms: float) -> bool:
     """Whether the voter's node is alive or it just responded. A dead target would block proposals for an election timeout."""
+    if state.liveness.is_blocked(voter):
+        return False
     answered = now_ms - state.progress[voter].heard_ms < state.config.resend_timeout_ms
     return answered or now_ms - state.liveness.heard_ms(voter) < state.config.election_timeout_ms_min
 
@@ -119,10 +122,16 @@ def on_timeout_now(state: State, sender: ReplicaId, message: TimeoutNow, now_ms:
 
     A stale one is ignored, and the transfer times out.
     """
-    if election.is_behind(state):
+    if election.is_behind(state) or _is_cut_off(state):
         state.send_now(sender, RequestVoteReply(state.term, granted=False, pre=False))
     elif state.may_campaign and message.last_index == state.log.last_index and state.leader in (sender, None):
         election.campaign_for_transfer(state, now_ms)
+
+
+def _is_cut_off(state: State) -> bool:
+    """Whether blocked links separate this replica from every quorum, so that it would have to step down again."""
+    usable = {voter: voter == state.replica or not state.liveness.is_blocked(voter) for voter in state.voters}
+    return vote_result(state.configuration, usable) is VoteResult.LOST
 
 
 def on_vote_reply(state: State, sender: ReplicaId, reply: RequestVoteReply, now_ms: float) -> None:

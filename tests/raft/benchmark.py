@@ -62,6 +62,9 @@ class HeardJustNow:
     def promised_until_ms(self, peer: ReplicaId, term: Term) -> float:
         return -math.inf
 
+    def is_blocked(self, peer: ReplicaId) -> bool:
+        return False
+
     def round_trip_ms(self, peer: ReplicaId) -> float:
         return 0.0
 

@@ -91,6 +91,9 @@ class Node:
     def promised_until_ms(self, peer: ReplicaId, term: Term) -> float:
         return self.acked_sent_ms(peer, term) + self.cluster.config.election_timeout_ms_min
 
+    def is_blocked(self, peer: ReplicaId) -> bool:
+        return False
+
     def round_trip_ms(self, peer: ReplicaId) -> float:
         return 0.0
 

@@ -11,6 +11,7 @@ from cluster.node.core.context import CoreContext
 from cluster.node.core.deploy.metadata import MetadataSync
 from cluster.node.core.node_metadata import remember_store
 from cluster.node.core.outbox import Outbox
+from cluster.node.core.paths import Paths
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.liveness import Fenced, Heartbeat, HeartbeatReply
 from cluster.node.core.replicas.peer_failures import PeerFailures
@@ -27,6 +28,7 @@ class Heartbeats:
         self,
         context: CoreContext,
         outbox: Outbox,
+        paths: Paths,
         peer_failures: PeerFailures,
         metadata_sync: MetadataSync,
         stores: dict[NodeId, bytes],
@@ -43,6 +45,7 @@ class Heartbeats:
         self._turn = context.turn
         self._work_for = context.work_for
         self._outbox = outbox
+        self._paths = paths
         self._peer_failures = peer_failures
         self._metadata_sync = metadata_sync
         self._stores = stores
@@ -110,6 +113,7 @@ class Heartbeats:
         if reply is not None:
             at_once = paused or beat.urgent or beat.led is not None or reply.list_needed or self._config.hasty
             self._outbox.acknowledge(node, reply, now_ms, at_once=at_once)
+            self._paths.on_heartbeat(node, beat, now_ms)
 
         if not (beat.urgent and self._pacer.enabled):  # reads must not speed up the rounds of a whole large cluster
             self.due_ms = self._config.beat_due_ms(self.due_ms, now_ms)

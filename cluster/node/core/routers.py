@@ -21,6 +21,7 @@ from cluster.ids import MOOT_AUTHORITY, SYSTEM_SPACE, NodeId
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.context import CoreContext
 from cluster.node.core.outbox import Outbox
+from cluster.node.core.paths import Paths
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.liveness import Heartbeat, HeartbeatReply
 from cluster.shard.messages.ready import (
@@ -29,13 +30,16 @@ from cluster.shard.messages.ready import (
     ForwardItem,
     GrantItem,
     MetadataRequest,
+    PaddingItem,
     ReachRequest,
     ResetItem,
 )
 from cluster.shard.model.entries import ADDERS, FILES, NOBODY
 from cluster.shard.reads.subscribers import caller_of
 
-ROUTER_ITEMS: Final = frozenset((ForwardItem, GrantItem, CloseItem, ResetItem, ReachRequest, MetadataRequest, BundleRequest))
+ROUTER_ITEMS: Final = frozenset(
+    (ForwardItem, GrantItem, CloseItem, ResetItem, ReachRequest, MetadataRequest, BundleRequest, PaddingItem)
+)
 """The only items that a member accepts from a router."""
 REFRESH_ISSUER: Final = "RefreshIssuer"
 REPORT_FAILURE: Final = "ReportFailure"
@@ -75,9 +79,10 @@ class Routers:
     departed: the routers that were forgotten since the driver last cleared this list. The driver closes their connections.
     """
 
-    def __init__(self, context: CoreContext, outbox: Outbox, config: CoreConfig) -> None:
+    def __init__(self, context: CoreContext, outbox: Outbox, paths: Paths, config: CoreConfig) -> None:
         self._context = context
         self._outbox = outbox
+        self._paths = paths
         self._config = config
         self.attached: dict[NodeId, AttachedRouter] = {}
         self.connected = context.routers
@@ -96,6 +101,7 @@ class Routers:
                 if reply is not None:
                     at_once = message.led is not None or reply.list_needed or self._config.hasty
                     self._outbox.acknowledge(router, reply, now_ms, at_once=at_once)
+                    self._paths.on_heartbeat(router, message, now_ms)
             elif isinstance(message, HeartbeatReply) and not message.exceptions:
                 context.liveness.on_reply(router, message, now_ms)
                 self.attached[router].contact_ms = now_ms
@@ -113,6 +119,7 @@ class Routers:
         self.connected.discard(router)
         self._context.liveness.forget(router)
         self._outbox.forget_peer(router)
+        self._paths.forget(router)
         self.departed.append(router)
 
 

@@ -12,6 +12,7 @@ from cluster.errors import ClusterError, IdentityFenced, WrongCluster
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.readiness import observe
 from cluster.node.membership.name_claims import Loser, find_loser, make_claim
+from cluster.node.transport.patience import patience
 from cluster.node.transport.peer_wire import Introduction, NameClaim
 from cluster.shard.map import nodes as registry
 from cluster.shard.map.nodes import RegisteredNode
@@ -95,7 +96,7 @@ class SplitBrainDetector:
     async def _fetch_rejection(self, address: Address) -> WrongCluster | None:
         """Probe a node, and return its rejection if it belongs to another cluster."""
         try:
-            async with asyncio.timeout(PROBE_TIMEOUT_S):
+            async with patience(PROBE_TIMEOUT_S):
                 await self._probe(*address)
         except WrongCluster as error:
             return error.with_traceback(None)  # the frames would form a cycle with the task

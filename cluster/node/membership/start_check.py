@@ -30,6 +30,7 @@ from cluster.node.core import node_metadata
 from cluster.node.membership.cluster_file import ClusterFile
 from cluster.node.membership.data_directory import STORE, load_directory_identity
 from cluster.node.membership.join_client import JoinResponse, introduce_to
+from cluster.node.transport.patience import patience
 from cluster.shard.map.map import BOOTSTRAP_NODES_MAX
 from cluster.shard.storage.rocks import check_unused
 
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from cluster.node.membership.credentials import Credentials
 
 CHECK_S = 2.0
-"""How long a starting node waits for responses from other nodes."""
+"""How long a starting node waits while no other node makes progress with its response."""
 ASKED_MAX = BOOTSTRAP_NODES_MAX
 """The most peers that are asked whether this node may start. A new node asks all initial nodes."""
 _log = logging.getLogger(__name__)
@@ -104,11 +105,12 @@ class _StartCheck:
 
     async def collect_answers(self) -> list[JoinResponse]:
         """Return the permissions that arrive in time. One suffices in a plain cluster, and a majority in a secure one."""
-        requests = [asyncio.ensure_future(self._ask(*address)) for address in self._addresses]
+        requests: list[asyncio.Future[JoinResponse | None]] = []
         answers: list[JoinResponse] = []
 
         try:
-            async with asyncio.timeout(CHECK_S):
+            async with patience(CHECK_S):
+                requests += [asyncio.ensure_future(self._ask(*address)) for address in self._addresses]
                 for each in asyncio.as_completed(requests):
                     answer = await each
                     if answer is not None:

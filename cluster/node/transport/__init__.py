@@ -8,6 +8,7 @@ compression.py     compression of large frames
 tcp.py             the TCP implementation of the transport
 tcp_outbound.py    outbound connections, over which this node sends
 dialling.py        connecting to a host with several addresses
+patience.py        timeouts that restart on progress and exclude DNS lookups
 tcp_inbound.py     inbound connections, over which this node receives
 tcp_local.py       the state that all connections share
 tcp_packets.py     the kernel's packet counters for a connection

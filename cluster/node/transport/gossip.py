@@ -48,12 +48,13 @@ from cluster.gossip.effects import (
 from cluster.gossip.messages import STREAM_BYTES_MAX, VERSION_MAX, VERSION_MIN, ForeignVersion, Load
 from cluster.ids import NodeId
 from cluster.node.transport.dialling import dial, hang_up
+from cluster.node.transport.patience import note_progress, patience
 
 if TYPE_CHECKING:
     from cluster.foundation.security.gossip_encryption import GossipCipher
 
 STREAM_TIMEOUT_MS: Final = 2_000
-"""The maximum lifetime of a stream, counted from connecting or accepting."""
+"""The maximum lifetime of an accepted stream, and how long a stream that this node opens may go without progress."""
 STREAMS_ACCEPTED_MAX: Final = 128
 """The maximum number of concurrent inbound streams, since many nodes sync after a partition. Further streams are closed without
 a response.
@@ -311,7 +312,7 @@ class GossipTransport:
         data: bytes | None = None
         question = self._encrypt(request.data)
         try:
-            async with asyncio.timeout(STREAM_TIMEOUT_MS / 1000):
+            async with patience(STREAM_TIMEOUT_MS / 1000):
                 connect = partial(asyncio.open_connection, limit=self._stream_bytes_max)
                 reader, writer = await dial(*request.target, STREAM_TIMEOUT_MS, connect)
                 try:
@@ -465,4 +466,5 @@ async def _read_frame(reader: asyncio.StreamReader, bytes_max: int) -> bytes:
     (length,) = _LENGTH.unpack(await reader.readexactly(_LENGTH.size))
     if length > bytes_max:
         raise ValueError(f"frame of {length} bytes is too large")
+    note_progress()
     return await reader.readexactly(length)

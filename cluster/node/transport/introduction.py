@@ -30,6 +30,7 @@ from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Failure
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX
 from cluster.node.transport.dialling import dial, hang_up
+from cluster.node.transport.patience import note_progress, patience
 from cluster.node.transport.peer_wire import (
     HELLO_BYTES_MAX,
     MAGIC,
@@ -46,7 +47,7 @@ from cluster.node.transport.peer_wire import (
 from cluster.node.transport.tcp_local import reason_of
 
 INTRODUCTION_TIMEOUT_MS: Final = 15_000
-"""The timeout from dialing to the response.
+"""How long the other node may remain silent before and during its response.
 
 It allows for a leader election in the system shard, which the response waits for.
 """
@@ -116,7 +117,7 @@ async def introduce(
     """
     assert tls is not None or not introduction.invitation, "an invitation must not be sent without TLS"
     began = time.monotonic()
-    frame = await _ask(host, port, introduction, tls, FRAME_BYTES_MAX, is_node)
+    frame = await ask(host, port, introduction, tls, FRAME_BYTES_MAX, is_node)
     try:
         answer = _decoder.decode(memoryview(frame)[len(MAGIC) :])
     except UNDECODABLE:
@@ -132,13 +133,13 @@ async def fetch_authority(host: str, port: int) -> bytes:
     anybody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     anybody.check_hostname = False
     anybody.verify_mode = ssl.CERT_NONE
-    answer = decode_opening(await _ask(host, port, AuthorityRequest(), anybody, HELLO_BYTES_MAX))
+    answer = decode_opening(await ask(host, port, AuthorityRequest(), anybody, HELLO_BYTES_MAX))
     if not isinstance(answer, Authority):
         raise Unavailable(f"{host}:{port} did not return its cluster's CA certificate")
     return answer.certificate.encode()
 
 
-async def _ask(
+async def ask(
     host: str,
     port: int,
     question: Opening,
@@ -149,10 +150,9 @@ async def _ask(
     """Connect, send one frame and return the response. Raises Unavailable, chained to the SSLError if TLS failed."""
     where = f"{host}:{port}"
     try:
-        async with asyncio.timeout(INTRODUCTION_TIMEOUT_MS / 1000):
-            async with asyncio.timeout(DIAL_TIMEOUT_MS / 1000):
-                connect = partial(asyncio.open_connection, ssl=tls, server_hostname=host if tls is not None else None)
-                reader, writer = await dial(host, port, DIAL_TIMEOUT_MS, connect)
+        async with patience(INTRODUCTION_TIMEOUT_MS / 1000):
+            connect = partial(asyncio.open_connection, ssl=tls, server_hostname=host if tls is not None else None)
+            reader, writer = await dial(host, port, DIAL_TIMEOUT_MS, connect)
             try:
                 if tls is not None and tls.verify_mode is not ssl.CERT_NONE:
                     shown = writer.get_extra_info("ssl_object").getpeercert(binary_form=True) or b""
@@ -181,6 +181,7 @@ async def _read(reader: asyncio.StreamReader, frame_bytes_max: int) -> bytes | N
         data = await reader.read(1 << 16)
         if not data:
             return None
+        note_progress()
         frames = decoder.feed(data)
         if frames:
             return frames[0]

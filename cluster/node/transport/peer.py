@@ -21,6 +21,7 @@ from typing import Protocol
 
 from cluster.ids import NodeId
 from cluster.node.core.peers.lanes import Lane
+from cluster.node.core.peers.receipts import Connections
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +107,7 @@ class PeerEvents(Protocol):
         """Report that `node` rejects this process because another process has its name. Called on every dial."""
 
 
-class PeerTransport(Protocol):
+class PeerTransport(Connections, Protocol):
     """A transport that carries frames between nodes. Every method except `send_now` must run in the event loop's thread."""
 
     async def start(self) -> None:

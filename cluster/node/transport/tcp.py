@@ -20,6 +20,7 @@ from cluster.foundation.http2.dual_stack import create_server
 from cluster.foundation.http2.listening import stop_listening
 from cluster.ids import NodeId, is_router
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX, Lane
+from cluster.node.core.peers.receipts import NO_COUNTS, Counts
 from cluster.node.transport.peer import LaneBounds, PeerCounters, PeerEvents
 from cluster.node.transport.peer_wire import InitialSettings
 from cluster.node.transport.tcp_inbound import INBOUND_CONNECTIONS_MAX, InboundConnections, OnIntroduction
@@ -187,6 +188,33 @@ class TcpPeerTransport:
     def flush(self) -> None:
         """Write all queued frames now."""
         self._local.flush()
+
+    def count_sent(self, node: NodeId) -> Counts:
+        """Implement `Connections.count_sent`."""
+        link = self._links.get(node)
+        if link is None:
+            return NO_COUNTS
+        liveness, raft, bulk = link.lanes
+        return liveness.count(), raft.count(), bulk.count()
+
+    def count_received(self, node: NodeId) -> Counts:
+        """Implement `Connections.count_received`."""
+        count = self._inbound.count
+        return count(node, Lane.LIVENESS), count(node, Lane.RAFT), count(node, Lane.BULK)
+
+    def probe(self, node: NodeId) -> None:
+        """Implement `Connections.probe`."""
+        if node in self._links:
+            self._links[node].probe()
+
+    def has_answered(self, node: NodeId) -> bool:
+        """Implement `Connections.has_answered`."""
+        return node in self._links and self._links[node].answered
+
+    def redial(self, node: NodeId) -> None:
+        """Implement `Connections.redial`."""
+        if node in self._links:
+            asyncio.get_running_loop().call_soon(self._links[node].redial)
 
     def queued_bytes(self, node: NodeId, lane: Lane) -> int:
         """Return the bytes queued on this lane that the kernel has not accepted yet, or 0 if it is not connected."""

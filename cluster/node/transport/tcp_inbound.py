@@ -18,10 +18,12 @@ from cluster.foundation.http2.dual_stack import unmap_address
 from cluster.foundation.logs import log_event
 from cluster.ids import NodeId, is_router
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX, Lane
+from cluster.node.core.peers.receipts import UNCONNECTED, Count
 from cluster.node.transport.introduction import INTRODUCTION_TIMEOUT_MS, NOT_INVITED, IntroductionResponse, encode_introduced
 from cluster.node.transport.peer import Refusal
 from cluster.node.transport.peer_wire import (
     HELLO_BYTES_MAX,
+    PROBE_DIAL,
     Authority,
     FrameDecoder,
     Hello,
@@ -84,6 +86,11 @@ class InboundConnections:
     def connected_lanes(self) -> set[tuple[NodeId, Lane]]:
         """Return the (peer, lane) pairs that are connected to this node."""
         return set(self._current)
+
+    def count(self, node: NodeId, lane: Lane) -> Count:
+        """Return what has arrived on a peer's current connection."""
+        current = self._current.get((node, lane))
+        return UNCONNECTED if current is None else Count(current.age[1], current.frames_received, current.bytes_received)
 
     def abort_all(self) -> None:
         for task in self._introductions:
@@ -189,6 +196,8 @@ class Inbound(asyncio.Protocol):
         "_tls",
         "_transport",
         "age",
+        "bytes_received",
+        "frames_received",
         "peer_version",
     )
 
@@ -211,6 +220,9 @@ class Inbound(asyncio.Protocol):
         """The peer's (boot generation, dial). A higher value means a newer connection."""
         self.peer_version = 0
         """The highest protocol version that the peer supports."""
+        self.frames_received = 0
+        self.bytes_received = 0
+        """The bytes since the handshake. They are counted before decryption, so part of a TLS record is progress too."""
 
     @property
     def shown(self) -> CertificateIdentity | None:
@@ -236,6 +248,7 @@ class Inbound(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._closed:
             return
+        self.bytes_received += len(data)
         if self._tls is not None:
             data = self._decrypt(self._tls, data)
             if not data:
@@ -244,6 +257,7 @@ class Inbound(asyncio.Protocol):
         frames = self._decoder.feed(data)
         node = self._node
         if node is not None:
+            self.frames_received += len(frames)
             lane, deliver = self._lane, self._deliver
             for frame in frames:
                 deliver(node, lane, frame)
@@ -287,6 +301,9 @@ class Inbound(asyncio.Protocol):
             self._fail(Refusal.MALFORMED)
 
     def _on_hello(self, hello: Hello) -> None:
+        if hello.dial == PROBE_DIAL:
+            self.finish(encode_opening(Refused(Refusal.SUPERSEDED.value)))
+            return
         self.age = (hello.boot_generation, hello.dial)
         refusal = self._owner.admit(self, hello)
         if refusal is Refusal.SETTINGS_DIFFER:
@@ -299,6 +316,7 @@ class Inbound(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
         self._node, self._lane = NodeId(hello.node), Lane(hello.lane)
+        self.bytes_received = 0
         self._decoder.frame_bytes_max = FRAME_BYTES_MAX
         self._decoder.takes_compressed = True
         self._write(encode_opening(self._local.hello_to(hello.node, self._lane, hello.dial)))

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from cluster.node.transport.delayed_links import DelayedLinks
 
 HANDSHAKE_TIMEOUT_MS: Final = 2000
-"""The timeout from dialing or accepting to a complete Hello."""
+"""The timeout for opening a TCP connection, and then again for the handshake, which takes at most two round trips."""
 PEERS_MAX: Final = 4096
 """The maximum number of peers whose boot generation is tracked. Further peers are rejected."""
 SILENCE_MS_MAX: Final = 10_000

@@ -184,6 +184,12 @@ class ResetItem(Struct, frozen=True, array_like=True, tag=11):
     """
 
 
+class PaddingItem(Struct, frozen=True, array_like=True, tag=99):
+    """Data that tests whether a path carries large packets. The receiver ignores it, but counts it in its receipts."""
+
+    padding: bytes
+
+
 class CompileRequest(Struct, frozen=True, array_like=True, tag=24):
     """A leader's query whether the receiver has compiled a bundle. If it has, the response is a `CompiledItem`."""
 
@@ -401,6 +407,7 @@ BulkLaneItem = (
     | DivergenceItem
     | PartReply
     | RetiredHistoryChunk
+    | PaddingItem
 )
 
 

@@ -25,6 +25,7 @@ from msgspec import Struct
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core.peers.pacing import Pace, Pacer
+from cluster.node.core.peers.receipts import Receipt
 from cluster.node.core.peers.round_trips import RoundTrip
 from cluster.shard.members import Members
 
@@ -61,6 +62,7 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
     lacks_code: whether the sender is missing code that it may still be able to fetch from a peer.
     relaxed: whether the receiver may pause its heartbeats to the sender, or None if this is unchanged.
     pause_ms: for how long the sender pauses its heartbeats to the receiver.
+    receipt: what the sender has received from the receiver. Not every heartbeat has one, and none before release 0.8.
     """
 
     generation: int
@@ -73,6 +75,7 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
     lacks_code: bool = False
     relaxed: bool | None = None
     pause_ms: int = 0
+    receipt: Receipt | None = None
 
 
 class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
@@ -299,6 +302,8 @@ class NodeLiveness:
         """Previously live or connected peers that have sent no heartbeat within the last election timeout."""
         self.deaf: set[NodeId] = set()
         """Peers that sent heartbeats but have not replied to any for an election timeout, as in a one-way partition."""
+        self.blocked: set[NodeId] = set()
+        """Peers whose link does not carry data in both directions, although heartbeats may pass (`cluster.node.core.paths`)."""
         self.silence_due_ms = float("inf")
         """When `find_silent` or `find_deaf` will next report a peer if nothing arrives. Updated once per round."""
         self._news = LivenessChanges()
@@ -595,6 +600,14 @@ class NodeLiveness:
         if self.repeatable is not None:
             self.repeatable = self.repeatable._replace(peers=tuple(peer for peer in self.repeatable.peers if peer != router))
 
+    def set_blocked(self, node: NodeId, blocked: bool) -> bool:
+        """Record whether the link to a peer is blocked. Returns whether that is a change."""
+        if blocked == (node in self.blocked):
+            return False
+        self.blocked ^= {node}
+        self._news.nodes.add(node)
+        return True
+
     def find_deaf(self, now_ms: float, timeout_ms: float) -> list[NodeId]:
         """Return the peers that have not replied for `timeout_ms`, reporting each once. Call `find_silent` next."""
         deaf = []
@@ -640,16 +653,18 @@ class NodeLiveness:
         self.silence_due_ms = due_ms
 
     def reachable(self, connected: set[NodeId]) -> set[NodeId]:
-        """Return the connected peers that are in neither `silent` nor `deaf`."""
-        return connected - self.silent - self.deaf if self.silent or self.deaf else connected
+        """Return the connected peers that are not `silent`, `deaf` or `blocked`."""
+        if self.silent or self.deaf or self.blocked:
+            return connected - self.silent - self.deaf - self.blocked
+        return connected
 
     def responds(self, node: NodeId) -> bool:
         """Return whether a peer both sends heartbeats and replies to them."""
         return self._peer(node).heard and node not in self.deaf
 
     def acknowledges(self, node: NodeId) -> bool:
-        """Whether a peer acknowledged a round within the last election timeout."""
-        return self._peer(node).acking
+        """Whether a peer acknowledged a round within the last election timeout, and its link is not blocked."""
+        return self._peer(node).acking and node not in self.blocked
 
     @property
     def has_news(self) -> bool:
@@ -760,7 +775,10 @@ class NodeLiveness:
 
 
 class GroupLiveness:
-    """An adapter that presents node-level liveness to one Raft group as `cluster.raft.events.Liveness`."""
+    """An adapter that presents node-level liveness to one Raft group as `cluster.raft.events.Liveness`.
+
+    Heartbeats over a blocked link do not count as contact. They still renew promises, on which leases rely.
+    """
 
     __slots__ = ("_liveness", "_members", "_shard")
 
@@ -775,11 +793,18 @@ class GroupLiveness:
 
     def acked_sent_ms(self, peer: ReplicaId, term: Term) -> float:
         node = self._members.node_of(peer)
-        return self._liveness.acked_from_ms(node, self._shard, term) if node is not None else NEVER
+        if node is None or node in self._liveness.blocked:
+            return NEVER
+        return self._liveness.acked_from_ms(node, self._shard, term)
 
     def heard_ms(self, peer: ReplicaId) -> float:
         node = self._members.node_of(peer)
-        return self._liveness.heard_from_ms(node) if node is not None else NEVER
+        if node is None or node in self._liveness.blocked:
+            return NEVER
+        return self._liveness.heard_from_ms(node)
+
+    def is_blocked(self, peer: ReplicaId) -> bool:
+        return self._members.node_of(peer) in self._liveness.blocked
 
     def round_trip_ms(self, peer: ReplicaId) -> float:
         node = self._members.node_of(peer)

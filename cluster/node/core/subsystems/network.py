@@ -11,6 +11,7 @@ from cluster.node.core.deploy.metadata import MetadataSync
 from cluster.node.core.heartbeats import Heartbeats
 from cluster.node.core.inbox import Inbox
 from cluster.node.core.outbox import Outbox
+from cluster.node.core.paths import Paths
 from cluster.node.core.peers.frames import UnreadableFrames
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.peers.liveness import Fenced
@@ -52,8 +53,11 @@ class PeerNetwork:
         self.garbage_frames = 0
         self.unreadable: dict[NodeId, UnreadableFrames] = {}
 
-        self.heartbeats = Heartbeats(context, outbox, replica_set.peer_failures, metadata_sync, stores, config, context.now_ms)
-        self.routers = Routers(context, outbox, config)
+        self.paths = Paths(context, config, self._is_connected, self._on_blocked)
+        self.heartbeats = Heartbeats(
+            context, outbox, self.paths, replica_set.peer_failures, metadata_sync, stores, config, context.now_ms
+        )
+        self.routers = Routers(context, outbox, self.paths, config)
         self.inbox = Inbox(
             context,
             context.traces,
@@ -98,6 +102,8 @@ class PeerNetwork:
                 if self._liveness.has_news or self._replica_set.peer_failures.busy:
                     self._schedule.parts_called = True
             else:
+                if lane is Lane.BULK:
+                    self._context.bulk_links.note_frame(node, len(frame), now_ms)
                 self.garbage_frames += self.inbox.on_frame(node, lane, frame, now_ms)
         except RejectedError as error:
             self.garbage_frames += 1
@@ -144,6 +150,13 @@ class PeerNetwork:
         else:
             self._outbox.resets.add(node)
             self._replica_set.peer_failures.messages_lost(node, now_ms)
+
+    def _is_connected(self, node: NodeId) -> bool:
+        return (node in self._context.connected or node in self.routers.connected) and node not in self._context.barred
+
+    def _on_blocked(self, node: NodeId, now_ms: float) -> None:
+        """Abandon the operations and watches on a link that has become blocked, so that clients retry them elsewhere."""
+        self.on_frame_lost(node, Lane.RAFT, now_ms)
 
     def _fail_peer(self, node: NodeId, lane: Lane, error: Exception, now_ms: float) -> None:
         """Reset a connection after an unexpected exception in work for a peer.
@@ -194,6 +207,7 @@ class PeerNetwork:
         self._compilations.forget_peer(node)
         context.files.forget_node(node)
         replica_set.files.fetcher.on_disconnect(node, now_ms)
+        context.bulk_links.forget(node)
         context.clocks.forget(node)
         if self._archiver is not None:
             self._archiver.on_disconnect(node)

@@ -95,7 +95,7 @@ class HeartbeatRounds:
             pacer.wanted.update(self._routers.connected)  # during a pause, a router would expire and miss new metadata
             self._code.compilations.notify_new_neighbors()
         beats = self._liveness.begin_round(peers + sorted(self._routers.connected), now_ms, urgent=urgent, pacer=pacer)
-        self._outbox.beat(beats, now_ms)
+        self._outbox.beat(self._network.paths.on_round(beats, now_ms), now_ms)
         context.pacer.wanted.clear()
         self._liveness.update_silence_due(self._config.election_timeout_ms)
 
