@@ -6,7 +6,7 @@ import math
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import CONFLICTS, OUTAGES, STORMS, only, steady
+from chaos.mutants.reach import CONFLICTS, OUTAGES, PIPELINES, STORMS, only, steady
 from chaos.sim.focused.tracks import double_failovers
 from chaos.sim.scenario import PATIENT_MS
 from cluster.ids import LogIndex, ReplicaId, Term
@@ -99,14 +99,27 @@ def completion_of_a_replaced_write_counts(patch: Patch) -> None:
 
 
 def _commit(patch: Patch, reached_by: Any, *, old_terms: bool = False) -> None:
-    def maybe_commit(state: State) -> None:
+    def maybe_commit(state: State, now_ms: float) -> None:
         reached = LogIndex(reached_by(state))
         if reached > state.commit_index and (old_terms or reached >= state.term_start):
             state.commit_to(reached)
             state.proposals = [item for item in state.proposals if item[0] > reached]
-            state.uncommitted_bytes = sum(size for _, size in state.proposals)
+            state.uncommitted_bytes = sum(size for _, size, _ in state.proposals)
 
     patch.set(replication, "maybe_commit", maybe_commit)
+
+
+@mutant("the commit of a proposal also commits those that were pipelined behind it", PIPELINES)
+def pipeline_commits_with_its_head(patch: Patch) -> None:
+    def maybe_commit(state: State, now_ms: float) -> None:
+        before = state.commit_index
+        original(state, now_ms)
+        if state.commit_index > before and len(state.proposals) > 1:
+            state.commit_to(state.proposals[-1][0])
+            state.proposals.clear()
+            state.uncommitted_bytes = 0
+
+    original = patch.set(replication, "maybe_commit", maybe_commit)
 
 
 def _agreed(state: State, own: LogIndex) -> LogIndex:
@@ -192,10 +205,10 @@ def unanswered_append_never_repeated(patch: Patch) -> None:
 
 @mutant("a follower that was offered a snapshot must acknowledge exactly its index (trap 31)", OUTAGES)
 def snapshot_must_be_the_one_offered(patch: Patch) -> None:
-    def accepted(state: State, progress: Progress, reply: AppendEntriesReply, now_ms: float) -> None:
+    def accepted(state: State, peer: ReplicaId, progress: Progress, reply: AppendEntriesReply, now_ms: float) -> None:
         if progress.state is ProgressState.SNAPSHOT and reply.index != progress.pending_snapshot:
             return
-        original(state, progress, reply, now_ms)
+        original(state, peer, progress, reply, now_ms)
 
     original = patch.set(replication, "_handle_acceptance", accepted)
 

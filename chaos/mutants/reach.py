@@ -143,3 +143,5 @@ CONFLICTS: Final = steady(depositions, every_entries=10_000, client_window=16, c
 """Logs that contradict each other while writes are in flight, and that no snapshot replaces."""
 STORMS: Final = steady(depositions, unruly_network, every_entries=10_000, client_window=16, append_bytes_max=1)
 """Conflicting logs that are repaired one entry at a time, while messages of earlier terms still arrive."""
+PIPELINES: Final = focused("deep_pipeline")
+"""Leaders with several uncommitted proposals."""

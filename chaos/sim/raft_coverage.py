@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 from cluster.errors import ChangePending, LearnerBehind
 from cluster.ids import LogIndex
-from cluster.raft import lease
+from cluster.raft import election, lease
 from cluster.raft.core import Raft
 from cluster.raft.effects import Effects, Role
 from cluster.raft.events import (
@@ -59,6 +59,8 @@ PATHS: dict[str, str] = {
     "lease_reads_served": "a read was answered by lease",
     "offers_declined": "a follower had by its log what a snapshot was offered for",
     "old_leaders_told": "a leader of an earlier term was told of a later one",
+    "pipelined_proposals": "a leader proposed behind several uncommitted proposals",
+    "pipelined_reads": "a leader asked for a confirmation while others were in progress",
     "pre_votes_lost": "a pre-vote was lost, and nothing had changed",
     "replaced_in_flight": "entries were replaced while their write was under way (trap 6)",
     "votes_split": "an election ended without a leader, and was begun again",
@@ -221,10 +223,14 @@ class _Before:
             marks["campaigns_kept_back_by_disk"] += 1
         elif state.config.lease_reads:
             until_ms = lease.promised_until_ms(state)
-            if self.now_ms < until_ms <= state.deadline_ms <= until_ms + state.config.stagger_ms:
+            if self.now_ms < until_ms <= state.deadline_ms <= until_ms + election._stagger_ms(state):
                 marks["campaigns_kept_back_by_promises"] += 1
 
     def _count_leader(self, state: State, effects: Effects, marks: Counter[str]) -> None:
+        if effects.ticket is not None and len(state.proposals) > 3:
+            marks["pipelined_proposals"] += 1
+        if type(self.event) is Read and effects.round_needed and len(state.reads_waiting) > 1:
+            marks["pipelined_reads"] += 1
         if effects.committed is not None:
             if state.log.persisted < state.commit_index:
                 marks["committed_without_own_disk"] += 1

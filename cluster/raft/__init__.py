@@ -16,6 +16,7 @@ roles.py          the transitions between follower, pre-candidate, candidate and
 election.py       votes, pre-votes and fast failover
 follower.py       the follower's handling of AppendEntries and snapshots
 replication.py    the leader's log replication, commitment and CheckQuorum
+pipelining.py     paces proposals and reads that overlap on a long round trip
 standby.py        batches the entries for followers that a commit does not need
 progress.py       the leader's view of one follower's log
 configuration.py  the voters and learners of a group, and the rules for changing them

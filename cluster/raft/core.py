@@ -131,7 +131,7 @@ def _on_candidate_persisted(state: State, event: Persisted, now_ms: float) -> No
 
 def _on_leader_persisted(state: State, event: Persisted, now_ms: float) -> None:
     if _settle_writes(state, event):
-        replication.maybe_commit(state)
+        replication.maybe_commit(state, now_ms)
 
 
 def _settle_writes(state: State, event: Persisted) -> bool:
@@ -484,6 +484,21 @@ class Raft:
         if state.quiesced:
             return math.inf
         return replication.deadline_ms(state) if state.role is LEADER else state.deadline_ms
+
+    @property
+    def next_proposal_ms(self) -> float:
+        """When a proposal should follow the uncommitted ones (`cluster.raft.pipelining`), or infinity if it should not."""
+        state = self._state
+        if state.next_proposal_ms == math.inf or not state.proposals:
+            return math.inf
+        has_room = state.uncommitted_bytes < min(state.config.window_bytes_max, state.config.uncommitted_bytes_max)
+        return state.next_proposal_ms if has_room else math.inf
+
+    @property
+    def next_read_ms(self) -> float:
+        """When a read should follow the unconfirmed ones, or infinity if it should not."""
+        state = self._state
+        return state.next_read_ms if 0 < len(state.reads_waiting) < state.config.reads_pending_max else math.inf
 
     @property
     def has_pending_reads(self) -> bool:

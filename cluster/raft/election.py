@@ -95,7 +95,7 @@ def on_liveness_changed(state: State, _: LivenessChanged, now_ms: float) -> None
         if not hears_leader(state, now_ms):
             on_leader_lost(state, LeaderLost(), now_ms)
         elif state.may_campaign:
-            turn_ms = _rank_without(state, state.leader) * state.config.stagger_ms
+            turn_ms = _rank_without(state, state.leader) * _stagger_ms(state)
             due_ms = _heard_ms(state, state.leader) + state.config.election_timeout_ms_min + turn_ms
             state.deadline_ms = min(state.deadline_ms, due_ms)
     elif state.lost_leader is not None and _heard_since_lost(state, state.lost_leader):
@@ -150,7 +150,7 @@ def on_leader_lost(state: State, _: LeaderLost, now_ms: float) -> None:
         _stand(state, now_ms)
     else:
         # Replace the deadline even if it is earlier: a leftover timer would defeat the order.
-        state.deadline_ms = now_ms + max(rank, 1) * state.config.stagger_ms
+        state.deadline_ms = now_ms + max(rank, 1) * _stagger_ms(state)
     if rejected is not None:
         _answer_pre_vote(state, rejected.candidate, rejected.request, now_ms)
 
@@ -169,8 +169,19 @@ def _hasten_election(state: State, now_ms: float) -> None:
     The promise must still be honored, because the leader may be alive behind a broken connection and serving reads (trap 39).
     """
     if state.may_campaign:
-        turn_ms = _rank_without(state, state.leader) * state.config.stagger_ms
+        turn_ms = _rank_without(state, state.leader) * _stagger_ms(state)
         state.deadline_ms = min(state.deadline_ms, max(now_ms, lease.promised_until_ms(state)) + turn_ms)
+
+
+def _stagger_ms(state: State) -> float:
+    """Return the delay between the campaigns of successive ranks.
+
+    A candidate's vote request arrives one and a half round trips after its pre-vote left, and voters detect a failure up to
+    half a round trip apart. Ranks do not depend on measurements. Each voter uses its longest round trip, because that varies
+    least between voters, and includes the one to every earlier candidate.
+    """
+    round_trips_ms = [state.liveness.round_trip_ms(voter) for voter in state.voters if voter != state.replica]
+    return state.config.stagger_ms + min(2 * max(round_trips_ms, default=0.0), state.config.election_timeout_ms_min)
 
 
 def _rank_without(state: State, lost: ReplicaId | None) -> int:
@@ -195,7 +206,7 @@ def _waits_for_promise(state: State, now_ms: float) -> bool:
     until_ms = lease.promised_until_ms(state)
     if now_ms >= until_ms:
         return False
-    state.deadline_ms = until_ms + state.random.random() * state.config.stagger_ms
+    state.deadline_ms = until_ms + state.random.random() * _stagger_ms(state)
     return True
 
 
@@ -313,7 +324,10 @@ def _is_needed(state: State, now_ms: float) -> bool:
     """Whether a candidate may be unable to win without this replica's vote.
 
     A non-voter that is asked to vote must assume so, because the candidate's configuration lists it as a voter (thesis 4.2.2).
+    An invited replica that knows no configuration yet has no voters to ask.
     """
+    if not state.voters:
+        return False
     return not state.may_campaign or _tally_without_silent(state, {state.replica: False}, now_ms) is VoteResult.LOST
 
 
@@ -398,7 +412,7 @@ def _tally_without_silent(state: State, votes: dict[ReplicaId, bool], now_ms: fl
 
 def _retry_delay_ms(state: State) -> float:
     """The minimum delay before a fast retry, in which every other voter has its turn."""
-    return state.config.stagger_ms * len(state.voters)
+    return _stagger_ms(state) * len(state.voters)
 
 
 def _give_up(state: State, now_ms: float) -> None:

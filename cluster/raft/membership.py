@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from cluster.errors import ChangePending, ClusterError, InvalidRequest, LearnerBehind
 from cluster.ids import LogIndex, ReplicaId
-from cluster.raft import configuration, reads, roles, transfer
+from cluster.raft import configuration, pipelining, reads, roles, transfer
 from cluster.raft.effects import LeaderLossReason, Ticket
 from cluster.raft.events import ChangeConfiguration
 from cluster.raft.log import size_of
@@ -62,9 +62,10 @@ def _close(state: State, replica: ReplicaId, now_ms: float) -> bool:
     """Whether a learner has caught up enough to acknowledge new entries promptly as a voter (thesis 4.2.1, trap 44)."""
     progress = state.progress[replica]
     heard_ms = max(progress.heard_ms, state.liveness.acked_sent_ms(replica, state.term))
+    lag_max = state.config.promotion_lag_entries + pipelining.in_transit_max(state, replica)
     return (
         progress.state is ProgressState.REPLICATE
-        and progress.match_index + state.config.promotion_lag_entries >= state.log.last_index
+        and progress.match_index + lag_max >= state.log.last_index
         and now_ms - heard_ms <= state.config.election_timeout_ms_min
     )
 
@@ -81,7 +82,7 @@ def _append(state: State, wanted: Configuration, now_ms: float) -> None:
             if not state.progress:
                 state.progress = {}
             state.progress[peer] = Progress(index, now_ms)
-    reads.answer_confirmed(state)  # this replica alone may now be a quorum, so no acknowledgement may ever arrive
+    reads.answer_confirmed(state, now_ms)  # this replica alone may now be a quorum, so no acknowledgement may ever arrive
 
 
 def settle(state: State, now_ms: float) -> None:

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 
-from cluster.raft import lease, quorum
+from cluster.raft import lease, pipelining, quorum
 from cluster.raft.events import NEVER, PeerAcked, Read
 from cluster.raft.state import State
 
@@ -33,7 +33,8 @@ def on_read(state: State, event: Read, now_ms: float) -> None:
     if not state.reads_waiting:
         state.reads_waiting = []
     state.reads_waiting.append((event.context, index, now_ms))
-    answer_confirmed(state)
+    state.next_read_ms = pipelining.next_start_ms(state, state.reads_waiting[0][2], state.read_took_ms, now_ms)
+    answer_confirmed(state, now_ms)
     state.effects.round_needed = bool(state.reads_waiting)
 
 
@@ -52,10 +53,10 @@ def on_peer_acked(state: State, event: PeerAcked, now_ms: float) -> None:
         if not state.reads_acked:
             state.reads_acked = {}
         state.reads_acked[event.peer] = event.sent_at_ms
-        answer_confirmed(state)
+        answer_confirmed(state, now_ms)
 
 
-def answer_confirmed(state: State) -> None:
+def answer_confirmed(state: State, now_ms: float) -> None:
     """Release the reads that a quorum has confirmed, oldest first. The quorum is the same as for commits (trap 36)."""
     waiting = state.reads_waiting
     acked = state.reads_acked
@@ -65,5 +66,6 @@ def answer_confirmed(state: State) -> None:
     ready = 0
     while ready < len(waiting) and waiting[ready][2] <= confirmed_ms:
         state.effects.reads_ready.append(waiting[ready][:2])
+        state.read_took_ms = now_ms - waiting[ready][2]
         ready += 1
     del waiting[:ready]

@@ -74,6 +74,12 @@ class ReadServer:
         """Whether `answer_reads` has work."""
         return self._replica.fanout.unserved or self.waiting.answerable(applied) or self._replica.fanout.reads.runnable
 
+    @property
+    def must_ask(self) -> bool:
+        """Whether a confirmation should be requested now. It may overlap with earlier ones (`cluster.raft.pipelining`)."""
+        waiting = self.waiting
+        return waiting.arrived and (not waiting.asked or self._replica.raft.next_read_ms <= self._replica.stepped_ms)
+
     # -- arrival -------------------------------------------------------------------------------------------------------
 
     def take(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float) -> None:
@@ -122,9 +128,17 @@ class ReadServer:
             return False  # the read will report the corruption
 
     def await_confirmation(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder) -> None:
-        """Queue a read, or the rejection of a command, until leadership is confirmed."""
+        """Queue an operation until leadership is confirmed."""
         if not self._get_waiting().add(stream, operation):
             refuse(stream, operation, Overloaded("too many reads are queued", retry_after_ms=50), turn)
+
+    def await_rejection(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder) -> None:
+        """Queue an invalid command until leadership is confirmed and the log is applied, which may make the command valid.
+
+        A read index would not do, because it excludes the uncommitted entries, such as the same client's earlier commands.
+        """
+        self._get_waiting().require(self._replica.raft.last_index)
+        self.await_confirmation(stream, operation, turn)
 
     def queue_due_questions(self) -> None:
         """Move the live queries whose results may have changed to the read queue, where they can be cancelled.
@@ -164,7 +178,7 @@ class ReadServer:
             context = self.waiting.begin(by_lease=True)
             if context is not None:
                 self._replica.handle(Read(context), now_ms, turn)
-        if not self.waiting.asked:
+        if self.must_ask:
             context = self.waiting.begin()
             if context is not None:
                 self._replica.handle(Read(context, by_lease=False), now_ms, turn)

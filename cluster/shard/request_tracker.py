@@ -1,6 +1,6 @@
 """Receives the client operations of one replica, and passes each to the part that handles it.
 
-Commands queue here while earlier entries are in flight, and then go to the `Proposer` as a batch. Reads and watches go to the
+Commands queue here until the next entry may be proposed, and then go to the `Proposer` as a batch. Reads and watches go to the
 `ReadServer`, and the requests of workers to `Asks`, which is one of the `LeaderTasks`. An operation that has waited in one of
 these parts may return to the queue.
 
@@ -79,10 +79,10 @@ class RequestTracker:
 
     @property
     def needs_step(self) -> bool:
-        """Whether queued commands, a leader task, or reads whose lease had expired can proceed now."""
+        """Whether queued commands, a leader task, or queued reads can proceed now."""
         replica = self._replica
         proposes = bool(self._arrived or replica.proposer.urgent) and not replica.proposer.must_wait
-        return replica.leader_tasks.step_ms == -math.inf or proposes or replica.read_server.waiting.unasked
+        return replica.leader_tasks.step_ms == -math.inf or proposes or replica.read_server.must_ask
 
     @property
     def has_connection_news(self) -> bool:

@@ -108,6 +108,7 @@ class Solo:
         """Promises to leaders that liveness does not hear any more."""
         self.promises_ms: dict[int, float] = {}
         """What peers promise with an acknowledgement, where it is not what they should."""
+        self.round_trips_ms: dict[int, float] = {}
         self.core_config = config
 
         self.silent: set[int] = set()
@@ -136,7 +137,7 @@ class Solo:
         return self.acked_sent_ms(peer, term) + self.promises_ms.get(peer, self.core_config.election_timeout_ms_min)
 
     def round_trip_ms(self, peer: ReplicaId) -> float:
-        return 0.0
+        return self.round_trips_ms.get(peer, 0.0)
 
     def promised_at_ms(self, leader: ReplicaId, term: Term) -> float:
         return max(self.heard.get((leader, term), -math.inf), self.promised.get((leader, term), -math.inf))

@@ -178,7 +178,7 @@ def test_byte_limits_apply_exactly() -> None:
     for spare in AROUND:
         limit = 2 * ENTRY_BYTES + spare
         solo = leading(config=replace(TEST_CONFIG, uncommitted_bytes_max=limit))
-        assert [solo.propose(b"x").refusal is None for _ in range(3)] == [True, spare >= 0, False]
+        assert [solo.propose(b"x").refusal is None for _ in range(3)] == [True, True, spare > 0]
         for name in ("window_bytes_max", "inflight_bytes_max"):
             solo = leading(voters=2, config=replace(TEST_CONFIG, append_bytes_max=1, **{name: limit}))
             assert len(appends(solo.propose(*[b"x"] * 5), 2)) == 2 + (spare > 0)

@@ -66,7 +66,7 @@ def test_empty_proposal_or_payload_is_refused(payloads: list[bytes]) -> None:
 
 
 def test_proposals_beyond_the_uncommitted_bound_are_refused_until_some_commit() -> None:
-    solo = leading(config=replace(TEST_CONFIG, uncommitted_bytes_max=200))
+    solo = leading(config=replace(TEST_CONFIG, uncommitted_bytes_max=100))
     assert solo.propose(b"x" * 100).ticket is not None
     refusal = solo.propose(b"x" * 100).refusal
     assert isinstance(refusal, Overloaded)

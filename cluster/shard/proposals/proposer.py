@@ -3,7 +3,11 @@
 A batch consists of the clients' commands and of the background commands that are due (`leader_tasks`). It passes through
 admission control (`admission`) and validation (`batcher`), and then goes to Raft.
 
-Invariant: a command that is rejected here was never logged.
+On a long round trip, a batch may follow earlier ones that are uncommitted (`cluster.raft.pipelining`). Any other uncommitted
+entry, such as a change of configuration, makes it wait.
+
+Invariants: a command that is rejected here was never logged. A rejection that depends on state is final only once the entries
+that were proposed before it are applied.
 """
 
 from __future__ import annotations
@@ -59,7 +63,7 @@ class Proposer:
     proposals: the entries in flight, and the admission queue and permits in front of them.
     """
 
-    __slots__ = ("_barrier", "_replica", "batcher", "clock", "proposals")
+    __slots__ = ("_barrier", "_last_batch", "_replica", "batcher", "clock", "proposals")
 
     def __init__(self, replica: ShardReplica, batcher: Batcher, clock: SlewedClock) -> None:
         self._replica = replica
@@ -70,6 +74,8 @@ class Proposer:
         """The index of this leader's last entry from `LeaderTask.take_barrier`. It outlasts `fail_in_flight` and a replay,
         after which the replica can lead again in the same term.
         """
+        self._last_batch = 0
+        """The index of the last entry of this leader's latest batch."""
 
     # -- status --------------------------------------------------------------------------------------------------------
 
@@ -95,15 +101,21 @@ class Proposer:
 
     @property
     def must_wait(self) -> bool:
-        """Whether new commands must wait: entries are uncommitted, apply lags, or a split or barrier is unapplied."""
+        """Whether new commands must wait: for uncommitted entries, for a lagging apply, or for a split or barrier."""
         replica = self._replica
         # A blocked apply does not count, because it may be waiting for a later entry.
         lags = replica.raft.commit_index - replica.applied >= UNAPPLIED_MAX and replica.apply_waits
         if (lags or replica.applied < self._barrier) and self.may_propose:
             return True
-        uncommitted = replica.raft.commit_index < replica.raft.last_index
+        too_soon = replica.raft.commit_index < replica.raft.last_index and replica.stepped_ms < self._next_batch_ms
         # A leader whose Raft has stopped never learns of a commit, so it must reject commands instead of queueing them.
-        return (uncommitted and replica.leads and replica.health.may_vote) or self.proposals.has_split
+        return (too_soon and replica.leads and replica.health.may_vote) or self.proposals.has_split
+
+    @property
+    def _next_batch_ms(self) -> float:
+        """When a batch may follow the uncommitted entries. Infinite if there are none, or if it must wait for their commit."""
+        raft = self._replica.raft
+        return raft.next_proposal_ms if raft.last_index == self._last_batch else math.inf
 
     @property
     def urgent(self) -> bool:
@@ -123,7 +135,9 @@ class Proposer:
 
     @property
     def deadline_ms(self) -> float:
-        """When `propose` next has work, on this node's clock. Infinite while nothing can be proposed."""
+        """When `propose` may next have work, on this node's clock. Infinite while only an event can let it propose."""
+        if self._last_batch and self._replica.stepped_ms < (next_ms := self._next_batch_ms) < math.inf:
+            return next_ms
         deadline_ms, admission = self._replica.leader_tasks.deadline_ms, self.proposals.admission
         return self._unless_blocked(deadline_ms if admission is None else min(deadline_ms, admission.deadline_ms))
 
@@ -186,7 +200,7 @@ class Proposer:
         elif result.left:
             replica.request_tracker.put_back(result.left)
         for asker, wrong in result.refused:
-            replica.read_server.await_confirmation(asker, wrong, turn)
+            replica.read_server.await_rejection(asker, wrong, turn)
         if jobs:
             replica.read_server.release([(job.command.space, job.command.key) for job in jobs])
         if not entries:
@@ -210,6 +224,7 @@ class Proposer:
         for index, (payload, origins, commands) in enumerate(entries, ticket.first):
             returned = grant if index == ticket.last else None
             self._get_proposals().add(InflightEntry(LogIndex(index), ticket.term, origins, commands, returned, len(payload)))
+        self._last_batch = ticket.last
         if barrier:
             self._barrier = ticket.last
         if self.proposals.admission is not None:
@@ -323,7 +338,8 @@ class Proposer:
 
     def propose_time(self, now_ms: float, wall_ms: float, turn: ReadyBuilder) -> None:
         """Propose an empty entry to advance the shard's time. Once it is applied, no later command has an earlier timestamp."""
-        if self.may_propose and not self.must_wait:  # otherwise the entries in flight or the next attempt will advance it
+        is_idle = not self.must_wait and self._next_batch_ms == math.inf
+        if self.may_propose and is_idle:  # otherwise the entries in flight or the next attempt will advance it
             self._propose_entry(*self.batcher.entry_of([], self.clock.keep(now_ms, wall_ms)), now_ms, turn)
 
     def propose_now(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> LogIndex | None:
@@ -385,6 +401,7 @@ class Proposer:
 
     def fail_in_flight(self, turn: ReadyBuilder) -> None:
         """Fail the proposed commands, because this replica can no longer learn their outcomes."""
+        self._last_batch = 0
         self.batcher.reset()
         self.proposals.lose(turn)
         self.proposals.permits = None

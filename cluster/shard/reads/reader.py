@@ -639,12 +639,15 @@ class WaitingReads:
         "_deferred",
         "_held",
         "_leased",
+        "_required",
         "_watches",
     )
 
     def __init__(self, watches: WaitingWatches) -> None:
         self._arrived: list[Waiting] = NO_ITEMS
-        self._asked: dict[int, list[Waiting]] = NO_ENTRIES
+        self._required = 0
+        """The index that must be applied before the next batch is served, whatever its read index."""
+        self._asked: dict[int, tuple[int, list[Waiting]]] = NO_ENTRIES
         self._confirmed: list[tuple[int, list[Waiting]]] = NO_ITEMS
         self._leased: list[tuple[int, list[Waiting]]] = NO_ITEMS
         self._held: dict[tuple[str, str], list[Waiting]] = NO_ENTRIES
@@ -672,10 +675,9 @@ class WaitingReads:
         """The documents that held reads are waiting for, oldest first."""
         return self._held.keys()
 
-    @property
-    def unasked(self) -> bool:
-        """Whether a confirmation should be requested: reads are waiting and no confirmation is in progress."""
-        return bool(self._arrived) and not self._asked
+    def require(self, index: int) -> None:
+        """Serve the next batch that relies on no lease only once `index` is applied."""
+        self._required = index
 
     def add(self, stream: StreamKey, operation: Operation) -> bool:
         """Queue a read. Returns False if the queue is full."""
@@ -704,14 +706,16 @@ class WaitingReads:
         if by_lease:
             batch = [read for read in self._arrived if _is_leased(read[1])]
             self._arrived = [read for read in self._arrived if not _is_leased(read[1])]
+            required = 0
         else:
             batch, self._arrived = self._arrived, NO_ITEMS
+            required, self._required = self._required, 0
         if not batch:
             return None
         self._context += 1
         if not self._asked:
             self._asked = {}
-        self._asked[self._context] = batch
+        self._asked[self._context] = (required, batch)
         return self._context
 
     def confirm(self, context: int, index: int, *, by_lease: bool = False) -> None:
@@ -719,13 +723,13 @@ class WaitingReads:
 
         The batch may no longer exist if its reads were rejected because this replica stopped serving.
         """
-        batch = self._asked.pop(context, None)
-        if batch is None:
+        if context not in self._asked:
             return
+        required, batch = self._asked.pop(context)
         if by_lease:
             self._leased = [*self._leased, (index, batch)]
         else:
-            self._confirmed = [*self._confirmed, (index, batch)]
+            self._confirmed = [*self._confirmed, (max(index, required), batch)]
 
     @property
     def waits(self) -> bool:
@@ -811,13 +815,13 @@ class WaitingReads:
 
     def refuse(self, context: int) -> list[Waiting]:
         """Remove and return a batch that cannot be confirmed."""
-        reads = self._asked.pop(context, [])
+        _, reads = self._asked.pop(context, (0, NO_ITEMS))
         self._count -= len(reads)
         return self._watches.take(reads)
 
     def refuse_all(self) -> list[Waiting]:
         """Remove and return all reads, because this replica is no longer the leader or may not serve."""
-        reads = [read for batch in self._asked.values() for read in batch] + self._arrived
+        reads = [read for _, batch in self._asked.values() for read in batch] + self._arrived
         reads += [read for held in (*self._held.values(), *self._deferred.values()) for read in held]
         reads += [read for _, batch in self._confirmed + self._leased for read in batch]
         self._asked = NO_ENTRIES
@@ -825,7 +829,7 @@ class WaitingReads:
         self._held = self._deferred = NO_ENTRIES
         self._confirmed = NO_ITEMS
         self._leased = NO_ITEMS
-        self._count = 0
+        self._count = self._required = 0
         return self._watches.take(reads)
 
 

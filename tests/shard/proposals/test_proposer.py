@@ -60,14 +60,14 @@ class Replica:
 
     id, node, leader_node = SHARD, "n1", "n2"
     serves = leads = apply_waits = accepts = True
-    applied = time_ms = now_ms = 0
+    applied = time_ms = now_ms = stepped_ms = 0
 
     def __init__(self):
         self.parts, self.turn, self.task, self.released = with_tally(), ReadyBuilder(), Task(), []
         self.cache, self.leader_tasks = self.parts.cache, LeaderTasks(self)
         self.leader_tasks.running, self.leader_tasks.alarms = (self.task,), SimpleNamespace(unread=False, at_rest=False)
         self.health = SimpleNamespace(halted="", failed="", stalled="", no_room="", may_vote=True)
-        self.raft = SimpleNamespace(commit_index=0, last_index=0, transfer_refusal=None)
+        self.raft = SimpleNamespace(commit_index=0, last_index=0, transfer_refusal=None, next_proposal_ms=math.inf)
         self.request_tracker = SimpleNamespace(led_term=1)
         self.fanout = SimpleNamespace(documents=set(), lags=lambda name: False, is_slow=lambda name: False)
         waiting = SimpleNamespace(release_all=lambda: self.released.append("all"))

@@ -182,7 +182,7 @@ def test_every_read_leaves_the_queue_exactly_once_unless_its_watch_is_cancelled(
                 reads.add(STREAM, operation) if number % 3 else reads.add_confirmed([(STREAM, operation)])
             case "ask" if context := reads.begin():
                 contexts.append(context)
-                assert (reads.asked, reads.arrived, reads.unasked) == (True, False, False)
+                assert (reads.asked, reads.arrived) == (True, False)
             case "confirm" if contexts:
                 reads.confirm(contexts.pop(0), source.randrange(3))
             case "serve" if ready := reads.ready(applied := source.randrange(3)):

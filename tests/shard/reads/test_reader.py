@@ -194,7 +194,7 @@ def test_lease_reads_are_tracked_separately_and_can_be_returned() -> None:
     leased = reads.begin(by_lease=True)
     assert leased is not None
     reads.confirm(leased, 5, by_lease=True)
-    assert reads.unasked, "a watch waits for a round"
+    assert (reads.arrived, reads.asked) == (True, False), "a watch waits for a round"
     assert reads.answerable(5)
     assert reads.ready(5) == []
     computed = reads.ready_by_lease(5)
