@@ -6,11 +6,14 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from cluster.foundation.config import NodeConfig
 from cluster.gossip.messages import Address, Load, State, Tags
 from cluster.ids import NodeId
 from cluster.node import client_spread
+from cluster.node.assembly.gateway import _SessionSource
 from cluster.node.client_spread import is_calm, other_gateways
 from cluster.node.membership.membership import NodeStatus
+from cluster.node.node import Node
 from cluster.shard.placement.rules import PlacementRules
 from cluster.shard.placement.view import Liveness
 
@@ -32,6 +35,18 @@ def test_clients_are_sent_to_live_staying_nodes_that_report_their_client_count()
         status("n7", 0),
     ]
     assert other_gateways(nodes, NodeId("n1"), {NodeId("n6")}) == [("n2:7400", 5), ("n7:7400", 0)]
+
+
+def test_clients_are_not_sent_to_another_region() -> None:
+    node = Mock(node="n1", config=NodeConfig(), **{"gossip.liveness": dict, "network.members.nodes_not_to_lead": frozenset()})
+    node.network.members.node_statuses = lambda: [status("n1"), status("n2"), status("n3")]
+    node.core.replica_set.placement.distances.far = {"n3"}
+    assert Node._other_gateways(node) == [("n2:7400", 0)]
+
+    node.core.metadata.current.client_address = "{}:7400".format
+    node.core.clients.routes.leader.side_effect = ["n2", "n3"]
+    source = _SessionSource(node.core, list, 0)
+    assert [source._leader_gateway("chat", "lobby") for _ in range(2)] == ["n2:7400", ""]
 
 
 def test_no_client_is_redirected_while_the_cluster_is_unsettled() -> None:

@@ -274,6 +274,13 @@ async def test_the_hashes_of_shards_come_from_the_newest_map(tmp_path: Path) -> 
         assert rows[0]["term"] == 9
 
 
+async def test_the_callers_of_a_shard_are_shown(node: ScriptedNode, tmp_path: Path) -> None:
+    callers = "90% of its calls come through n3"
+    node.answers["ExplainPlacement"] = [{"node_id": "n1", "automatic": True, "settled": True, "callers": callers}]
+    told = await typed(node, tmp_path, "shards", "why", "1")
+    assert (told.code, callers in told.out) == (Exit.DONE, True)
+
+
 async def test_a_busy_shard_is_listed_and_gives_exit_code_0(node: ScriptedNode, tmp_path: Path) -> None:
     busy = {"shard_id": 1, "state": "busy", "why": "its commands take 60 % of a core"}
     node.answers["ExplainPlacement"] = [{"node_id": "n1", "automatic": True, "settled": True, "shards": [busy]}]

@@ -303,6 +303,20 @@ async def test_many_nodes_and_shards_are_listed_accurately(tmp_path: Path) -> No
     assert text.index("n2 ") < text.index("n10 ")
 
 
+async def test_round_trips_are_shown_on_request_and_unknown_for_an_older_release(tmp_path: Path) -> None:
+    async with scripted("n1", "n2", "n3") as nodes:
+        well(nodes)
+        said(nodes[0], "GetStatus")["round_trips_us"] = {"n2": 30_100}
+        said(nodes[1], "GetStatus")["round_trips_us"] = {"n1": 29_900}
+        shown = await asyncio.to_thread(called, "nodes", "--round-trips", "--address", nodes[0].address, cwd=tmp_path)
+    assert [" ".join(line.split()) for line in shown.out.splitlines()[-4:]] == [
+        "round trip to from n1 from n2 from n3",
+        "n1 29.9 ms unknown",
+        "n2 30.1 ms unknown",
+        "n3 unknown unknown",
+    ]
+
+
 async def test_releases_are_distinguished_during_an_upgrade(tmp_path: Path) -> None:
     async with scripted("n1", "n2", "n3") as nodes:
         well(nodes, version="0.5.0.dev0")
