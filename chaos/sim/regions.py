@@ -27,11 +27,14 @@ EQUIDISTANT: Final = 0.25
 BYTES_PER_S: Final = (None, None, None, 5_000_000)
 
 
-def in_one_region(scenario: Scenario) -> Scenario:
+def unchanged(scenario: Scenario) -> Scenario:
     return scenario
 
 
 def in_drawn_regions(scenario: Scenario) -> Scenario:
+    """Draw a topology, unless the scenario is about one of its own."""
+    if scenario.topology is not None:
+        return scenario
     source = Streams(scenario.seed).named("topology")
     count = 1 if source.random() < EQUIDISTANT else 3
     round_trips_ms = [round(source.uniform(*ROUND_TRIPS) * scenario.limits.election_timeout_ms, 1) for _ in range(count)]
@@ -66,7 +69,7 @@ def parse_layout(regions: str, bandwidth: str | None) -> tuple[Layout, str]:
 
     Raises ConfigurationInvalid.
     """
-    named: dict[str, Layout] = {"": sometimes_in_regions, "drawn": in_drawn_regions, "none": in_one_region}
+    named: dict[str, Layout] = {"": sometimes_in_regions, "drawn": in_drawn_regions, "none": unchanged}
     if regions not in named:
         topology = Topology.parse(regions, bandwidth)
         return partial(in_regions, topology), topology.options
