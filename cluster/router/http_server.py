@@ -22,6 +22,7 @@ from uvicorn.server import ServerState
 
 from cluster.errors import ClusterError, Unavailable
 from cluster.foundation.http2.dual_stack import unmap_address
+from cluster.foundation.http2.listening import disable_nagle
 from cluster.foundation.http2.server import descriptor_reserve
 from cluster.foundation.http2.server.asgi import Exchange, FastPathApp, never
 from cluster.foundation.http2.server.protocol import peer_name
@@ -263,7 +264,7 @@ class _Server(uvicorn.Server):
 
 def listen(port: int) -> socket.socket:
     """Create a listening socket on loopback. Port 0 selects a free port. Raises OSError."""
-    listening = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+    listening = disable_nagle(socket.socket(socket.AF_INET, socket.SOCK_STREAM))
     listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
         listening.bind((HOST, port))

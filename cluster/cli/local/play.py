@@ -19,6 +19,7 @@ from rich.text import Text
 from cluster.cli.cluster_calls import run
 from cluster.cli.output import cannot_listen, command, note, out, print_line, say, wants_json
 from cluster.foundation.command_errors import CommandFailed, WrongUsage
+from cluster.foundation.http2.listening import disable_nagle
 from cluster.foundation.python_support import require_supported_python
 from cluster.tools.local.ports import HOST
 
@@ -82,7 +83,7 @@ def play(
 
 def _listen(host: str, port: int) -> socket.socket:
     try:
-        return socket.create_server((host, port), backlog=BACKLOG)
+        return disable_nagle(socket.create_server((host, port), backlog=BACKLOG))
     except OSError as error:
         raise cannot_listen(host, port, error) from None
 

@@ -17,6 +17,7 @@ from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.output import cannot_listen, command, print_line, say, wants_json
+from cluster.foundation.http2.listening import disable_nagle
 from cluster.tools.local.connections import NamedCluster
 from cluster.tools.local.ports import HOST
 from cluster.tools.rpc.calls import NodeRoute
@@ -63,10 +64,10 @@ def dashboard(
 def listening_at(port: int | None) -> socket.socket:
     """Open a listening socket. If `port` is None, use the default port or else a free one. Raises CommandFailed."""
     try:
-        return socket.create_server((HOST, PORT if port is None else port))
+        return disable_nagle(socket.create_server((HOST, PORT if port is None else port)))
     except OSError as error:
         if port is None:
-            return socket.create_server((HOST, 0))
+            return disable_nagle(socket.create_server((HOST, 0)))
         raise cannot_listen(HOST, port, error) from None
 
 

@@ -28,6 +28,7 @@ from cluster.client.connection.heartbeat import SESSION_PROBE, monitor
 from cluster.client.connection.hedging import GatewayHedge
 from cluster.client.connection.identified import IdentifiedDocuments
 from cluster.client.connection.loop_affinity import LoopAffinity
+from cluster.client.connection.opening import timeout_without
 from cluster.client.connection.pool import ConnectionPool, PooledConnection, SessionCall, pacer_for, stream_of
 from cluster.client.connection.redirects import Redirects
 from cluster.client.connection.slow_start import FIRST_ROUND_BYTES, SlowStart
@@ -39,6 +40,7 @@ from cluster.client.watch import DeltaBuffer, Watch
 from cluster.errors import Applied, ClusterError, LeaderOutOfReach, OutcomeUnknown, Unavailable
 from cluster.foundation.http2.client.call import StreamCall
 from cluster.foundation.http2.client.channel import Http2Channel
+from cluster.foundation.http2.client.dialling import DialProgress
 from cluster.foundation.http2.status import RpcError
 from cluster.foundation.session.client import ClientSession
 from cluster.foundation.session.client_events import (
@@ -146,6 +148,8 @@ class Connection:
         """Whether the session has been redirected to a specific gateway."""
         self._last_error: ClusterError | None = None
         """The error that ended the previous stream."""
+        self._dial = DialProgress()
+        """The progress of the latest attempt to connect."""
         self._over: Failure | None = None
         """The failure that ended the session permanently."""
         self._opened_s = math.inf
@@ -181,7 +185,8 @@ class Connection:
                 await asyncio.shield(self._first)
         except TimeoutError:
             await self.stop()
-            why = f": {self._last_error.message}" if self._last_error else ""
+            cause = self._dial.slow_lookup or (self._last_error.message if self._last_error else "")
+            why = f": {cause}" if cause else ""
             raise Unavailable(f"none of {self._gateways} responded within {self._open_timeout_ms} ms{why}") from (
                 self._last_error and self._last_error.__cause__
             )
@@ -593,7 +598,8 @@ class Connection:
             if self._near is not None:
                 hello.open.near.space, hello.open.near.key = self._near
 
-            async with asyncio.timeout(open_timeout_ms / 1000):
+            self._dial = line.channel.progress
+            async with timeout_without(self._dial, open_timeout_ms / 1000):
                 call = await self._call_over(line, metadata)
                 await call.write(hello)
                 first = await call.read()
@@ -618,7 +624,7 @@ class Connection:
             return await self._read(call, address)
         except TimeoutError:
             line.failed = True
-            return Unavailable(f"{address} did not respond within {open_timeout_ms:.0f} ms")
+            return Unavailable(self._dial.slow_lookup or f"{address} did not respond within {open_timeout_ms:.0f} ms")
         except RpcError as failed:
             if call is not None and self._call is call:
                 why = error_of_rpc(failed)

@@ -1,8 +1,20 @@
-"""Closes a listener without leaking a connection that was just accepted."""
+"""Helpers for sockets that the event loop does not create or close by itself."""
 
 from __future__ import annotations
 
 import asyncio
+import socket
+
+
+def disable_nagle(opened: socket.socket) -> socket.socket:
+    """Make a socket send small writes at once, and return it. The connections that a listener accepts inherit this.
+
+    asyncio does so only for sockets that were created with IPPROTO_TCP. On others, a write that follows an unacknowledged one
+    waits for a round trip, or for a delayed ACK.
+    """
+    if opened.family in (socket.AF_INET, socket.AF_INET6):
+        opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return opened
 
 
 async def stop_listening(server: asyncio.Server) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from cluster.foundation.http2.client.call import CLOSED, Call, StreamCall, UnprocessedOutcome, decode_response
-from cluster.foundation.http2.client.dialling import reason_of
+from cluster.foundation.http2.client.dialling import Dialer, DialProgress, reason_of
 from cluster.foundation.http2.client.link import ClientLink
 from cluster.foundation.http2.headers import Malformed
 from cluster.foundation.http2.limits import Http2Limits
@@ -41,6 +41,7 @@ class Http2Channel:
     ) -> None:
         self._address = address
         self._dial = dial
+        self.progress = dial.progress if isinstance(dial, Dialer) else DialProgress()
         self._scheme = scheme
         self._authority = authority
         self._limits = limits
@@ -135,7 +136,8 @@ class Http2Channel:
             async with asyncio.timeout_at(None if deadline_s == math.inf else deadline_s):
                 await asyncio.wait([opening])
         except TimeoutError:
-            raise RpcError(StatusCode.DEADLINE_EXCEEDED, f"timed out connecting to {self._address}") from None
+            why = self.progress.slow_lookup or f"timed out connecting to {self._address}"
+            raise RpcError(StatusCode.DEADLINE_EXCEEDED, why) from None
         if opening.cancelled():  # by `close`, before the task started
             raise RpcError(*CLOSED)
 
@@ -156,7 +158,7 @@ class Http2Channel:
             async with asyncio.timeout(CONNECT_S):
                 await self._dial(lambda: link)
         except OSError as error:
-            return error
+            return OSError(self.progress.slow_lookup) if self.progress.resolving else error
         except asyncio.CancelledError:  # by `close`
             link.given_up()
             return OSError("the connection attempt was cancelled")

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import math
 import os
 import socket
 import ssl
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
+
+from cluster.foundation.http2.listening import disable_nagle
 
 NEXT_ADDRESS_S: Final = 0.25
 """How long to wait before also trying the next address (the Connection Attempt Delay of RFC 8305)."""
@@ -29,6 +32,30 @@ class Proxy(NamedTuple):
     user: str = ""
 
 
+class DialProgress:
+    """How far the latest attempt to connect has come.
+
+    resolving: the host name whose DNS lookup has not returned, or empty.
+    stepped_s: when a step last completed, on the event loop's clock.
+    """
+
+    __slots__ = ("resolving", "stepped_s")
+
+    def __init__(self) -> None:
+        self.resolving = ""
+        self.stepped_s = -math.inf
+
+    def note_step(self) -> None:
+        """Record that the lookup or a handshake has completed."""
+        self.resolving = ""
+        self.stepped_s = asyncio.get_running_loop().time()
+
+    @property
+    def slow_lookup(self) -> str:
+        """The explanation of a timeout during the lookup, for which the server is not to blame. Otherwise empty."""
+        return f"the DNS lookup of {self.resolving} timed out" if self.resolving else ""
+
+
 class Dialer:
     """A callable that opens a connection to one server, or raises OSError.
 
@@ -37,7 +64,7 @@ class Dialer:
     server_name: the name that the server's certificate must contain.
     """
 
-    __slots__ = ("address", "proxy", "server_name", "tls")
+    __slots__ = ("address", "progress", "proxy", "server_name", "tls")
 
     def __init__(
         self, address: str, tls: ssl.SSLContext | None = None, server_name: str = "", proxy: Proxy | None = None
@@ -46,10 +73,12 @@ class Dialer:
         self.tls = tls
         self.server_name = server_name
         self.proxy = proxy
+        self.progress = DialProgress()
 
     async def __call__(self, protocol: Callable[[], asyncio.Protocol]) -> None:
         """Open a connection. `protocol` is the factory for its asyncio protocol."""
         opened = await self._socket()
+        self.progress.note_step()
         tls: dict[str, Any] = {} if self.tls is None else {"ssl": self.tls, "server_hostname": self.server_name}
         try:
             transport, _ = await asyncio.get_running_loop().create_connection(protocol, sock=opened, **tls)
@@ -58,6 +87,7 @@ class Dialer:
             if isinstance(error, ValueError) and not isinstance(error, OSError):  # TLS rejects names like `db..example`
                 raise OSError(f"{self.server_name!r} is not a valid host name") from None
             raise
+        self.progress.note_step()
         encrypted = transport.get_extra_info("ssl_object")
         if encrypted is not None and encrypted.selected_alpn_protocol() != "h2":
             transport.abort()
@@ -71,9 +101,9 @@ class Dialer:
             return await _connect_socket(socket.AF_UNIX, path.removeprefix("//") if path.startswith("///") else path)
         host, port = split_address(self.address)
         if self.proxy is None:
-            return await _first_connected(host, port)
+            return await _first_connected(host, port, self.progress)
         try:
-            return await _open_tunnel(f"[{host}]:{port}" if ":" in host else f"{host}:{port}", self.proxy)
+            return await _open_tunnel(f"[{host}]:{port}" if ":" in host else f"{host}:{port}", self.proxy, self.progress)
         except OSError as error:
             raise OSError(f"the proxy {self.proxy.host}:{self.proxy.port} failed: {reason_of(error)}") from error
 
@@ -103,9 +133,15 @@ def reason_of(error: BaseException) -> str:
     return str(error) or type(error).__name__
 
 
-async def _first_connected(host: str, port: int) -> socket.socket:
+async def _first_connected(host: str, port: int, progress: DialProgress) -> socket.socket:
     """Race connections to the host's addresses and return the first that succeeds. If all fail, raise the first error."""
-    addresses = await _resolve(host, port)
+    progress.resolving = host
+    try:
+        addresses = await _resolve(host, port)
+    except OSError:
+        progress.resolving = ""
+        raise
+    progress.note_step()
     if len(addresses) == 1:
         return await _connect_socket(*addresses[0])
 
@@ -155,6 +191,7 @@ async def _connect_socket(family: int, address: Any) -> socket.socket:
     opened = socket.socket(family, socket.SOCK_STREAM)
     try:
         opened.setblocking(False)
+        disable_nagle(opened)
         await asyncio.get_running_loop().sock_connect(opened, address)
     except BaseException:
         opened.close()
@@ -162,9 +199,9 @@ async def _connect_socket(family: int, address: Any) -> socket.socket:
     return opened
 
 
-async def _open_tunnel(target: str, proxy: Proxy) -> socket.socket:
+async def _open_tunnel(target: str, proxy: Proxy, progress: DialProgress) -> socket.socket:
     """Open a tunnel to `target` through a proxy. Raises OSError."""
-    opened = await _first_connected(proxy.host, proxy.port)
+    opened = await _first_connected(proxy.host, proxy.port, progress)
     try:
         await _ask_for_tunnel(opened, target, proxy.user)
     except BaseException:
