@@ -261,22 +261,23 @@ def open_core(around: CoreDependencies) -> NodeCore:
         around.core,
         node_metadata.load(around.engine, records),
         storage,
-        BundleFetch(bundles, metadata, programs, keeps_old=not is_router(around.node)),
-        _transfers(around.core, metadata, liveness, now_ms),
+        BundleFetch(bundles, metadata, programs, keeps_old=not is_router(around.node), links=context.bulk_links),
+        _transfers(around.core, context),
         around.compaction,
         around.entropy,
     )
     return system.core
 
 
-def _transfers(config: CoreConfig, metadata: MetadataCache, liveness: NodeLiveness, now_ms: float) -> Transfers:
+def _transfers(config: CoreConfig, context: CoreContext) -> Transfers:
+    metadata = context.metadata
     paced = TransferConfig(
         config.snapshot_bytes_per_second,
         config.election_timeout_ms,
         config.snapshot_chunk_bytes,
         lambda: metadata.settings.kept_ms_max,
     )
-    return Transfers(paced, liveness.responds, now_ms)
+    return Transfers(paced, context.liveness.responds, context.now_ms, context.bulk_links)
 
 
 def _first_map(around: CoreDependencies, decided: MapState | None) -> ShardMap:

@@ -88,6 +88,10 @@ class Wait:
         queued_ms = min(ahead_bytes / SLOW_BYTES_PER_MS, max(0.0, link.heard_ms - self.began_ms))
         return queued_ms + link.transit_ms(self.size)
 
+    def ends_ms(self, timeout_ms: float) -> float:
+        """Return when the wait times out, given its timeout on a fast and idle network."""
+        return self.began_ms + timeout_ms + self.extension_ms
+
 
 class BulkLinks:
     """The bulk connections from the peers with which this node has had a transfer.
@@ -104,6 +108,10 @@ class BulkLinks:
         if node not in self._links:
             self._links[node] = BulkLink(node, self._round_trip_ms)
         return self._links[node]
+
+    def forget(self, node: NodeId) -> None:
+        """Discard the measurements of a lost connection, whose outage would count as the time of a chunk."""
+        self._links.pop(node, None)
 
     def note_frame(self, node: NodeId, size: int, now_ms: float) -> None:
         """Record the arrival of a frame, before its items are handled."""

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import InitVar, dataclass, field
 
 from cluster.ids import NodeId, ShardId
+from cluster.node.core.bulk_links import BulkLinks
 from cluster.node.core.clocks import Clocks
 from cluster.node.core.cluster_time import ClusterTime
 from cluster.node.core.containment import Containment, FaultBoundary
@@ -87,6 +88,7 @@ class CoreContext:
     clocks: Clocks = field(init=False, default_factory=Clocks)
     turn: ReadyBuilder = field(init=False, default_factory=ReadyBuilder)
     containment: Containment = field(init=False, default_factory=Containment)
+    bulk_links: BulkLinks = field(init=False)
     cluster_time: ClusterTime = field(init=False)
     schedule: Schedule = field(init=False)
     gates: StatelessGates = field(init=False)
@@ -96,6 +98,7 @@ class CoreContext:
     contain: Callable[[ShardReplica, Exception], None] = field(init=False)
 
     def __post_init__(self, ring_pause_ms: float, cluster_ahead_ms: int, on_failure: OnFailure) -> None:
+        self.bulk_links = BulkLinks(self.liveness.round_trip_ms)
         self.cluster_time = ClusterTime(self.clocks, cluster_ahead_ms)
         self.schedule = Schedule(self.clocks.expect, ring_pause_ms, lambda replica: self.work_for(replica))
         self.gates = StatelessGates(self.scheduler, self.usage, on_failure, lambda: self.cluster_time.read(self.now_ms))

@@ -200,7 +200,7 @@ class NodeCore:
         if self._schedule.to_apply:
             self._apply_waiting(now_ms)
         if self.programs.missing:
-            self.code.bundles.ask(self.programs.missing, sorted(self.connected), now_ms, self._turn)
+            self.code.ask_for_missing(now_ms)
         if (
             self.context.usage.wanting
             or self.programs.compilations.wanted

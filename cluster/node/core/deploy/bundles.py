@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 
 from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.ids import NodeId
+from cluster.node.core.bulk_links import BulkLinks, Wait
 from cluster.shard.messages.ready import BundleRequest, ReadyBuilder
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.metadata_cache import MetadataCache
@@ -22,8 +23,12 @@ from cluster.shard.storage.engine import Batch
 from cluster.shard.system.program import bundle_hash
 
 ASK_EVERY_MS = 200.0
+"""The interval at which code that is needed now is requested from another peer, on a fast network."""
+EXPECTED_BYTES = 256 * 1024
+"""The assumed size of a bundle. It doubles whenever a peer that has not responded is asked again, up to DOUBLINGS_MAX times."""
+DOUBLINGS_MAX = 5
 COLLECT_AGAIN_MS = 2_000.0
-"""The timeout for a prefetch, after which the next bundle is tried."""
+"""The timeout for a prefetch, on a fast network, after which the next bundle is tried."""
 VERIFIED_BYTES_MAX = 16 << 20
 """How much stored code one call of `find_lost` reads. The next call continues with the rest."""
 
@@ -47,8 +52,15 @@ class BundleFetch:
     """
 
     def __init__(
-        self, storage: BundleStore, metadata: MetadataCache, programs: ProgramCache, *, keeps_old: bool = True
+        self,
+        storage: BundleStore,
+        metadata: MetadataCache,
+        programs: ProgramCache,
+        *,
+        keeps_old: bool = True,
+        links: BulkLinks | None = None,
     ) -> None:
+        self._links = links or BulkLinks()
         self._keeps_old = keeps_old
         self._storage = storage
         self._metadata = metadata
@@ -56,6 +68,8 @@ class BundleFetch:
 
         self._asked_ms = float("-inf")
         self._requests = 0
+        self._unanswered: dict[bytes, dict[NodeId, Wait]] = {}
+        """The requests for each missing bundle whose responses may still be on their way."""
         self._seen = (-1, 0)
         """The metadata version and the number of bundles referenced by snapshots when `_wanted` was last refreshed."""
         self._there: set[bytes] = set()
@@ -67,7 +81,7 @@ class BundleFetch:
         """The bundle that is currently being prefetched."""
         self._awaited: NodeId | None = None
         """The peer that was asked for it, unless the response may have been lost."""
-        self._collecting_ms = float("-inf")
+        self._collecting: Wait | None = None
 
     def get(self, code_hash: bytes) -> bytes | None:
         """Return a stored bundle, or None. A corrupt bundle counts as missing, and is fetched again when it is needed."""
@@ -77,14 +91,30 @@ class BundleFetch:
             return None
 
     def ask(self, missing: set[bytes], peers: list[NodeId], now_ms: float, turn: ReadyBuilder) -> None:
-        """Ask the next peer for all missing bundles, at most every ASK_EVERY_MS."""
+        """Ask the next peer for all missing bundles, at most every ASK_EVERY_MS.
+
+        A bundle that may be on its way is not requested again, because the copies would only slow down a thin link.
+        """
         if not peers or now_ms - self._asked_ms < ASK_EVERY_MS:
             return
         self._asked_ms = now_ms
         self._requests += 1
         peer = peers[self._requests % len(peers)]
         for code_hash in sorted(missing):
-            turn.send_bulk(peer, BundleRequest(code_hash))
+            if not self._is_under_way(code_hash, peers, ASK_EVERY_MS, now_ms):
+                self._request(peer, code_hash, now_ms, turn)
+
+    def _request(self, peer: NodeId, code_hash: bytes, now_ms: float, turn: ReadyBuilder) -> Wait:
+        waits = self._unanswered.setdefault(code_hash, {})
+        size = min(2 * waits[peer].size, EXPECTED_BYTES << DOUBLINGS_MAX) if peer in waits else EXPECTED_BYTES
+        waits[peer] = self._links.of(peer).expect(size, now_ms)
+        turn.send_bulk(peer, BundleRequest(code_hash))
+        return waits[peer]
+
+    def _is_under_way(self, code_hash: bytes, peers: list[NodeId], timeout_ms: float, now_ms: float) -> bool:
+        """Return whether a request to one of `peers` for a bundle has not timed out yet."""
+        waits = [wait for peer, wait in self._unanswered.get(code_hash, {}).items() if peer in peers]
+        return any(now_ms < wait.ends_ms(timeout_ms) for wait in waits)
 
     def collect(self, peers: list[NodeId], now_ms: float, turn: ReadyBuilder) -> None:
         """Advance the prefetch: check whether the next wanted bundle is stored locally, and request it from a peer if not."""
@@ -97,7 +127,7 @@ class BundleFetch:
         self._want(self._programs.missing)
 
         if self._collected is not None:
-            if self._awaited in peers and now_ms - self._collecting_ms < COLLECT_AGAIN_MS:
+            if self._awaited in peers and self._collecting and now_ms < self._collecting.ends_ms(COLLECT_AGAIN_MS):
                 return
             self._wanted[self._collected] = self._wanted.pop(self._collected)
             self._collected = None
@@ -108,17 +138,21 @@ class BundleFetch:
         if self.get(code_hash) is not None:
             self._mark_present(code_hash)
             return
+        if code_hash in self._programs.missing and self._is_under_way(code_hash, peers, 0.0, now_ms):
+            return  # `ask` has requested it
 
-        self._collected, self._collecting_ms = code_hash, now_ms
+        self._collected = code_hash
         search.requests += 1
         likely = [peer for peer in peers if peer not in search.lacking] or peers
         self._awaited = likely[search.requests % len(likely)]
-        turn.send_bulk(self._awaited, BundleRequest(code_hash))
+        self._collecting = self._request(self._awaited, code_hash, now_ms, turn)
 
     def responses_lost(self, node: NodeId) -> None:
         """Stop waiting for a peer. A new node's first request often arrives before the peer has a connection to respond on."""
         if node == self._awaited:
             self._awaited = None
+        for waits in self._unanswered.values():
+            waits.pop(node, None)
 
     def may_get_more(self, peers: list[NodeId]) -> bool:
         """Return whether any of `peers` may have code that this node is missing."""
@@ -142,6 +176,7 @@ class BundleFetch:
 
     def receive(self, node: NodeId, code_hash: bytes, bundle: bytes, batch: Batch) -> bool:
         """Store a bundle from a peer, and return whether it was missing. Raises InvalidRequest on a hash mismatch."""
+        self._unanswered.get(code_hash, {}).pop(node, None)
         search = self._wanted.get(code_hash)
         if not bundle and search is not None and node not in search.lacking:
             search.lacking.add(node)
@@ -178,5 +213,6 @@ class BundleFetch:
     def _mark_present(self, code_hash: bytes) -> None:
         self._there.add(code_hash)
         self._wanted.pop(code_hash, None)
+        self._unanswered.pop(code_hash, None)
         if code_hash == self._collected:
             self._collected = None

@@ -1,10 +1,12 @@
 """Downloads the large files that this node should have but does not, from any peer that has them.
 
 The cause does not matter: a client has just uploaded the file, the replica is new or was offline, the local copy is corrupt, or
-a copied document references it. The receiver requests chunks sequentially and verifies the hash at the end. The sender
-therefore keeps no state, and a download that loses its sender continues with another.
+a copied document references it. The receiver requests a window of chunks, stores them in order, and verifies the hash at the
+end. The sender therefore keeps no state, and a download that loses its sender continues with another.
 
-Invariant: chunks from different senders form a file only if the hash of the whole matches.
+Invariants
+- Chunks from different senders form a file only if the hash of the whole matches.
+- The downloads from one sender share WINDOW_BYTES_MAX.
 """
 
 from __future__ import annotations
@@ -15,7 +17,9 @@ from itertools import chain, islice
 from typing import Final
 
 from cluster.errors import StorageDamaged
+from cluster.foundation.window import WINDOW_BYTES_MAX, Window
 from cluster.ids import NodeId
+from cluster.node.core.bulk_links import Wait
 from cluster.node.core.context import CoreContext
 from cluster.node.core.snapshot.rate_limit import TokenBucket
 from cluster.shard.files.state import Files
@@ -24,7 +28,7 @@ from cluster.shard.storage.files import PART_BYTES, StoredFile, part_bytes, part
 
 AT_ONCE_MAX: Final = 4
 ANSWER_MS: Final = 2_000.0
-"""The timeout for a chunk. A node that exceeds it is not asked for this file again until all others have been."""
+"""The timeout for a chunk on a fast network. A node that times out is not asked for the file again until all others were."""
 BEGUN_MAX: Final = 256
 """The maximum number of downloads that one turn tries to start. This matters when no peer has the files."""
 PAUSE_MS: Final = 10_000.0
@@ -34,27 +38,62 @@ PAUSE_MS: Final = 10_000.0
 class _Download:
     """The state of one large file's download from peers.
 
+    number: the next chunk to store.
+    window: the outstanding requests, which are for the chunks from `number` onward.
+    charged: the number of chunks that the rate limit has been charged for.
     source: the node that was asked last.
     refused: the nodes that do not have the file or did not respond.
     lacking: the nodes in `refused` that reported that they do not have the file.
     archived: whether a sender reported that the file is in the archive.
-    asked_ms: when the last request was sent, or infinity while the rate limit delays the next request.
-    due_ms: when the delayed request may be sent, or infinity if there is none.
+    wait: the wait for the next chunk, or None if no request is outstanding.
+    due_ms: when a request that the rate limit delays may be sent, or infinity if there is none.
+    is_cut: whether the connection to the source was lost with outstanding requests.
     """
 
-    __slots__ = ("archived", "asked_ms", "due_ms", "lacking", "number", "receipt", "refused", "sha", "size", "source")
+    __slots__ = (
+        "archived",
+        "charged",
+        "due_ms",
+        "is_cut",
+        "lacking",
+        "number",
+        "receipt",
+        "refused",
+        "sha",
+        "size",
+        "source",
+        "wait",
+        "window",
+    )
 
     def __init__(self, size: int, receipt: bytes) -> None:
         self.size = size
         self.receipt = receipt
         self.number = 0
+        self.window = Window()
+        self.charged = 0
         self.archived = False
         self.sha = hashlib.sha256()
         self.source: NodeId | None = None
         self.refused: set[NodeId] = set()
         self.lacking: set[NodeId] = set()
-        self.asked_ms = -math.inf
+        self.wait: Wait | None = None
         self.due_ms = math.inf
+        self.is_cut = False
+
+    @property
+    def timeout_ms(self) -> float:
+        """When to give up on the source, unless the next chunk arrives."""
+        if self.wait is None:
+            return math.inf
+        return -math.inf if self.is_cut else self.wait.ends_ms(ANSWER_MS)
+
+    def switch_to(self, source: NodeId | None) -> None:
+        """Abandon the outstanding requests, and continue with another source."""
+        self.source = source
+        self.window.restart()
+        self.wait = None
+        self.is_cut = False
 
 
 class FileFetcher:
@@ -64,6 +103,7 @@ class FileFetcher:
         self._node = context.node
         self._connected = context.connected
         self._liveness = context.liveness
+        self._links = context.bulk_links
         self._peers = context.peers
         self._turn = context.turn
         self._files = files
@@ -83,7 +123,7 @@ class FileFetcher:
             hash not in self._open and hash not in self._paused for hash in self._files.lacking
         ):
             return -math.inf
-        waiting = [min(receipt.due_ms, receipt.asked_ms + ANSWER_MS) for receipt in self._open.values()]
+        waiting = [min(receipt.due_ms, receipt.timeout_ms) for receipt in self._open.values()]
         return min([*waiting, *self._paused.values()], default=math.inf)
 
     def fetch(self, hold: Hold, node: NodeId) -> None:
@@ -118,10 +158,10 @@ class FileFetcher:
         for hash, receipt in list(self._open.items()):
             if hash not in self._files.lacking:
                 self._end(hash)
+            elif now_ms >= receipt.timeout_ms:
+                self._refuse(hash, receipt, now_ms)
             elif now_ms >= receipt.due_ms:
                 self._ask(hash, receipt, now_ms)
-            elif now_ms >= receipt.asked_ms + ANSWER_MS:
-                self._refuse(hash, receipt, now_ms)
 
         if self._files.no_room:
             return
@@ -149,15 +189,36 @@ class FileFetcher:
             self._files.found_nowhere(hash, certain=receipt.lacking.issuperset(self._peers))
 
     def _ask(self, hash: str, receipt: _Download, now_ms: float) -> None:
-        """Request the next chunk."""
+        """Request the next chunks, as far as the window and the rate limit allow."""
         if receipt.source is None or receipt.source not in self._connected:
-            receipt.source = self._next_source(hash, receipt)
+            receipt.switch_to(self._next_source(hash, receipt))
         if receipt.source is None:
             self._end(hash)
             self._pause(hash, receipt, now_ms)
             return
-        receipt.asked_ms, receipt.due_ms = now_ms, math.inf
-        self._turn.send_now(receipt.source, PartRequest(hash, receipt.number))
+
+        window = receipt.window
+        share = WINDOW_BYTES_MAX // sum(other.source == receipt.source for other in self._open.values())
+        receipt.due_ms = math.inf
+        while (number := receipt.number + len(window)) < part_count(receipt.size) and window.has_room(share):
+            ready_ms = self._charge(hash, receipt, number, now_ms)
+            if ready_ms > now_ms:
+                receipt.due_ms = ready_ms
+                break
+            window.note_sent(PART_BYTES, now_ms)
+            self._turn.send_now(receipt.source, PartRequest(hash, number))
+        if window and receipt.wait is None:
+            receipt.wait = self._links.of(receipt.source).expect(PART_BYTES, now_ms)
+
+    def _charge(self, hash: str, receipt: _Download, number: int, now_ms: float) -> float:
+        """Charge the rate limit for the chunks before `number`, and return when that one may be requested.
+
+        Only a source that has the file causes a charge, so the search for a file is never delayed.
+        """
+        if number > receipt.charged:
+            self._rate.charge((number - receipt.charged) * PART_BYTES, now_ms)
+            receipt.charged = number
+        return now_ms if hash in self._promised or not number else self._rate.ready_at_ms(now_ms)
 
     def _next_source(self, hash: str, receipt: _Download) -> NodeId | None:
         """Choose the next node to ask for a file.
@@ -176,16 +237,16 @@ class FileFetcher:
         """Switch to another source, because the current one timed out or does not have the file."""
         if receipt.source is not None:
             receipt.refused.add(receipt.source)
-            receipt.source = None
+            receipt.switch_to(None)
         self._ask(hash, receipt, now_ms)
 
     def _end(self, hash: str) -> None:
         self._files.store.give_up(self._turn.batch, self._open.pop(hash).receipt)
 
     def on_part(self, node: NodeId, item: PartReply, now_ms: float) -> None:
-        """Store a received chunk and request the next one."""
+        """Store a received chunk and request more."""
         receipt = self._open.get(item.hash)
-        if receipt is None or node != receipt.source or item.number != receipt.number:
+        if receipt is None or node != receipt.source or item.number != receipt.number or not receipt.window:
             return
         if item.hash not in self._files.lacking:  # it was uploaded directly since the last turn
             self._end(item.hash)
@@ -201,14 +262,11 @@ class FileFetcher:
         self._files.store.put_part(self._turn.batch, receipt.receipt, receipt.number, item.data)
         receipt.number += 1
         receipt.archived |= item.archived
+        receipt.window.note_delivered(self._links.of(node).round_trip_ms, now_ms)
+        receipt.wait = None
 
         if receipt.number < part_count(receipt.size):
-            self._rate.charge(len(item.data), now_ms)
-            due_ms = now_ms if item.hash in self._promised else self._rate.ready_at_ms(now_ms)
-            if due_ms <= now_ms:
-                self._ask(item.hash, receipt, now_ms)
-            else:
-                receipt.asked_ms, receipt.due_ms = math.inf, due_ms
+            self._ask(item.hash, receipt, now_ms)
         elif receipt.sha.hexdigest() == item.hash:
             self._complete(item.hash, receipt)
         else:  # one of the senders has a corrupt copy
@@ -235,5 +293,5 @@ class FileFetcher:
     def on_disconnect(self, node: NodeId, now_ms: float) -> None:
         """Expire the requests that are outstanding to a disconnected node, so that they are retried."""
         for receipt in self._open.values():
-            if receipt.source == node:
-                receipt.asked_ms = now_ms - ANSWER_MS
+            if receipt.source == node and receipt.window:
+                receipt.is_cut = True

@@ -19,6 +19,8 @@ from cluster.shard.model.decoders import of_msgpack
 
 FRAME_BYTES_SPLIT = 16 * 1024 * 1024
 """Larger frames are split, because transports limit the frame size and one turn can produce many large views for a peer."""
+BULK_BYTES_SPLIT = 128 * 1024
+"""A bulk frame ends once it has this size. Chunks then arrive one by one, and show their receiver that a thin link works."""
 
 
 class UnreadableFrames(NamedTuple):
@@ -94,9 +96,16 @@ def _part_of(item: ForwardItem, operations: list[Operation]) -> ForwardItem:
 
 
 def pack_bulk(items: list[BulkLaneItem]) -> list[bytes]:
-    """Encode `items` as one frame, or as several ordered frames if it would exceed FRAME_BYTES_SPLIT."""
-    frame = _encoder.encode(items)
-    if len(frame) <= FRAME_BYTES_SPLIT or len(items) == 1:
-        return [frame]
-    middle = len(items) // 2
-    return pack_bulk(items[:middle]) + pack_bulk(items[middle:])
+    """Encode `items` as one frame, or as several ordered frames if they reach BULK_BYTES_SPLIT."""
+    if len(items) == 1:
+        return [_encoder.encode(items)]
+    groups: list[list[msgspec.Raw]] = [[]]
+    size = 0
+    for item in items:
+        if size >= BULK_BYTES_SPLIT:
+            groups.append([])
+            size = 0
+        encoded = _encoder.encode(item)
+        groups[-1].append(msgspec.Raw(encoded))
+        size += len(encoded)
+    return [_encoder.encode(group) for group in groups]

@@ -2,6 +2,7 @@
 
 transfers.py        the protocol, and the entry point for all transfers of a node
 sender.py           sends snapshots and history
+pipeline.py         the chunks that a sender has sent ahead of the requests
 receiver.py         receives, resumes and installs snapshots
 merging.py          keeps the receiver's checkpoints that are newer than a snapshot's
 history.py          fetches the history that a snapshot does not include

@@ -21,8 +21,10 @@ from dataclasses import dataclass, field
 
 from cluster.errors import InvalidName
 from cluster.ids import NodeId, ReplicaId, ShardId
+from cluster.node.core.bulk_links import BulkLinks
 from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.snapshot.rate_limit import AdaptiveTimeout
+from cluster.node.core.snapshot.sender import CHUNK_BYTES
 from cluster.shard.messages.ready import HistoryChunk, HistoryPull, ReadyBuilder
 from cluster.shard.replica import ShardReplica
 
@@ -79,7 +81,15 @@ class HistoryPuller:
     keep_ms: returns the longest history retention period of any space.
     """
 
-    def __init__(self, patience_ms: float, keep_ms: Callable[[], float] = lambda: math.inf) -> None:
+    def __init__(
+        self,
+        patience_ms: float,
+        keep_ms: Callable[[], float] = lambda: math.inf,
+        links: BulkLinks | None = None,
+        chunk_bytes: int = CHUNK_BYTES,
+    ) -> None:
+        self._links = links or BulkLinks()
+        self._chunk_bytes = chunk_bytes
         self._patience_ms = patience_ms
         self._partial_pause_ms = min(patience_ms * PARTIAL_PATIENCES, PAUSE_MAX_MS)
         self._keep_ms = keep_ms
@@ -256,8 +266,9 @@ class HistoryPuller:
         lacking = replica.stored.lacking
         assert lacking is not None, "only missing history is requested"
         assert peer is not None, "a peer must be selected"
-        search.patience.record_request(now_ms)
         node = replica.members.node_of(peer)
+        wait = None if node is None else self._links.of(node).expect(self._chunk_bytes, now_ms)
+        search.patience.record_request(now_ms, wait)
         if node is not None:
             head = (replica.id, replica.replica, peer)
             after = (search.copy or lacking).after

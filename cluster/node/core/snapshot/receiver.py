@@ -1,10 +1,10 @@
-"""Receives snapshots: requests chunks sequentially, writes them to a new key generation, and then switches to it.
+"""Receives snapshots: accepts chunks in order, writes them to a new key generation, and then switches to it.
 
 Each chunk is written atomically with the transfer's progress (`StoredShard.partial`), so an interrupted transfer can resume,
 even from a different leader. This is safe because every checkpoint, from any sender, is at or after the snapshot's log index,
 and replay skips the entries that a checkpoint already includes. The sender's log only has to reach back to that index.
 
-Invariant: each chunk is stored once, in name order. The next one is requested only after the previous one is durable.
+Invariant: each chunk is stored once, in name order. A request acknowledges earlier chunks only once they are durable.
 
 A snapshot has no command history, and only the leader may have the rows of the entries that this replica has acknowledged. The
 replica therefore applies the committed entries of its log before a snapshot deletes them.
@@ -20,6 +20,7 @@ from dataclasses import dataclass
 
 from cluster.errors import InvalidName
 from cluster.ids import NodeId, ReplicaId, ShardId
+from cluster.node.core.bulk_links import BulkLinks
 from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.snapshot.merging import merge_newer
 from cluster.node.core.snapshot.rate_limit import AdaptiveTimeout
@@ -45,7 +46,7 @@ REPEATS_MAX = 6
 """A transfer is abandoned after this many consecutive retries. It resumes when the leader offers the snapshot again."""
 
 PATIENCES_MAX = 4
-"""The maximum interval between two requests, as a multiple of `patience_ms`."""
+"""The maximum interval between two requests on a fast network, as a multiple of `patience_ms`."""
 
 STALLS_MAX = 30
 """How many requests for the last chunk may find apply stalled. The code that apply is waiting for may be lost."""
@@ -77,7 +78,9 @@ class SnapshotReceiver:
     patience_ms: the initial timeout after which a chunk is requested again, about one election timeout.
     """
 
-    def __init__(self, patience_ms: float) -> None:
+    def __init__(self, patience_ms: float, links: BulkLinks, chunk_bytes: int) -> None:
+        self._links = links
+        self._chunk_bytes = chunk_bytes
         self._patience_ms = patience_ms
         self._incoming: dict[ShardId, _Incoming] = {}
         self.installed = 0
@@ -132,7 +135,8 @@ class SnapshotReceiver:
         replica = incoming.replica
         partial = replica.stored.partial
         node = replica.members.node_of(incoming.sender)
-        incoming.patience.record_request(now_ms, again=again)
+        wait = None if node is None else self._links.of(node).expect(self._chunk_bytes, now_ms)
+        incoming.patience.record_request(now_ms, wait, again=again)
         if node is not None:
             assert partial is not None, "a partial snapshot must exist"
             head = (replica.id, replica.replica, incoming.sender, incoming.number)
@@ -147,7 +151,7 @@ class SnapshotReceiver:
         partial = replica.stored.partial
         assert partial is not None, "a partial snapshot must exist"
         if chunk.after != partial.after:
-            return  # duplicate chunk
+            return  # a duplicate, or a chunk that was sent ahead of a lost one
         incoming.patience.record_response(now_ms)
         if chunk.term < replica.raft.term or not _may_install(replica):
             self._finish(replica, chunk, False, turn)

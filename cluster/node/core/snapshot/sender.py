@@ -1,12 +1,13 @@
-"""Sends snapshots and history. A chunk is sent when the receiver has requested it and the node's rate limit allows it.
+"""Sends snapshots and history. A chunk is sent when the node's rate limit allows it, and either the receiver has requested it
+or the transfer's window has room (`cluster.node.core.snapshot.pipeline`).
 
 During a transfer, the sender's log retains the entries that the receiver will replay. After an interruption, it retains them
 for a while, as for a lagging follower, so that the transfer can resume (see `cluster.shard.compaction`). If those entries
 outgrow both the node's budget and the snapshot, they are truncated and the transfer starts over
 (`cluster.node.core.retention.log_budget`).
 
-Invariant: each transfer has at most one chunk in flight, and at most TRANSFERS_MAX run concurrently. Only the latest request
-from each replica is kept.
+Invariant: the transfers to one node share WINDOW_BYTES_MAX, and at most TRANSFERS_MAX snapshots are sent concurrently. Only the
+latest request from each replica is kept.
 """
 
 from __future__ import annotations
@@ -16,11 +17,15 @@ from dataclasses import dataclass
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.foundation.decoding import UNDECODABLE
+from cluster.foundation.window import WINDOW_BYTES_MAX
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
+from cluster.node.core.bulk_links import BulkLinks
 from cluster.node.core.containment import FaultBoundary
+from cluster.node.core.snapshot.pipeline import Pipeline
 from cluster.node.core.snapshot.rate_limit import TokenBucket
 from cluster.raft import configuration
 from cluster.raft.messages import SnapshotMeta
@@ -36,7 +41,7 @@ from cluster.shard.messages.ready import (
 )
 from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.persistence import holds
-from cluster.shard.persistence.snapshot import MissingHistory
+from cluster.shard.persistence.snapshot import MissingHistory, Piece
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import is_unconfirmed
 
@@ -49,7 +54,7 @@ TRANSFERS_MAX = 2
 """The maximum number of concurrent snapshot transfers per node, in each direction. Other replicas wait."""
 
 SILENT_PATIENCES = 10
-"""A transfer is abandoned if its receiver sends no request for this multiple of `patience_ms`.
+"""A transfer is abandoned if its receiver sends no request for this multiple of `patience_ms`, plus the link's transit time.
 
 It exceeds the receiver's maximum interval between two requests (see `cluster.node.core.snapshot.receiver`).
 """
@@ -100,7 +105,7 @@ class _Outgoing:
     number: the ID of the transfer between the two nodes.
     point: the snapshot's log index.
     heard_ms: when the receiver last requested a chunk.
-    pull: the receiver's latest request, until it is answered.
+    pull: the receiver's latest request, until it is answered. None if the requested chunk was already in flight.
     after: the key after which the requested chunk starts.
     doubted: whether a document was suspected of divergence when the transfer began.
     offered: whether the snapshot has been offered to the receiver. Before the offer, the sender writes checkpoints so that all
@@ -114,10 +119,24 @@ class _Outgoing:
     point: LogIndex
     heard_ms: float
     doubted: bool
+    pipeline: Pipeline
     offered: bool = False
     pull: SnapshotPull | None = None
     after: bytes = b""
     sent_bytes: int = 0
+
+
+@dataclass(slots=True)
+class _HistoryStream:
+    """The history that this node is sending to one replica.
+
+    pull: the receiver's latest request, which arrived at `heard_ms`.
+    """
+
+    replica: ShardReplica
+    pull: HistoryPull
+    heard_ms: float
+    pipeline: Pipeline
 
 
 class SnapshotSender:
@@ -129,7 +148,10 @@ class SnapshotSender:
     this node's heartbeats. A transfer starts only if the receiver is reachable.
     """
 
-    def __init__(self, bucket: TokenBucket, patience_ms: float, chunk_bytes: int, responds: Callable[[NodeId], bool]) -> None:
+    def __init__(
+        self, bucket: TokenBucket, patience_ms: float, chunk_bytes: int, responds: Callable[[NodeId], bool], links: BulkLinks
+    ) -> None:
+        self._links = links
         self._bucket = bucket
         self._responds = responds
         self._chunk_bytes = chunk_bytes
@@ -139,6 +161,9 @@ class SnapshotSender:
         self._waiting: dict[ReplicaKey, tuple[ShardReplica, bool]] = {}
         """Transfers that are waiting for a free slot, each with whether its receiver is corrupt."""
         self._history: dict[ReplicaKey, tuple[ShardReplica, HistoryPull]] = {}
+        """The requests for history that have not been answered."""
+        self._streams: dict[ReplicaKey, _HistoryStream] = {}
+        """The history transfers whose chunks may be sent ahead. Dropping one only makes its receiver repeat a request."""
         self._number = 0
         self._taken_ms = -_NEVER
         self._failed: dict[ShardId, ShardReplica] = {}
@@ -156,14 +181,27 @@ class SnapshotSender:
 
     def deadline_ms(self, now_ms: float) -> float:
         """Return when `tick` next has work."""
-        if not (self._outgoing or self._history):
+        if not (self._outgoing or self._history or self._streams):
             return _NEVER
         if not all(transfer.offered for transfer in self._outgoing.values()):
             return now_ms
-        due = min([transfer.heard_ms + self._silence_ms for transfer in self._outgoing.values()], default=_NEVER)
-        if self._history or any(transfer.pull is not None for transfer in self._outgoing.values()):
+        transfers = self._transfers()
+        due = min(map(self._abandoned_ms, transfers), default=_NEVER)
+        is_requested = self._history or any(transfer.pull is not None for transfer in self._outgoing.values())
+        if is_requested or any(self._may_send_ahead(transfer.pipeline) for transfer in transfers):
             due = min(due, self._bucket.ready_at_ms(now_ms))
         return due
+
+    def _transfers(self) -> list[_Outgoing | _HistoryStream]:
+        return [*self._outgoing.values(), *self._streams.values()]
+
+    def _abandoned_ms(self, transfer: _Outgoing | _HistoryStream) -> float:
+        """Return when a transfer ends unless its receiver sends a request. A chunk may wait behind those of other transfers."""
+        return transfer.heard_ms + self._silence_ms + transfer.pipeline.link.transit_ms(TRANSFERS_MAX * self._chunk_bytes)
+
+    def _may_send_ahead(self, pipeline: Pipeline) -> bool:
+        sharing = sum(transfer.pipeline.link is pipeline.link for transfer in self._transfers())
+        return pipeline.may_send_ahead(WINDOW_BYTES_MAX // sharing)
 
     # -- transfers ---------------------------------------------------------------------------------------------------
 
@@ -200,7 +238,7 @@ class SnapshotSender:
         if is_unconfirmed(replica):  # the receiver may lead next, and other voters need the split entry from its log
             point = max(replica.raft.snapshot.index, min(point, replica.raft.progress.get(peer, LogIndex(0))))
 
-        self._outgoing[key] = _Outgoing(replica, peer, self._number, point, now_ms, doubted)
+        self._outgoing[key] = _Outgoing(replica, peer, self._number, point, now_ms, doubted, Pipeline(self._links.of(node)))
         resumed = replica.retention.interrupted.get(peer, point)
         replica.retention = replica.retention.keep(peer, max(replica.raft.snapshot.index, min(point, resumed)))
 
@@ -231,7 +269,7 @@ class SnapshotSender:
             self._end(key, now_ms, turn, failed=True, notify_peer=True)
         else:
             transfer.heard_ms = now_ms
-            transfer.pull = pull
+            transfer.pull = pull if transfer.pipeline.note_request(pull.after, now_ms) else None
             if pull.after > transfer.after:
                 transfer.after = pull.after
                 self._taken_ms = now_ms
@@ -255,26 +293,43 @@ class SnapshotSender:
         for key, (replica, pull) in list(self._history.items()):
             if replica.members.node_of(pull.sender) == node:
                 del self._history[key]
+        for key, stream in list(self._streams.items()):
+            if stream.replica.members.node_of(stream.pull.sender) == node:
+                del self._streams[key]
 
     def forget(self, shard: ShardId) -> None:
         """End the transfers of a local replica that was stopped."""
         self._failed.pop(shard, None)
-        for table in (self._outgoing, self._waiting, self._history):
+        for table in (self._outgoing, self._waiting, self._history, self._streams):
             for key in [key for key in table if key[0] == shard]:
                 del table[key]
 
-    def on_history_pull(self, replica: ShardReplica, pull: HistoryPull, turn: ReadyBuilder) -> None:
+    def on_history_pull(self, replica: ShardReplica, pull: HistoryPull, now_ms: float, turn: ReadyBuilder) -> None:
         """Queue a replica's request for history. This node need not be the shard's leader."""
         node = replica.members.node_of(pull.sender)
         # still queued: snapshots take priority and can be slow
         if node is not None and (replica.id, pull.sender) in self._history:
             head = (replica.id, replica.replica, pull.sender, pull.after)
             turn.send_bulk(node, HistoryChunk(*head, [], b"", False, False, pull.last, later=True))
-        self._history[(replica.id, pull.sender)] = (replica, pull)
+        if node is None or self._note_history_request(replica, node, pull, now_ms):
+            self._history[(replica.id, pull.sender)] = (replica, pull)
+
+    def _note_history_request(self, replica: ShardReplica, node: NodeId, pull: HistoryPull, now_ms: float) -> bool:
+        """Update the stream that a request belongs to. Returns whether the requested chunk still has to be sent."""
+        key = (replica.id, pull.sender)
+        earlier = self._streams.pop(key, None)
+        if pull.partial or pull.documents is not None:
+            return True  # only the receiver knows what it wants next
+        if earlier is not None and (earlier.pull.first, earlier.pull.last) == (pull.first, pull.last):
+            pipeline = earlier.pipeline
+        else:
+            pipeline = Pipeline(self._links.of(node))
+        self._streams[key] = _HistoryStream(replica, pull, now_ms, pipeline)
+        return pipeline.note_request(pull.after, now_ms)
 
     def tick(self, now_ms: float, turn: ReadyBuilder, work_for: FaultBoundary) -> None:
-        """Send requested chunks as the rate limit allows, and end transfers whose receivers have timed out."""
-        if not (self._outgoing or self._history):
+        """Send the next chunks as the rate limit allows, and end transfers whose receivers have timed out."""
+        if not (self._outgoing or self._history or self._streams):
             return
         for key, transfer in list(self._outgoing.items()):
             if key in self._outgoing:
@@ -286,6 +341,23 @@ class SnapshotSender:
             if self._history.pop(key, None) is not None:  # None if its replica has just failed
                 with work_for(replica):
                     self._send_history(replica, pull, now_ms, turn)
+        self._streams = {key: stream for key, stream in self._streams.items() if now_ms < self._abandoned_ms(stream)}
+        self._send_ahead(now_ms, turn, work_for)
+
+    def _send_ahead(self, now_ms: float, turn: ReadyBuilder, work_for: FaultBoundary) -> None:
+        """Fill the windows with the rate that requested chunks have left, so that no transfer starves another."""
+
+        def is_due(pipeline: Pipeline) -> bool:
+            return self._may_send_ahead(pipeline) and self._bucket.ready_at_ms(now_ms) <= now_ms
+
+        for key, transfer in list(self._outgoing.items()):
+            if key in self._outgoing and is_due(transfer.pipeline):
+                with work_for(transfer.replica):
+                    self._send_chunk(key, transfer, None, now_ms, turn)
+        for key, stream in list(self._streams.items()):
+            if key in self._streams and is_due(stream.pipeline):
+                with work_for(stream.replica):
+                    self._send_history_ahead(stream, now_ms, turn)
 
     def _advance(self, key: ReplicaKey, transfer: _Outgoing, now_ms: float, turn: ReadyBuilder) -> None:
         node = transfer.replica.members.node_of(transfer.peer)
@@ -297,15 +369,19 @@ class SnapshotSender:
         elif transfer.pull is not None:
             if self._bucket.ready_at_ms(now_ms) <= now_ms:
                 self._send_chunk(key, transfer, transfer.pull, now_ms, turn)
-        elif now_ms - transfer.heard_ms >= self._silence_ms:
+        elif now_ms >= self._abandoned_ms(transfer):
             self._end(key, now_ms, turn, failed=True)
 
     # -- chunks ------------------------------------------------------------------------------------------------------
 
-    def _send_chunk(self, key: ReplicaKey, transfer: _Outgoing, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder) -> None:
+    def _send_chunk(
+        self, key: ReplicaKey, transfer: _Outgoing, pull: SnapshotPull | None, now_ms: float, turn: ReadyBuilder
+    ) -> None:
+        """Send the chunk that `pull` requests, or else the one after those in flight."""
         replica = transfer.replica
+        after = transfer.pipeline.after if pull is None else pull.after
         try:
-            records = replica.stored.read(replica.cache.generation, pull.after, self._chunk_bytes)
+            records = replica.stored.read(replica.cache.generation, after, self._chunk_bytes)
         except StorageDamaged as error:
             self._end(key, now_ms, turn, failed=True, notify_peer=True)
             replica.found_unreadable(error.message, turn)
@@ -314,13 +390,18 @@ class SnapshotSender:
         doubted = transfer.doubted or bool(replica.cache.doubts.documents)
         end = b""
         if not records:
+            if pull is None:
+                transfer.pipeline.hold()
+                return
             raft = replica.raft
             meta = raft.snapshot_at(pull.point)
             floors = replica.cache.purged.floors
             end = msgspec.msgpack.encode(SnapshotEnd(meta, replica.time_ms, doubted, *replica.cache.interval, floors))
 
         transfer.pull = None
-        size = sum(len(name) + len(body) for name, body in records)
+        size = _size_of(records)
+        if records:
+            transfer.pipeline.note_sent(records[-1][0], size, now_ms)
         self._bucket.charge(size, now_ms)
         transfer.sent_bytes += size
         replica.log_size.allowance_bytes = max(replica.log_size.allowance_bytes, transfer.sent_bytes)
@@ -328,13 +409,35 @@ class SnapshotSender:
         node = replica.members.node_of(transfer.peer)
         if node is not None:
             head = (replica.id, replica.replica, transfer.peer, replica.raft.term, transfer.number)
-            chunk = SnapshotChunk(*head, pull.after, replica.applied, records, end, replica.cache.interval[1], doubted)
+            chunk = SnapshotChunk(*head, after, replica.applied, records, end, replica.cache.interval[1], doubted)
             turn.send_bulk(node, chunk)
 
     def _send_history(self, replica: ShardReplica, pull: HistoryPull, now_ms: float, turn: ReadyBuilder) -> None:
+        """Answer a request for history."""
         node = replica.members.node_of(pull.sender)
         if node is None:
             return
+        chunk = self._read_history(replica, pull, now_ms)
+        turn.send_bulk(node, chunk)
+
+        key = (replica.id, pull.sender)
+        if not chunk.through:
+            self._streams.pop(key, None)
+        elif key in self._streams:
+            self._streams[key].pipeline.note_sent(chunk.through, _size_of(chunk.rows) + len(chunk.through), now_ms)
+
+    def _send_history_ahead(self, stream: _HistoryStream, now_ms: float, turn: ReadyBuilder) -> None:
+        """Send the chunk after those in flight, unless it would end the transfer."""
+        node = stream.replica.members.node_of(stream.pull.sender)
+        chunk = self._read_history(stream.replica, replace(stream.pull, after=stream.pipeline.after), now_ms)
+        if node is None or not chunk.through:
+            stream.pipeline.hold()
+            return
+        turn.send_bulk(node, chunk)
+        stream.pipeline.note_sent(chunk.through, _size_of(chunk.rows) + len(chunk.through), now_ms)
+
+    def _read_history(self, replica: ShardReplica, pull: HistoryPull, now_ms: float) -> HistoryChunk:
+        """Return the response to a request for history, and charge the rate limit for it."""
         head = (replica.id, replica.replica, pull.sender, pull.after)
         wanted = MissingHistory(pull.first, pull.last, pull.after)
         # A leader that had this history could remove this replica before it has handed the history to a split's child.
@@ -345,19 +448,17 @@ class SnapshotSender:
         if not can_send or (_overlaps(own, wanted) and not pull.partial):
             later = hands_over or now_ms < replica.stored.inherits_until_ms
             offer = gap if can_send else None
-            turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, later=later, gap=offer))
-            return
+            return HistoryChunk(*head, [], b"", False, True, pull.last, later=later, gap=offer)
         try:
             if pull.partial:
                 rows, through, read_bytes = replica.stored.read_intact_history(wanted, self._chunk_bytes)
             else:
                 rows, through, read_bytes = replica.stored.read_history(wanted, self._chunk_bytes, pull.documents)
         except StorageDamaged:
-            turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, gap=None if pull.partial else gap))
-            return
+            return HistoryChunk(*head, [], b"", False, True, pull.last, gap=None if pull.partial else gap)
         self._bucket.charge(read_bytes, now_ms)
         end, omitted = replica.cache.interval[1], gap if pull.partial else None
-        turn.send_bulk(node, HistoryChunk(*head, rows, through, not through, False, pull.last, end, gap=omitted))
+        return HistoryChunk(*head, rows, through, not through, False, pull.last, end, gap=omitted)
 
     def _end(self, key: ReplicaKey, now_ms: float, turn: ReadyBuilder, *, failed: bool, notify_peer: bool = False) -> None:
         transfer = self._outgoing.pop(key)
@@ -373,6 +474,10 @@ class SnapshotSender:
             following = next(iter(self._waiting))
             waiting, damaged = self._waiting.pop(following)
             self.open(waiting, following[1], now_ms, turn, damaged=damaged)
+
+
+def _size_of(pieces: list[Piece]) -> int:
+    return sum(len(name) + len(body) for name, body in pieces)
 
 
 def _send_opening(transfer: _Outgoing, node: NodeId, turn: ReadyBuilder) -> None:

@@ -14,6 +14,8 @@ skips, for each document, the entries that its checkpoint already includes. Noth
     any peer                                <-    HistoryPull(first, last, after)
       HistoryChunk(rows)                    ->    until the history is complete
 
+On a link with delay, the sender sends a window of chunks ahead of the requests (`cluster.node.core.snapshot.pipeline`).
+
 Only the receiver tracks progress, and does so durably. If a chunk is lost, it repeats the request. After a broken connection or
 a restart of either side, the leader sends a new offer, and the transfer resumes after the last stored checkpoint.
 """
@@ -27,6 +29,7 @@ from dataclasses import dataclass
 from cluster.errors import InvalidRequest
 from cluster.foundation.empty import NO_ITEMS
 from cluster.ids import NodeId, ShardId
+from cluster.node.core.bulk_links import BulkLinks
 from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.snapshot.history import HistoryPuller
 from cluster.node.core.snapshot.rate_limit import TokenBucket
@@ -73,11 +76,14 @@ class Transfers:
     bucket: the rate limit for everything that this node sends in bulk.
     """
 
-    def __init__(self, config: TransferConfig, responds: Callable[[NodeId], bool], now_ms: float) -> None:
+    def __init__(
+        self, config: TransferConfig, responds: Callable[[NodeId], bool], now_ms: float, links: BulkLinks | None = None
+    ) -> None:
+        links = links or BulkLinks()
         self.bucket = TokenBucket(config.bytes_per_second, config.chunk_bytes, now_ms)
-        self._sending = SnapshotSender(self.bucket, config.patience_ms, config.chunk_bytes, responds)
-        self._receiving = SnapshotReceiver(config.patience_ms)
-        self._history = HistoryPuller(config.patience_ms, config.history_ms)
+        self._sending = SnapshotSender(self.bucket, config.patience_ms, config.chunk_bytes, responds, links)
+        self._receiving = SnapshotReceiver(config.patience_ms, links, config.chunk_bytes)
+        self._history = HistoryPuller(config.patience_ms, config.history_ms, links, config.chunk_bytes)
 
     @property
     def installed(self) -> int:
@@ -136,7 +142,7 @@ class Transfers:
         elif isinstance(item, SnapshotRequest):
             self._sending.on_request(replica, item.sender, now_ms, turn)
         elif isinstance(item, HistoryPull):
-            self._sending.on_history_pull(replica, item, turn)
+            self._sending.on_history_pull(replica, item, now_ms, turn)
         else:
             self._history.on_chunk(replica, item, now_ms, turn)
 

@@ -31,6 +31,12 @@ class CodeDistribution:
         self._context.now_ms = now_ms
         self.compilations.compile_analysed(code_hash)
 
+    def ask_for_missing(self, now_ms: float) -> None:
+        """Request the code that replicas are waiting for, preferably from peers that respond."""
+        context = self._context
+        peers = context.liveness.reachable(context.connected) or context.connected
+        self.bundles.ask(context.programs.missing, sorted(peers), now_ms, context.turn)
+
     def install(self, part: bytes, earlier: Sequence[bytes]) -> None:
         """Store code that an operator sends. See `BundleFetch.install`."""
         self.bundles.install(part, earlier, self._context.turn.batch)

@@ -41,11 +41,11 @@ def test_a_trace_context_stays_with_its_operation(monkeypatch) -> None:
 
 
 def test_a_bulk_frame_is_split_only_between_items(monkeypatch) -> None:
-    items = [forward(2), forward(3), forward(4), forward(5)]
+    items = [forward(5), forward(4), forward(3), forward(2)]
     (whole,) = frames.pack_bulk(items)
-    for limit, size in ((len(whole), 4), (len(whole) - 1, 2), (1, 1)):
+    for limit, size in ((len(whole), 4), (len(frames.pack_bulk(items[:2])[0]) - 1, 2), (1, 1)):
         expected = [frames.pack_liveness(items[at : at + size]) for at in range(0, 4, size)]
-        monkeypatch.setattr(frames, "FRAME_BYTES_SPLIT", limit)
+        monkeypatch.setattr(frames, "BULK_BYTES_SPLIT", limit)
         assert frames.pack_bulk(items) == expected
 
 

@@ -7,6 +7,7 @@ from contextlib import nullcontext
 from types import SimpleNamespace
 
 from cluster.errors import StorageDamaged
+from cluster.node.core.bulk_links import BulkLinks
 from cluster.shard.health import WELL
 from cluster.shard.messages.ready import ReadyBuilder
 
@@ -39,6 +40,7 @@ def make_context():
     context.expired, context.silent, context.changed = False, set(), []
     context.slice = lambda slice_ms=None: lambda: context.expired
     context.liveness = Stub(reachable=lambda nodes: nodes - context.silent)
+    context.bulk_links = BulkLinks()
     context.replica_changed = lambda replica, now_ms: context.changed.append(replica.id)
     context.routing = Stub(shard_of=lambda space, key: 1)
     context.schedule = Stub(parts_called=False, moved={})

@@ -240,7 +240,8 @@ def test_a_request_for_history_waits_for_the_rate_limit_and_its_repetition_is_ac
 
     node.receive(HistoryPull(1, 3, 1, 5, 20, b"x"))
     node.transfers.node_lost("n3", 0, node.turn, work_for)
-    assert (node.tick(11), node.transfers.deadline_ms(11)) == ([("n2", SERVED)], math.inf)
+    assert (node.tick(11), node.transfers.deadline_ms(11)) == ([("n2", SERVED)], SILENCE_MS)
+    assert (node.tick(SILENCE_MS), node.transfers.deadline_ms(SILENCE_MS)) == ([], math.inf), "a silent receiver is forgotten"
 
 
 @pytest.mark.parametrize(
