@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import math
 import os
 import random
@@ -65,6 +66,7 @@ from cluster.foundation.session.client_writes import is_outcome
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.forgotten_keys import KEPT_MS, ON_ITS_WAY_MS
 from cluster.foundation.session.operations import Consistency, Counted, FeedChange, Found, Kind, Reply
+from cluster.foundation.session.pipelining import each_of, loop_ms, pipelined
 from cluster.foundation.session.trace_context import HEADER
 from cluster.ids import DocumentId, Position, Principal, check_channel, check_key, check_space
 from cluster.v1 import admin_pb2
@@ -286,14 +288,20 @@ class Client:
         check_key(key)
 
         options = (_encode_arguments(arguments), consistency.value, *_epoch_and_index(at_least))
-        shown = _decode(self._check(await self._connection.submit(Intent(0, _READ, space, key, hash, *options))).payload)
+
+        async def read(name: str) -> Any:
+            return _decode(self._check(await self._connection.submit(Intent(0, _READ, space, key, name, *options))).payload)
+
+        began_ms = loop_ms()
+        shown = await read(hash)
         if "data" in shown:
             return Blob(base64.b64decode(shown["data"]), shown["media_type"])
 
         data = bytearray()
-        while len(data) < shown["size"]:
-            part = Intent(0, _READ, space, key, f"{hash}/{len(data) // BLOB_BYTES_MAX + 1}", *options)
-            data += base64.b64decode(_decode(self._check(await self._connection.submit(part)).payload)["data"])
+        names = each_of(f"{hash}/{offset // BLOB_BYTES_MAX + 1}" for offset in range(0, shown["size"], BLOB_BYTES_MAX))
+        async with contextlib.aclosing(pipelined(read, names, BLOB_BYTES_MAX, loop_ms() - began_ms)) as parts:
+            async for part in parts:
+                data += base64.b64decode(part["data"])
         return blob_from_download(bytes(data), shown["media_type"])
 
     async def upload(

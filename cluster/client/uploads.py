@@ -15,6 +15,7 @@ import msgspec
 from cluster.documents.state.values.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS, Blob, uploaded_blob
 from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE, normalize_media_type
 from cluster.errors import InvalidRequest, UploadLost
+from cluster.foundation.session.pipelining import each_of, loop_ms, pipelined
 
 PART_BYTES: Final = BLOB_BYTES_MAX
 ATTEMPTS_MAX: Final = 5
@@ -73,7 +74,7 @@ async def upload_blob(
     for attempt in range(1, ATTEMPTS_MAX + 1):
         try:
             source.seek(start)
-            response = await _attempt(send, source, size, on_progress)
+            response = await _attempt(send, source, size, on_progress or (lambda stored, total: None))
             return uploaded_blob(response["hash"], size, media_type, response["upload"])
         except UploadLost:
             if attempt == ATTEMPTS_MAX:
@@ -82,17 +83,24 @@ async def upload_blob(
 
 
 async def _attempt(
-    send: Callable[[bytes], Awaitable[Any]], source: BinaryIO, size: int, on_progress: Callable[[int, int], None] | None
+    send: Callable[[bytes], Awaitable[Any]], source: BinaryIO, size: int, on_progress: Callable[[int, int], None]
 ) -> Any:
     upload = secrets.token_hex(UPLOAD_DIGITS // 2)
+    began_ms = loop_ms()
     response = await send(msgspec.json.encode({"id": upload, "size": size}))
+    round_trip_ms = loop_ms() - began_ms
     if type(response) is not dict or response.get("upload") != upload:
         raise InvalidRequest("a node runs a release before 0.3, which does not accept files larger than 256 KiB")
-    for offset in range(0, size, PART_BYTES):
-        if on_progress is not None:
-            on_progress(offset, size)
+
+    def read(offset: int) -> bytes:
         data = source.read(min(PART_BYTES, size - offset))
-        await send(msgspec.json.encode({"id": upload, "size": size, "offset": offset, "data": data}))
-    if on_progress is not None:
-        on_progress(size, size)
+        return msgspec.json.encode({"id": upload, "size": size, "offset": offset, "data": data})
+
+    stored = 0
+    on_progress(stored, size)
+    chunks = each_of(map(read, range(0, size, PART_BYTES)))
+    async with contextlib.aclosing(pipelined(send, chunks, PART_BYTES, round_trip_ms)) as responses:
+        async for _ in responses:
+            stored = min(stored + PART_BYTES, size)
+            on_progress(stored, size)
     return await send(msgspec.json.encode({"id": upload, "size": size, "offset": size}))

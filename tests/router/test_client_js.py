@@ -536,6 +536,14 @@ def test_large_views_and_messages_arrive_over_a_slow_network() -> None:
     assert script_output("slow_network.mjs") == {"received": 700_000, "answer": "saved", "shown": 800_000, "few": True}
 
 
+def test_a_file_takes_a_few_round_trips_and_its_parts_stay_in_order() -> None:
+    told = script_output("file_windows.mjs", client=STATIC / "files.min.js")
+    assert max(told["fast"]["trips"], told["trips"]) <= 6
+    assert told["text"] == "".join(f"{number}," for number in range(1, 33))
+    assert (told["overtaken"]["stored"], told["overtaken"]["begun"], told["progress"]) == (32, 1, list(range(33)))
+    assert told["thin"]["flyingMax"] == 2
+
+
 def test_a_page_leaves_a_gateway_that_hangs_in_time_although_the_network_was_slow_before() -> None:
     told = script_output("hung_gateways.mjs")
     assert told["silent"] <= 9_000 + 1_000 + 2_000

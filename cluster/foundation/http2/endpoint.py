@@ -24,6 +24,13 @@ from cluster.foundation.http2.frames import ErrorCode
 from cluster.foundation.http2.headers import HeaderDecoder, HeadT, ResponseHead, Undecodable
 from cluster.foundation.http2.limits import Http2Limits
 
+GROWS_AFTER_BYTES: Final = 512 * 1024
+STREAM_GROWTH_BYTES: Final = 7 * 1024 * 1024
+CONNECTION_GROWTH_BYTES: Final = 2 * STREAM_GROWTH_BYTES
+"""How much the receive window of one stream, and those of a connection together, may grow.
+
+A window limits the bytes per round trip. It grows only while the application reads a large body as fast as it arrives.
+"""
 CONNECTION_WINDOW_BYTES: Final = 16 * 1024 * 1024
 """The connection window is replenished on arrival, so an unread stream cannot block the others.
 
@@ -47,6 +54,7 @@ class Stream(Generic[HeadT]):
         are freed without the garbage collector.
     unread: received bytes that the application has not consumed.
     window_in, window_out: the receive and send flow-control windows.
+    growth: how much the receive window has grown beyond its initial size.
     unsent: data that is blocked by flow control.
     last: the frame that ends the stream after `unsent`.
     at_end: called when the stream closes.
@@ -56,6 +64,7 @@ class Stream(Generic[HeadT]):
         "at_end",
         "closed",
         "ended",
+        "growth",
         "head",
         "id",
         "last",
@@ -75,6 +84,7 @@ class Stream(Generic[HeadT]):
         self.received = 0
         self.unread = 0
         self.window_in = window_in
+        self.growth = 0
         self.window_out = window_out
         self.unsent: deque[bytes | memoryview] | None = None
         self.unsent_bytes = 0
@@ -184,6 +194,7 @@ class Endpoint(ABC, Generic[HeadT]):
         """Whether the connection closes after its last stream."""
 
         self._window_in = CONNECTION_WINDOW_BYTES
+        self._growth_left = CONNECTION_GROWTH_BYTES
         self._window_out = frames.WINDOW_DEFAULT
         self._stream_window_out = frames.WINDOW_DEFAULT
         self._frame_out = frames.FRAME_SIZE_DEFAULT
@@ -259,9 +270,15 @@ class Endpoint(ABC, Generic[HeadT]):
         if stream.ended:
             return
         window = self._limits.stream_window_bytes
-        more = window - stream.window_in - stream.unread
-        if more >= window // 2:
-            self._widen(stream, more)
+        more = window + stream.growth - stream.window_in - stream.unread
+        if more < window // 2:
+            return
+        if stream.received >= GROWS_AFTER_BYTES and stream.unread < window // 2:
+            growth = min(2 * more, STREAM_GROWTH_BYTES - stream.growth, self._growth_left)
+            stream.growth += growth
+            self._growth_left -= growth
+            more += growth
+        self._widen(stream, more)
 
     def expect(self, stream: Stream[HeadT], size: int) -> None:
         """Enlarge the stream's window to `size`, because the application needs that many more bytes to make progress."""
@@ -342,6 +359,7 @@ class Endpoint(ABC, Generic[HeadT]):
         stream.closed = True
         self.streams.pop(stream.id, None)
         self.unread_bytes -= stream.unread
+        self._growth_left += stream.growth
         if stream.unsent_bytes:
             self.unsent_bytes -= stream.unsent_bytes
             stream.unsent_bytes = 0

@@ -2,6 +2,7 @@
 // connects, because the node that served the page may be down by the time the module is needed.
 
 const PART_BYTES = 256 * 1024;
+const WINDOW_PARTS_MAX = 24;
 const ATTEMPTS_MAX = 5; // each time the leader of the document died
 
 async function base64(part) {
@@ -21,11 +22,39 @@ function bytesOf(data) {
   return bytes;
 }
 
-/** Two parts are under way at a time: while the cluster stores one, the next one travels. More would hold up other messages.
- * If both fail, only the first failure is told. */
-function started(part) {
-  part.catch(() => {});
-  return part;
+/** Transfers `count` parts within a window, and passes the responses to `take` in order. `prepare(number)` resolves to a function
+ * that sends a part. The window is three times what arrives per round trip, so a thin link stays free for other messages. */
+async function pipeline(count, roundTripMs, prepare, take) {
+  let calls = [];
+  let allowed = 2; // while the cluster stores one part, the next one travels
+  let allowedMax = WINDOW_PARTS_MAX;
+  for (let done = 0; done < count; ) {
+    while (calls.length < allowed && done + calls.length < count) {
+      const send = await prepare(done + calls.length);
+      const response = send();
+      response.catch(() => {}); // only the first failure is reported
+      if (calls.length) calls[0].isAlone = false;
+      calls.push({ response, sentMs: performance.now(), doneBefore: done, isAlone: !calls.length });
+    }
+    const { response, sentMs, doneBefore, isAlone } = calls[0];
+    let value;
+    try {
+      value = await response;
+    } catch (error) {
+      // A leader rejects a part that has overtaken an earlier one, but keeps the upload. The part is then repeated alone.
+      if (isAlone || error.reason !== "UPLOAD_LOST") throw error;
+      await Promise.allSettled(calls.map((call) => call.response));
+      calls = [];
+      allowed = 1;
+      allowedMax /= 2; // this bounds the bytes that are sent in vain
+      continue;
+    }
+    calls.shift();
+    take(value, ++done);
+    const tookMs = Math.max(performance.now() - sentMs, 1);
+    roundTripMs = Math.min(roundTripMs, tookMs);
+    allowed = Math.min(Math.max((3 * (done - doneBefore) * roundTripMs) / tookMs, 2), allowedMax);
+  }
 }
 
 /** Uploads a file and returns the message parameter that references it. */
@@ -45,28 +74,27 @@ async function bring(document, file, onProgress) {
   const { size } = file;
   const id = Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
   const send = async (part) => (await document.client.submit(document, { read: { upload: { id, size, ...part } } })).value;
+  const beganMs = performance.now();
   if ((await send({})).upload !== id) throw new Error("cannot upload a file larger than 256 KiB: the node runs a release before 0.3");
   onProgress(0, size);
-  let last;
-  for (let offset = 0; offset < size; offset += PART_BYTES) {
-    const end = Math.min(offset + PART_BYTES, size);
-    const data = await base64(file.slice(offset, end));
-    const part = started(send({ offset, data }).then(() => onProgress(end, size)));
-    await last;
-    last = part;
-  }
-  await last;
+  const prepare = async (number) => {
+    const offset = number * PART_BYTES;
+    const data = await base64(file.slice(offset, offset + PART_BYTES));
+    return () => send({ offset, data });
+  };
+  const report = (_, done) => onProgress(Math.min(done * PART_BYTES, size), size);
+  await pipeline(Math.ceil(size / PART_BYTES), performance.now() - beganMs, prepare, report);
   return send({ offset: size });
 }
 
 /** Downloads the file for a blob reference in the view. Large files are stored outside the document and fetched in chunks. */
 export async function download(document, reference) {
   const read = async (blob) => (await document.client.submit(document, { read: { blob, arguments: document.arguments } })).value;
+  const beganMs = performance.now();
   const { data, hash, size, media_type } = await read(reference.hash);
-  const parts = data === undefined ? [] : [bytesOf(data)];
-  for (let part = 1; data === undefined && part <= Math.ceil(size / PART_BYTES); part++) {
-    parts.push(started(read(`${hash}/${part}`).then((value) => bytesOf(value.data))));
-    await parts.at(-2);
-  }
-  return new Blob(await Promise.all(parts), { type: media_type });
+  if (data !== undefined) return new Blob([bytesOf(data)], { type: media_type });
+  const parts = [];
+  const prepare = (number) => () => read(`${hash}/${number + 1}`);
+  await pipeline(Math.ceil(size / PART_BYTES), performance.now() - beganMs, prepare, (value) => parts.push(bytesOf(value.data)));
+  return new Blob(parts, { type: media_type });
 }

@@ -9,7 +9,7 @@ import hyperframe.frame
 import pytest
 
 from cluster.foundation.http2 import frames
-from cluster.foundation.http2.endpoint import StreamDrained, StreamReset
+from cluster.foundation.http2.endpoint import STREAM_GROWTH_BYTES, StreamDrained, StreamReset
 from cluster.foundation.http2.frames import ErrorCode
 from cluster.foundation.http2.headers import literal
 from cluster.foundation.http2.limits import Http2Limits
@@ -114,6 +114,24 @@ def test_a_stream_that_is_not_read_does_not_hold_up_another() -> None:
     pair.server.note_consumed(unread, 96_000)
     pair.exchange()
     assert pair.client.local_flow_control_window(unread.id) == 100_000
+
+
+def test_the_windows_of_streams_that_are_read_quickly_grow_within_the_limit_of_their_connection() -> None:
+    pair, initial = Pair(), Http2Limits().stream_window_bytes
+
+    def grown(stream):
+        for _ in range(10):
+            for _ in range(32):
+                pair.client.send_data(stream.id, bytes(16_384))
+            pair.exchange()
+            pair.server.note_consumed(stream, 32 * 16_384)
+            pair.exchange()
+        return pair.client.streams[stream.id].outbound_flow_control_window - initial
+
+    streams = [pair.request() for _ in range(3)]
+    assert [grown(stream) for stream in streams] == [STREAM_GROWTH_BYTES, STREAM_GROWTH_BYTES, 0]
+    pair.client.reset_stream(streams[0].id)
+    assert grown(streams[2]) == STREAM_GROWTH_BYTES
 
 
 def test_the_window_opens_for_a_message_that_is_larger_than_it() -> None:
