@@ -6,7 +6,6 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from cluster.foundation.config import NodeConfig
 from cluster.gossip.messages import Address, Load, State, Tags
 from cluster.ids import NodeId
 from cluster.node import client_spread
@@ -38,7 +37,9 @@ def test_clients_are_sent_to_live_staying_nodes_that_report_their_client_count()
 
 
 def test_clients_are_not_sent_to_another_region() -> None:
-    node = Mock(node="n1", config=NodeConfig(), **{"gossip.liveness": dict, "network.members.nodes_not_to_lead": frozenset()})
+    node = Mock(
+        node="n1", config=Mock(placement="off"), **{"gossip.liveness": dict, "network.members.nodes_not_to_lead": frozenset()}
+    )
     node.network.members.node_statuses = lambda: [status("n1"), status("n2"), status("n3")]
     node.core.replica_set.placement.distances.far = {"n3"}
     assert Node._other_gateways(node) == [("n2:7400", 0)]
