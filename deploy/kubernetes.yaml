@@ -1,7 +1,7 @@
 # A secure three-node cluster. See README.md in this directory for the commands. For a different size, change `replicas` and
 # MOOT_INITIAL_NODES before the first start. That list can have at most 7 nodes, and any others join later. To scale up, use
-# `kubectl scale`. To scale down, run `moot node decommission` first. A pod that was removed from the cluster or lost its volume
-# cannot rejoin: README.md explains how to replace it.
+# `kubectl scale`. To scale down, run `moot node decommission` first. README.md also explains what it takes to survive the loss
+# of a zone on each version of Kubernetes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -86,12 +86,20 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {app: moot}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway # DoNotSchedule would exclude all machines that have no zone
+          labelSelector:
+            matchLabels: {app: moot}
       containers:
         - name: moot
           image: moot
           env:
             - name: MOOT_NODE_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: MOOT_INSTANCE_ID # a new pod joins as a new node if its old one was removed or lost its volume
+              valueFrom: {fieldRef: {fieldPath: metadata.uid}}
             - name: MOOT_ADVERTISE
               value: $(MOOT_NODE_ID).moot
             - name: MOOT_INITIAL_NODES
@@ -104,8 +112,10 @@ spec:
               value: moot-clients,moot-clients.$(NAMESPACE),moot-clients.$(NAMESPACE).svc,moot-clients.$(NAMESPACE).svc.cluster.local
             - name: MACHINE
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            - name: MOOT_LABELS # pods on one machine fail together
-              value: host=$(MACHINE)
+            - name: ZONE # Kubernetes 1.35 and later copy this label from the machine; it is empty if the pod lacks it
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - name: MOOT_LABELS # pods on one machine, or in one zone, fail together
+              value: host=$(MACHINE),zone=$(ZONE)
           ports:
             - {name: clients, containerPort: 7400}
             - {name: peers, containerPort: 7401}
@@ -194,6 +204,12 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {app: moot-router}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway # DoNotSchedule would exclude all machines that have no zone
+          labelSelector:
+            matchLabels: {app: moot-router}
       containers:
         - name: moot
           image: moot

@@ -128,6 +128,7 @@ def _is_host_port(text: str) -> bool:
 
 _PORT = Range(1, 65535)
 _NODE = Text("[a-z0-9][a-z0-9._-]*, at most 63 characters", _is_node)
+_LABEL = Text("[A-Za-z0-9][A-Za-z0-9._-]*, at most 63 characters", lambda text: text.isascii() and _is_node(text.lower()))
 _ADDRESS = Text("a host name or an IP address", lambda text: bool(_HOST.match(text)))
 _PATH = Text("a path without control characters", lambda text: bool(text) and text.isprintable())
 _OPTIONAL_ADDRESS = Text("a host name or an IP address; empty for none", lambda text: not text or bool(_HOST.match(text)))
@@ -262,6 +263,16 @@ class NodeConfig:
         MAY_DIFFER,
         _PATH,
         "The directory for all of the node's data. Required, except on a router. Use a disk with low fsync latency.",
+    )
+    instance_id: str = _setting(
+        MAY_DIFFER,
+        Text("at most 128 printable characters; empty for none", lambda text: len(text) <= 128 and text.isprintable()),
+        "An ID that stays the same when the process restarts, but changes when its platform creates it anew, such as the UID "
+        "of a Kubernetes pod. If a new instance finds that its node was removed, or that its volume is empty although its name "
+        "is taken, it joins as a new node, whose name is `node_id` with a suffix. It moves the old node's files to "
+        "`predecessors/` in `data_dir`. It cannot be combined with `processes` or `init`.",
+        default="",
+        kw_only=True,
     )
     role: str = _setting(
         MAY_DIFFER,
@@ -870,8 +881,8 @@ class NodeConfig:
         for label, value in self.labels.items():
             if label not in LABELS:
                 _refuse("labels", label, "the labels " + " | ".join(LABELS), self.origins.get("labels", ""))
-            if value not in _NODE:
-                _refuse("labels", value, f"{label}: {_NODE}", self.origins.get("labels", ""))
+            if value not in _LABEL:
+                _refuse("labels", value, f"{label}: {_LABEL}", self.origins.get("labels", ""))
         self._check_relations()
         self._check_role()
 
@@ -929,6 +940,9 @@ class NodeConfig:
             if not is_origin(origin):
                 _refuse("http_origins", origin, _SHAPES["http_origins"], self.origins.get("http_origins", ""))
 
+        if self.instance_id and not self.processes == self.init == "off":
+            legal = "empty, unless `processes` and `init` are off"
+            _refuse("instance_id", self.instance_id, legal, self.origins.get("instance_id", ""))
         if self.cold_after_days and not self.archive:
             where = self.origins.get("cold_after_days", "")
             _refuse("cold_after_days", self.cold_after_days, "0, unless `archive` is set to store cold documents", where)
@@ -1060,9 +1074,9 @@ _SHAPES = {
     "http_origins": "list of http[s]://host[:port]",
     "initial_nodes": "list of id=host:client_port:peer_port:gossip_port",
     "join": "list of host:peer_port",
-    "labels": "host and zone, each in the format of a node name",
+    "labels": f"host and zone, each {_LABEL}; empty for none",
 }
-_MEMBERS_ONLY = ("init", "initial_nodes", "invitation", "processes", "secrets_file")
+_MEMBERS_ONLY = ("init", "initial_nodes", "instance_id", "invitation", "processes", "secrets_file")
 _LISTS = ("join", "client_names", "http_origins")
 
 
@@ -1147,7 +1161,9 @@ def _convert(name: str, value: Any, source: str) -> Any:
             word = str(value).lower()
             return "off" if word == "false" else word
         if name == "labels":
-            return dict(part.split("=", 1) for part in value.split(",") if part) if isinstance(value, str) else dict(value)
+            labels = dict(part.split("=", 1) for part in value.split(",") if part) if isinstance(value, str) else dict(value)
+            # A template cannot omit a label that its platform lacks. An unknown label stays, so that it is rejected.
+            return {label: text for label, text in labels.items() if text != "" or label not in LABELS}
         legal = NodeConfig.__dataclass_fields__[name].metadata["legal"]
         if isinstance(legal, Range) and isinstance(value, str):
             number = number_of(name, value)

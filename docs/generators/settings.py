@@ -17,6 +17,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
     "Name, data and addresses": (
         "node_id",
         "data_dir",
+        "instance_id",
         "role",
         "processes",
         "host",

@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 import shutil
 import subprocess
-from copy import deepcopy
-from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +17,7 @@ from cluster.foundation.command_errors import Exit
 from cluster.router.http.health import LIVE, READY
 from cluster.router.http_server import KEEP_ALIVE_S
 from cluster.tools.supervisor.supervisor import STOP_S
-from tests.deploy.files import DEPLOY, ROOT, command_exists, instructions, unit
+from tests.deploy.files import DEPLOY, ROOT, command_exists, environment_of_pod, instructions, manifest, pod, unit
 
 KNOWN_VARIABLES = {config.ENVIRONMENT_PREFIX + setting.name.upper() for setting in config.settings()}
 DEFAULTS = {setting.name: setting.default for setting in config.settings()}
@@ -32,22 +30,6 @@ def unit_lines(key: str) -> list[str]:
 def compose() -> dict[str, Any]:
     parsed: dict[str, Any] = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
     return parsed
-
-
-@cache
-def objects() -> list[dict[str, Any]]:
-    return list(yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text()))
-
-
-def manifest(kind: str, name: str = "moot") -> dict[str, Any]:
-    """An object of the Kubernetes manifest."""
-    (found,) = [each for each in objects() if (each["kind"], each["metadata"]["name"]) == (kind, name)]
-    return deepcopy(found)
-
-
-def pod() -> dict[str, Any]:
-    """What a pod of the StatefulSet is made of."""
-    return dict(manifest("StatefulSet")["spec"]["template"]["spec"])
 
 
 def environment_of(service: str) -> dict[str, str]:
@@ -69,17 +51,6 @@ def test_containers_agree_on_the_first_nodes_and_are_reached_by_their_service_na
     assert len(lists) == 1
     nodes = [config.InitialNode.parse(text) for text in lists.pop().split(",")]
     assert [node.node_id for node in nodes] == [node.host for node in nodes] == list(services)
-
-
-def environment_of_pod(name: str) -> dict[str, str]:
-    """The environment of a pod to which Kubernetes gives this name."""
-    (container,) = pod()["containers"]
-    fields = {"metadata.name": name, "metadata.namespace": "shop", "spec.nodeName": "machine-7.internal"}
-    environment: dict[str, str] = {}
-    for each in container["env"]:
-        value = each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
-        environment[each["name"]] = re.sub(r"\$\((\w+)\)", lambda found: environment[found[1]], value)
-    return environment
 
 
 def names_of_service(name: str, namespace: str) -> set[str]:
@@ -106,17 +77,10 @@ def test_each_pod_has_a_legal_configuration_and_is_one_of_the_first_nodes(number
     assert str(Path(node.secrets_file).parent) in mounts
 
 
-def test_pods_of_a_further_stateful_set_are_new_nodes_that_join_the_cluster() -> None:
-    """deploy/README.md says what to change in a copy, because a node that was removed never returns under its name."""
-    ((setting, address),) = re.findall(
-        r"^\| `MOOT_INITIAL_NODES` \| .*`(\w+)` with the value `(.*?)`", (DEPLOY / "README.md").read_text(), re.MULTILINE
-    )
-    environment = environment_of_pod("moot-b-0")
-    del environment["MOOT_INITIAL_NODES"]
-    node = config.load(DEPLOY / "moot.toml", {**environment, setting: address})
-    first = config.load(DEPLOY / "moot.toml", environment_of_pod("moot-0"))
-    assert [config.split_address(each) for each in node.join] == [(first.advertise, first.peer_port)]
-    assert not node.initial_nodes, "both together are refused"
+@pytest.mark.parametrize("zone", ["eu-west-1a", "0", "Uocm_PHX.AD-1", "Z" * 63, ""])
+def test_pods_take_any_zone_that_kubernetes_allows(zone: str) -> None:
+    node = config.load(DEPLOY / "moot.toml", environment_of_pod("moot-0", zone=zone))
+    assert node.labels.get("zone") == (zone or None)
 
 
 def test_stateful_sets_have_pods_of_their_own_and_share_services_and_the_disruption_budget() -> None:
@@ -129,12 +93,15 @@ def test_stateful_sets_have_pods_of_their_own_and_share_services_and_the_disrupt
 
 
 @pytest.mark.parametrize(("kind", "name"), [("StatefulSet", "moot"), ("Deployment", "moot-router")])
-def test_pods_spread_over_machines_and_are_evicted_one_at_a_time(kind: str, name: str) -> None:
+def test_pods_spread_over_machines_and_zones_and_are_evicted_one_at_a_time(kind: str, name: str) -> None:
     template = manifest(kind, name)["spec"]["template"]
     selector = {"matchLabels": {"app": template["metadata"]["labels"]["app"]}}
     assert manifest("PodDisruptionBudget", name)["spec"] == {"maxUnavailable": 1, "selector": selector}
     (rule,) = template["spec"]["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
     assert rule["podAffinityTerm"] == {"topologyKey": "kubernetes.io/hostname", "labelSelector": selector}
+    (spread,) = template["spec"]["topologySpreadConstraints"]
+    assert (spread["topologyKey"], spread["maxSkew"], spread["labelSelector"]) == ("topology.kubernetes.io/zone", 1, selector)
+    assert spread["whenUnsatisfiable"] == "ScheduleAnyway", "or no pod starts in a cluster without zones"
 
 
 def test_the_guide_states_when_nodes_close_idle_connections() -> None:

@@ -37,6 +37,7 @@ from cluster.foundation.config import NodeConfig
 from cluster.foundation.durable_files import FULL
 from cluster.foundation.logs import log_event
 from cluster.foundation.private_directories import ONLY_OWNER
+from cluster.node.membership import succession
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.node.watchdogs.disk_space import reserve_bytes
 from cluster.shard.storage.rocks import MIB
@@ -59,11 +60,14 @@ def run_node(configuration: NodeConfig, *, tied: bool, supervised: bool, removed
     removed_code: the exit code if the node can never run again under its name.
     """
     configuration = _with_invitation(configuration)
-    _become_service(configuration, shares_log=supervised)
     with _start_failures(configuration):
+        resolved = succession.resolve_node(configuration)
+        _become_service(resolved, shares_log=supervised)
         try:
-            uvloop.run(_serve(configuration, tied, supervised, removed_code))
+            uvloop.run(_serve(resolved, tied, supervised, removed_code))
         except REMOVALS as error:
+            if succession.prepare_successor(configuration, error):
+                _begin_again(configuration.invitation)
             report(failure_of(error), as_json=False)
             raise typer.Exit(removed_code) from None
 
@@ -180,6 +184,8 @@ async def _serve(configuration: NodeConfig, tied: bool, supervised: bool, remove
         if await _has_room(configuration, stop_requested):
             _begin_again(configuration.invitation)
         return
+    with contextlib.suppress(OSError):  # a full disk must not stop the node
+        succession.record_instance(configuration)
     ended = asyncio.ensure_future(node.wait())
     await asyncio.wait((ended, stopped), return_when=asyncio.FIRST_COMPLETED)
     if not ended.done():
