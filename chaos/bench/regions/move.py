@@ -23,7 +23,7 @@ from cluster.tools.local.ports import HOST
 MIB: Final = 1 << 20
 DOCUMENT_BYTES: Final = 64 << 10
 FILLING_AT_ONCE: Final = 16
-SETTINGS: Final = {**PINNED, "log_bytes_max": 16 * MIB}
+SETTINGS: Final[dict[str, str | int]] = {**PINNED, "log_bytes_max": 16 * MIB}
 """With the shortest log, the new replica needs a snapshot, as it does in any shard that has been in use for a while."""
 MOVE_TIMEOUT_S: Final = 3600.0
 

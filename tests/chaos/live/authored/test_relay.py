@@ -7,6 +7,7 @@ import time
 from contextlib import asynccontextmanager, closing
 
 import pytest
+import uvloop
 
 from chaos.live.authored import relay as relay_module
 from chaos.live.authored.links import WHOLE, Link, TrafficShaper
@@ -74,16 +75,24 @@ async def test_a_connection_costs_a_handshake_and_a_round_trip_per_window(monkey
     assert relay.carried[WAY] == len(data)
 
 
-async def test_a_bulk_transfer_does_not_starve_another_connection():
-    size = 1 << 20
+def test_a_bulk_transfer_does_not_starve_another_connection():
+    """The benchmarks use uvloop, whose coarse timers would let the bulk transfer win most races for the link."""
+    assert max(uvloop.run(chunks_before_each_heartbeat())) <= 10
+
+
+async def chunks_before_each_heartbeat():
     async with (
         asyncio.timeout(WITHIN_S),
-        Relay(Topology((1.0,), bytes_per_s=size)) as relay,
-        connection(relay) as (bulk, bulk_reader),
+        Relay(Topology((1.0,), bytes_per_s=2 << 20)) as relay,
+        connection(relay) as (bulk, _),
         connection(relay) as (heartbeats, heartbeat_reader),
     ):
-        bulk.write(bytes(size))
-        await bulk_reader.readexactly(1)
-        heartbeats.write(b"!")
-        await heartbeat_reader.readexactly(1)
-        assert relay.carried[WAY] < size
+        bulk.write(bytes(2 << 20))
+        counts = []
+        for _ in range(30):
+            before = relay.carried[WAY]
+            heartbeats.write(b"!")
+            await heartbeat_reader.readexactly(1)
+            counts.append((relay.carried[WAY] - before) // relay.link(WAY).chunk_bytes)
+        bulk.transport.abort()
+    return counts

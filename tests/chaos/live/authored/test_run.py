@@ -126,6 +126,33 @@ def test_a_test_of_the_guide_runs_as_printed(tmp_path: Path) -> None:
     assert not list((tmp_path / "temporary").iterdir())
 
 
+def test_regions_delay_every_message_even_after_a_fault_has_healed(tmp_path: Path) -> None:
+    variables = prepared(tmp_path)
+    schedule = Schedule(seconds=3, faults=[PlannedFault(at_s=0.1, for_s=0.2, delay="all", ms=5)])
+    (tmp_path / "faults.toml").write_text(schedule.to_toml())
+    options = ("--schedule", "faults.toml", "--regions", "100", "--json", "--report", "run.html")
+    done = moot("chaos", "live", "test_it.py", *options, cwd=tmp_path, **variables)
+    assert done.code == 0, done.out + done.err
+    committed = [call for call in done.json["calls"] if call["applied"]]
+    assert min(call["ended_s"] - call["began_s"] for call in committed) >= 0.1, "a commit takes a round trip"
+    assert "--regions 100" in (tmp_path / "run.html").read_text(), "the command that repeats the run"
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        (("--regions", "30,70"), "--regions has 2 numbers"),
+        (("--bandwidth", "300KB"), "--bandwidth requires --regions"),
+        (("--regions", "70", "--context", "staging"), "only to a cluster that the test starts"),
+    ],
+)
+def test_an_unusable_topology_is_refused(tmp_path: Path, options: tuple[str, ...], cause: str) -> None:
+    prepared(tmp_path)
+    refused = called("chaos", "live", "test_it.py", *options, cwd=tmp_path)
+    assert refused.code == 2
+    assert cause in refused.err
+
+
 def test_a_terminated_run_leaves_nothing_behind(tmp_path: Path) -> None:
     variables = environment(**prepared(tmp_path))
     command = [sys.executable, "-m", "cluster", "chaos", "live", "test_it.py"]
