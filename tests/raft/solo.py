@@ -109,6 +109,7 @@ class Solo:
         self.promises_ms: dict[int, float] = {}
         """What peers promise with an acknowledgement, where it is not what they should."""
         self.round_trips_ms: dict[int, float] = {}
+        self.blocked: set[int] = set()
         self.core_config = config
 
         self.silent: set[int] = set()
@@ -135,6 +136,9 @@ class Solo:
 
     def promised_until_ms(self, peer: ReplicaId, term: Term) -> float:
         return self.acked_sent_ms(peer, term) + self.promises_ms.get(peer, self.core_config.election_timeout_ms_min)
+
+    def is_blocked(self, peer: ReplicaId) -> bool:
+        return peer in self.blocked
 
     def round_trip_ms(self, peer: ReplicaId) -> float:
         return self.round_trips_ms.get(peer, 0.0)

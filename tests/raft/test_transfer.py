@@ -231,6 +231,24 @@ def test_successor_that_waits_for_code_declines() -> None:
     assert solo.core.role is Role.CANDIDATE
 
 
+def test_successor_whose_links_to_a_quorum_are_blocked_declines() -> None:
+    solo = Solo(replica=3, voters=5)
+    solo.receive(1, append(1, (0, 0), run(1, 1, b""), commit=1))
+    solo.persist()
+    solo.blocked = {2, 4, 5}
+    assert to(solo.receive(1, timeout_now(1, 1)), 1) == [vote_reply(1, False)]
+    solo.blocked = {4, 5}
+    solo.receive(1, timeout_now(1, 1))
+    assert solo.core.role is Role.CANDIDATE
+
+
+def test_a_voter_behind_a_blocked_link_neither_gets_leadership_nor_keeps_its_leader_in_office() -> None:
+    solo = leading()
+    solo.blocked = {2}
+    assert isinstance(hand_over(solo, 2).refusal, Unavailable)
+    assert solo.resign(acked=[2]) <= TEST_CONFIG.election_timeout_ms_min
+
+
 def test_leader_resumes_soon_if_its_successor_declines() -> None:
     solo = leading()
     hand_over(solo, 2)

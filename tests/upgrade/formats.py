@@ -187,6 +187,11 @@ _SINCE_8: Mapping[str, str] = {
         ("ReportItem.round_trips", "ShardState.callers"),
         "0.8.0: older releases ignore it or omit it; leaders of shards with a voter on them do not follow their clients",
     ),
+    **dict.fromkeys(
+        ("Heartbeat.receipt", "Receipt", "Count"),
+        "0.8.0: older releases ignore it or omit it; connections to them are then replaced only if heartbeats stop",
+    ),
+    "PaddingItem": "0.8.0: sent only to a process that has sent receipts",
     "Refusal.SETTINGS_DIFFER": "0.8.0: sent only to a node that has stated its settings",
 }
 ADDED: Mapping[str, Mapping[str, str]] = {

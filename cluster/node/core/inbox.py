@@ -91,6 +91,7 @@ from cluster.shard.messages.ready import (
     LostItem,
     MetadataReply,
     MetadataRequest,
+    PaddingItem,
     PullItem,
     RaftItem,
     ReachReply,
@@ -228,6 +229,7 @@ class Inbox:
             GrantItem: DispatchEntry(self._on_grant, PEER, identified=False),
             CloseItem: DispatchEntry(self._on_close, PEER, identified=False),
             ResetItem: DispatchEntry(self._on_reset, NODE, identified=False),
+            PaddingItem: DispatchEntry(lambda node, item, now_ms: None, PEER, identified=False),
             ReachRequest: DispatchEntry(routes.unreachable_leaders.on_item, PEER, identified=True),
             ReachReply: DispatchEntry(routes.unreachable_leaders.on_item, NODE, identified=True),
             # Cluster metadata and deployed code.

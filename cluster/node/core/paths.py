@@ -4,6 +4,9 @@ Heartbeats prove only that small messages pass on one connection. They therefore
 (`cluster.node.core.peers.receipts`). A link is blocked if either end finds that its data does not arrive. `NodeLiveness` then
 treats the peer as unreachable, so a leader without a quorum steps down, and gateways redirect their clients.
 
+A member forgets a router when it redials, and with it that a connection has stalled. It therefore tests every new link to a
+router, and keeps a blocked one for as long as it would between redials.
+
 A peer of a release before 0.8 sends no receipts. Its connections are replaced only if heartbeats stop.
 """
 
@@ -11,13 +14,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from hashlib import shake_128
 from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.ids import NodeId
+from cluster.ids import NodeId, is_router
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.context import CoreContext
 from cluster.node.core.peers.delivery import PADDING_BYTES, Delivery
@@ -42,7 +45,7 @@ class _Link:
     """
 
     generation: int
-    outward: Delivery = field(default_factory=Delivery)
+    outward: Delivery
     blocked_inward: bool = False
 
 
@@ -98,13 +101,13 @@ class Paths:
 
     def _receipt_for(self, connections: Connections, node: NodeId) -> Receipt:
         link = self._links.get(node)
-        return Receipt(connections.count_received(node), link is not None and link.outward.blocked)
+        return Receipt(connections.count_received(node), link.outward.verdict if link is not None else None)
 
     def on_heartbeat(self, node: NodeId, beat: Heartbeat, now_ms: float) -> None:
         """Handle a heartbeat of a peer's current process."""
         link = self._links.get(node)
         if link is None or link.generation != beat.generation:
-            link = self._links[node] = _Link(beat.generation)
+            link = self._links[node] = _Link(beat.generation, Delivery(suspect=is_router(node)))
             self._liveness.set_blocked(node, False)
         if beat.receipt is None or self.connections is None:
             return
@@ -112,7 +115,8 @@ class Paths:
         wait_ms = self._config.election_timeout_ms + WAIT_ROUND_TRIPS * self._liveness.round_trip_ms(node)
         outward = link.outward
         outward.on_receipt(self.connections.count_sent(node), beat.receipt.received, wait_ms, now_ms)
-        link.blocked_inward = beat.receipt.blocked
+        if beat.receipt.blocked is not None:
+            link.blocked_inward = beat.receipt.blocked
         blocked = outward.blocked or link.blocked_inward
         if outward.stalled_ms or outward.suspect or blocked:
             self._context.pacer.wanted.add(node)  # paused heartbeats would carry too few receipts
@@ -122,11 +126,13 @@ class Paths:
             self._context.turn.send_bulk(node, PADDING)
         if self._liveness.set_blocked(node, blocked) and blocked:
             self._on_blocked(node, now_ms)
+            if is_router(node):
+                self._troubles[node].redials.postpone(now_ms)
 
     def forget(self, router: NodeId) -> None:
-        """Drop the state of a router. That of a failing link is kept for a while, because a redial detaches the router."""
-        if router not in self._troubles:
-            self._links.pop(router, None)
+        """Drop the state of a router."""
+        self._links.pop(router, None)
+        self._troubles.pop(router, None)
 
     def list_blocked(self) -> list[tuple[NodeId, NodeId]]:
         """Return the sender and the receiver of each blocked path to or from a peer that is running."""

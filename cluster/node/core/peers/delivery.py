@@ -56,16 +56,16 @@ class Delivery:
 
     stalled_ms: the longest current stall among the connections.
     stalled: whether that has lasted so long that the connections should be replaced.
-    suspect: whether the path has not been tested successfully since a connection stalled.
+    suspect: whether the path has yet to pass a test, as after a stall.
     blocked: whether the path does not work.
     """
 
     __slots__ = ("_lanes", "_receipt_ms", "_test_from", "blocked", "stalled", "stalled_ms", "suspect")
 
-    def __init__(self) -> None:
+    def __init__(self, *, suspect: bool = False) -> None:
         self.stalled_ms = 0.0
         self.stalled = False
-        self.suspect = False
+        self.suspect = suspect
         self.blocked = False
         self._lanes = [_Progress() for _ in Lane]
         self._receipt_ms = -math.inf
@@ -101,6 +101,11 @@ class Delivery:
     def _tested_bytes(self) -> int:
         arrived = self._lanes[Lane.BULK].arrived
         return arrived.size - (self._test_from.size if arrived.connection == self._test_from.connection else 0)
+
+    @property
+    def verdict(self) -> bool | None:
+        """The value of `Receipt.blocked`."""
+        return None if self.suspect and not self.blocked else self.blocked
 
     @property
     def needs_padding(self) -> bool:

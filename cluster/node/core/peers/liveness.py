@@ -597,6 +597,7 @@ class NodeLiveness:
         self._peers.pop(router, None)
         self.silent.discard(router)
         self.deaf.discard(router)
+        self.blocked.discard(router)
         if self.repeatable is not None:
             self.repeatable = self.repeatable._replace(peers=tuple(peer for peer in self.repeatable.peers if peer != router))
 

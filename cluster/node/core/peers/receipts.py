@@ -37,11 +37,12 @@ class Receipt(Struct, frozen=True, array_like=True):
     """The part of a heartbeat that acknowledges data.
 
     received: what the heartbeat's sender has received from the heartbeat's receiver.
-    blocked: whether the sender has found that its own data does not reach the receiver.
+    blocked: whether the sender has found that its own data does not reach the receiver. None while it tests that, in
+    which case its earlier verdict stands.
     """
 
     received: Counts
-    blocked: bool
+    blocked: bool | None
 
 
 class Connections(Protocol):

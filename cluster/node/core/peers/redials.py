@@ -43,6 +43,10 @@ class Redials:
         self._resumes_ms = -math.inf
         self._backoff = BACKOFF_TIMEOUTS_MIN
 
+    def postpone(self, now_ms: float) -> None:
+        """Begin the longest pause."""
+        self._resumes_ms = now_ms + BACKOFF_TIMEOUTS_MAX * self._timeout_ms
+
     def step(self, *, failing: bool, answered: bool, round_trip_ms: float, now_ms: float) -> Remedy:
         """Return what to do now. answered: whether the peer has answered the latest probe."""
         if not failing or now_ms < self._resumes_ms:

@@ -1,0 +1,31 @@
+"""Tests of when a node replaces its connections to a peer."""
+
+from itertools import pairwise
+
+from cluster.node.core.peers.redials import Redials, Remedy
+
+TIMEOUT_MS = 1_000
+
+
+def times_of(remedy, failing, answered):
+    redials = Redials(TIMEOUT_MS)
+    return [
+        now_ms
+        for now_ms in range(0, 40_000, 100)
+        if redials.step(failing=failing(now_ms), answered=answered(now_ms), round_trip_ms=0, now_ms=now_ms) is remedy
+    ]
+
+
+def test_a_peer_that_does_not_answer_keeps_its_connections():
+    assert times_of(Remedy.REDIAL, lambda _: True, lambda _: False) == []
+    assert times_of(Remedy.PROBE, lambda _: True, lambda _: False) == list(range(0, 40_000, TIMEOUT_MS))
+
+
+def test_a_peer_that_answers_the_probe_just_before_its_heartbeats_resume_keeps_its_connections():
+    assert times_of(Remedy.REDIAL, lambda now_ms: now_ms < 5_200, lambda now_ms: now_ms >= 5_000) == []
+
+
+def test_redials_that_do_not_help_become_rare():
+    times = times_of(Remedy.REDIAL, lambda _: True, lambda _: True)
+    assert times[0] < TIMEOUT_MS / 2
+    assert [(later - earlier) // TIMEOUT_MS for earlier, later in pairwise(times)] == [2, 4, 8, 8, 8]
