@@ -19,7 +19,7 @@ from cluster.foundation.access import Role
 from cluster.foundation.config import address_text
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.gossip.messages import Load, State
-from cluster.ids import NodeId, Principal, ShardId, name_of
+from cluster.ids import NodeId, Principal, ShardId, is_router, name_of
 from cluster.node.admin.context import AdminContext, Row, in_pieces, to_row
 from cluster.node.admin.leader_messages import Maintenance
 from cluster.node.admin.recent_work import recent_work
@@ -59,6 +59,8 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     maintenance = current_maintenance(context)
     lagging = lagging_replicas(context)
     problems = peer_problems(context)
+    blocked_links = core.network.paths.list_blocked()
+    is_blocked = any(not is_router(sender) and not is_router(receiver) for sender, receiver in blocked_links)
     map_conflicts = context.map_conflicts()
     voters = [each async for each in in_pieces(voters_by_shard(core))]
     tolerance = Tolerance(voters, alive)
@@ -111,7 +113,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "shards_led_without_space": sorted(each.id for each in core.replicas.values() if each.leads) if is_full else [],
         "failure_domains": _failure_domains(nodes, useful, _find_misplaced(context, alive, tolerance)),
         "shard_map_version": core.routing.map.version,
-        "healthy": served and not (lagging or replaying or problems or is_store_missing or map_conflicts),
+        "healthy": served and not (lagging or replaying or problems or is_blocked or is_store_missing or map_conflicts),
         "documents_in_memory": sum(len(replica.cache) for replica in core.replicas.values()),
         "uptime_ms": int(context.monotonic_ms() - context.started_ms),
         "shards_changing": shards_changing(core),
@@ -121,6 +123,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
             for each in lagging[:LAGGING_SHOWN_MAX]
         ],
         "peer_problems": [{"node_id": node, "why": why} for node, why in problems],
+        "blocked_links": [{"sender": sender, "receiver": receiver} for sender, receiver in blocked_links],
         "shard_map_conflicts": map_conflicts,
         "round_trips_us": _round_trips_us(core),
         "rejected_hosts": context.rejected_hosts() if is_observer else [],

@@ -69,6 +69,7 @@ STATUS_LEFT_OUT: Final = (
     "replicas_lagging",
     "shards_changing",
     "peer_problems",
+    "blocked_links",
     "shard_map_conflicts",
     "halted",
     "recent_work",

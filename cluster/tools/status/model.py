@@ -15,6 +15,7 @@ from cluster.foundation.humanize import natural_order
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.placement.tolerance import Tolerance, Voters
 from cluster.tools.rpc.rows import Row
+from cluster.tools.status.blocked_links import find_cut_off
 from cluster.tools.status.blocked_shards import blocked_remedies
 
 LOOPBACK: Final = ("127.", "localhost:", "[::1]:")
@@ -72,6 +73,7 @@ class ClusterModel:
         self.unavailable = self.without_quorum.union(self.without_space, self.blocked, self.leaderless, replaying, stuck)
 
         impaired = self.silent | self.full | self.without_directory | {row["peer"] for row in data["peer_problems"]}
+        impaired |= find_cut_off(data.get("blocked_links", ()))
         self.tolerance = Tolerance(self.voters.items(), self.alive, lambda shard: impaired.union(faulty.get(shard, ())))
 
         rows = data.get("replicas_incomplete", ())

@@ -9,6 +9,7 @@ from cluster.foundation.humanize import counted, duration, natural_order, number
 from cluster.ids import NodeId
 from cluster.tools.rpc.rows import Row
 from cluster.tools.status import remedies
+from cluster.tools.status.blocked_links import report_links
 from cluster.tools.status.finding import Finding, finding
 from cluster.tools.status.halts import text_of
 from cluster.tools.status.model import LOOPBACK, ClusterModel
@@ -28,7 +29,7 @@ def outages(model: ClusterModel) -> Iterator[Finding]:
     yield from _full_disks(model)
     yield from _mark_consequences(_halts(model), [*_report_blocked(model), *_leaderless(model, model.leaderless & halted)])
     yield from _replays(model)
-    yield from _mark_consequences(_peer_problems(model), _lagging(model))
+    yield from _mark_consequences([*_peer_problems(model), *report_links(model.data.get("blocked_links", ()))], _lagging(model))
 
 
 def _mark_consequences(causes: Iterable[Finding], consequences: Iterable[Finding]) -> list[Finding]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from cluster.errors import ClusterError
 from cluster.foundation.command_errors import CommandFailed, Exit
 from cluster.foundation.humanize import counted
+from cluster.ids import is_router
 from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.rows import row_of
 from cluster.tools.status.outages import replay_progress
@@ -37,6 +38,9 @@ async def is_healthy(addresses: Sequence[NodeRoute]) -> str:
             return f"{lagging.node_id} lags on shard {lagging.shard_id}, which {status.node_id} leads"
         for problem in status.peer_problems:
             return f"{status.node_id} and {problem.node_id} cannot communicate: {problem.why}"
+        for link in status.blocked_links:
+            if not is_router(link.sender) and not is_router(link.receiver):
+                return f"data from {link.sender} does not reach {link.receiver}"
         for conflict in status.shard_map_conflicts:
             return f"the nodes have different shard maps: {conflict}"
         if status.replicas_replaying:

@@ -14,6 +14,7 @@ from cluster.errors import NotLeader, Unavailable
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.humanize import size
 from cluster.tools.rpc.calls import NodeRoute, ask_one
+from cluster.tools.status.blocked_links import find_cut_off
 from cluster.tools.status.findings import MEMORY_FREE_LOW
 from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.status.healthy_cluster import SETTLED, well
@@ -200,6 +201,21 @@ async def test_a_halted_replica_is_reported_once_whichever_node_is_queried(tmp_p
         found = await typed(nodes[:1], tmp_path, "--json")
         assert (found.code, found.json["state"]) == (Exit.NO, "degraded")
         assert [(each["shard"], each["cause"]) for each in found.json["halted"]] == [(3, "two leaders"), (4, "two leaders")]
+
+
+async def test_status_names_the_links_that_lose_data(tmp_path: Path) -> None:
+    async with scripted("n1", "n2", "n3") as nodes:
+        well(nodes)
+        links = [{"sender": "n2", "receiver": receiver} for receiver in ("n1", "n3")]
+        said(nodes[1], "GetStatus").update(healthy=False, blocked_links=links)
+        said(nodes[2], "GetStatus").update(healthy=False, blocked_links=[links[1], {"sender": "r1+00", "receiver": "n3"}])
+        found = await typed(nodes[:1], tmp_path, "--json")
+        assert (found.code, found.json["state"]) == (Exit.NO, "degraded")
+        assert [(each["severity"], each["text"].partition(", although")[0]) for each in found.json["findings"]] == [
+            ("error", "data from n2 does not reach n1, n3"),
+            ("warning", "data from r1 does not reach n3"),
+        ]
+        assert find_cut_off(found.json["blocked_links"]) == {"n2"}
 
 
 async def test_a_cluster_with_incompatible_nodes_is_not_healthy(tmp_path: Path) -> None:
