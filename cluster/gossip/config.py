@@ -85,6 +85,16 @@ class GossipConfig:
             return self.probe_timeout_ms
         return int(min(self.probe_interval_ms // 2, max(self.probe_timeout_ms // 2, rtt_high_ms * 2)))
 
+    def stretch_probe(self, timeout_ms: int, interval_ms: int, rtt_ms: float) -> tuple[int, int]:
+        """Return the ack timeout and the duration of a probe, lengthened if the member is too distant for the given ones.
+
+        The indirect phase needs a round trip to the helper, one from there to the member, and a margin for each. A round trip
+        above the period counts as one period, so that a slow member cannot postpone its detection without limit.
+        """
+        rtt_ms = min(rtt_ms, self.probe_interval_ms)
+        timeout_ms = max(timeout_ms, int(1.5 * rtt_ms))
+        return timeout_ms, max(interval_ms, timeout_ms + int(4 * rtt_ms))
+
     @staticmethod
     def helper_timeout_ms(interval_ms: int, timeout_ms: int, rtt_high_ms: float) -> int:
         """Return a helper's ack timeout, such that its nack arrives within the period (docs/internals/gossip.md, trap 1)."""

@@ -92,6 +92,11 @@ class Reachability:
         self._deviation_ms += (abs(error_ms) - self._deviation_ms) / 4
 
     @property
+    def rtt_ms(self) -> float:
+        """The smoothed round-trip time, or 0 before the first ack."""
+        return self._smoothed_ms or 0.0
+
+    @property
     def rtt_high_ms(self) -> float | None:
         """A high estimate of the round-trip time, which is rarely exceeded, or None before the first ack."""
         return None if self._smoothed_ms is None else self._smoothed_ms + 4 * self._deviation_ms

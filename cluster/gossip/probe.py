@@ -232,7 +232,8 @@ class Prober:
             member.reach.probed_ms = now_ms
             self._sequence += 1
             timeout_ms = self._health.scale(self._config.probe_timeout_at_rtt_ms(member.reach.rtt_high_ms))
-            self._probes[self._sequence] = Probe(node, member.alive.generation, now_ms, timeout_ms, interval_ms)
+            timeout_ms, lasts_ms = self._config.stretch_probe(timeout_ms, interval_ms, member.reach.rtt_ms)
+            self._probes[self._sequence] = Probe(node, member.alive.generation, now_ms, timeout_ms, lasts_ms)
             self._ping(endpoint_of(member), self._sequence, member)
 
     def _is_heard(self, member: Member, now_ms: int) -> bool:

@@ -33,6 +33,17 @@ def joined(count: int, seed: int, **faults: float) -> Network:
     return network
 
 
+@pytest.mark.parametrize("round_trip_ms", [140, 300])
+def test_indirect_pings_between_regions_return_in_time(round_trip_ms: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("chaos.gossip.network.DELAY_MS", (round_trip_ms // 2, round_trip_ms // 2 + 5))
+    network = joined(5, 1)
+    network.run(10_000)
+    refutations = [host.core.refutations for host in network.running()]
+    network.partition([0], [1])
+    network.run(20_000)
+    assert [host.core.refutations for host in network.running()] == refutations, "helpers still reach both nodes"
+
+
 @pytest.mark.parametrize("count", SIZES)
 @pytest.mark.extended
 def test_all_nodes_converge_in_time_and_only_a_crashed_node_is_declared_dead(count: int) -> None:
