@@ -50,6 +50,7 @@ What clients see:
     routers.py               members serve running routers, and forget the others
     open_watches.py          gateways end the watches that a returning client does not reopen
     orphans.py               leaders release watches that have ended
+    paths.py                 nodes give up links that lose data, and no others
     own_writes.py            read-your-writes for watches
     full_disks.py            writes are rejected while all disks are full, but reads are not
     presence.py              cursors and events

@@ -10,6 +10,7 @@ work.py      takes as long as its messages say    club.py   admits only its memb
 kiosk.py     many questions, for functions that answer
 remains.wat, remains.js   what calls of WebAssembly and of programs leave behind
 leaky.py     a handler that reads what differs between nodes
+crate.py     large messages
 parcel.py    exported and imported
 belfry.py    cron alarms in a time zone
 party.py     expires or deletes itself

@@ -164,6 +164,16 @@ def leader_without_quorum_goes_on(patch: Patch) -> None:
     patch.set(replication, "check_quorum", check)
 
 
+@mutant("a leader whose entries do not arrive counts heartbeats as contact", only("path_faults"), checker="paths")
+def leader_behind_blocked_links_goes_on(patch: Patch) -> None:
+    def acked_sent_ms(group: liveness.GroupLiveness, peer: ReplicaId, term: Term) -> float:
+        node = group._members.node_of(peer)
+        return group._liveness.acked_from_ms(node, group._shard, term) if node is not None else liveness.NEVER
+
+    patch.set(liveness.GroupLiveness, "acked_sent_ms", acked_sent_ms)
+    patch.set(liveness.GroupLiveness, "is_blocked", lambda group, peer: False)
+
+
 @mutant("a leader whose disk hangs does not step down (trap 21)", only(leader_fault=LeaderFault.HUNG))
 def leader_with_hung_disk_goes_on(patch: Patch) -> None:
     patch.set(State, "disk_hangs", lambda state, now_ms: False)

@@ -18,6 +18,7 @@ The simulated cluster:
     disk.py                 its disk, which can lose, corrupt and reject data
     store.py                the archive's object store, with injected faults
     network.py              connections between nodes
+    connections.py          the counters, probes and redials that a node core gets from its transport
     bottleneck.py           the limited bandwidth of a link
     regions.py              spreads the nodes and clients of a scenario over regions
     clients.py              client sessions and unary calls
@@ -41,6 +42,7 @@ Faults:
     filled_disks.py         a leader that crashes while all disks are full
     gateway_partition.py    a lasting partition between a gateway and a leader
     broken_lanes.py         outages of single lanes between a leader and a gateway
+    path_faults.py          forgotten connections, links that drop large packets, and harmless delays
     commit_latency.py       the latency of commits with unequal links and disks
     client_rebalancing.py   rebalancing of clients that are all connected to one gateway
     steering.py             redirection of pages to the leader of their room

@@ -19,6 +19,7 @@ ROUNDING_BYTES = 0.001
 
 @dataclass(slots=True)
 class _Frame:
+    size: int
     unsent_bytes: float
     on_sent: Callable[[], None]
 
@@ -36,10 +37,10 @@ class Bottleneck:
     def put(self, lane: Lane, size: int, on_sent: Callable[[], None]) -> None:
         """Queue a frame. on_sent: called when its last byte has left."""
         if lane in self._queues:
-            self._queues[lane].append(_Frame(size, on_sent))
+            self._queues[lane].append(_Frame(size, size, on_sent))
             return
         self._advance()
-        self._queues[lane] = deque([_Frame(size, on_sent)])
+        self._queues[lane] = deque([_Frame(size, size, on_sent)])
         self._arm()
 
     def drop(self, *lanes: Lane) -> None:
@@ -48,6 +49,14 @@ class Bottleneck:
         for lane in lanes:
             self._queues.pop(lane, None)
         self._arm()
+
+    def count_partial(self, lane: Lane) -> int:
+        """Return how many bytes of a lane's oldest frame have left."""
+        if lane not in self._queues:
+            return 0
+        frame = self._queues[lane][0]
+        recent_bytes = (self._clock.now_ms - self._since_ms) * self._bytes_per_ms / len(self._queues)
+        return int(frame.size - frame.unsent_bytes + recent_bytes)
 
     def _advance(self) -> None:
         """Count the bytes that have left since the last change."""

@@ -88,11 +88,11 @@ def _dispensable_leader(world: World) -> SimulatedNode | None:
         if SICK_SHARD in node.core.replicas and node.core.replicas[SICK_SHARD].leads:
             others = [other for other in world.running() if other is not node]
             whole = all(keeps_state(each.shard, others) for each in world.splits.shard_map.shards)
-            return node if whole and not _is_needed_for_quorum(node, others) else None
+            return node if whole and not is_needed_for_quorum(node, others) else None
     return None
 
 
-def _is_needed_for_quorum(node: SimulatedNode, others: list[SimulatedNode]) -> bool:
+def is_needed_for_quorum(node: SimulatedNode, others: list[SimulatedNode]) -> bool:
     """Whether a shard has no quorum without this node, as when one of its three replicas is lost or being replaced."""
     for shard, replica in node.core.replicas.items():
         configuration = replica.raft.configuration

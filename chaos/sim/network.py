@@ -6,6 +6,8 @@ others continue. A partitioned link buffers frames, as TCP does, until it is hea
 whose process is down is refused, which proves that the process is down. Dialing an unreachable host gets no response, which
 proves nothing.
 
+A lane may also hang, and then loses all frames without breaking, until the sender replaces it (`chaos.sim.path_faults`).
+
 With a `Topology`, a link between regions delays each frame by half its round trip, and may have limited bandwidth.
 
 Only `Unruly` links violate these guarantees, and only for Raft, liveness and snapshot frames, which must tolerate that. Client
@@ -71,6 +73,20 @@ class Endpoint(Protocol):
 
 
 @dataclass(slots=True)
+class Socket:
+    """One lane of a connection, from one handshake to the next. Frames that an unruly link may lose are not counted.
+
+    hangs: whether it loses all further frames, because a firewall has forgotten it or a frame was too large for the path.
+    """
+
+    number: int = 0
+    frames_sent: int = 0
+    frames_received: int = 0
+    bytes_received: int = 0
+    hangs: bool = False
+
+
+@dataclass(slots=True)
 class Connection:
     """The state of a simulated one-way connection between two nodes, including the faults that affect it.
 
@@ -78,6 +94,8 @@ class Connection:
     distance_ms: what the distance between regions adds to that.
     life: incremented on every connect and break, to recognize frames from an earlier connection.
     broken: the traffic class (`Lane`) that is down while the others work, if any.
+    frame_bytes_max: the largest frame that the path carries, if it drops large packets.
+    redials: how often the sender has replaced the connection.
     cuts: the number of active partitions on the link.
     held: the frames that a partition holds back.
     silence_timer: whether a timeout is running for those frames.
@@ -99,6 +117,9 @@ class Connection:
     up: bool = False
     life: int = 0
     broken: Lane | None = None
+    sockets: list[Socket] = field(default_factory=lambda: [Socket() for _ in range(LANES)])
+    frame_bytes_max: int | None = None
+    redials: int = 0
     cuts: int = 0
     silence_ms: float = SILENCE_MS
     slow_ms: float = 0.0
@@ -114,6 +135,10 @@ class Connection:
     refused: bool = False
     wanted: bool = True
     barred: bool = False
+
+    def open_socket(self, lane: Lane) -> None:
+        """Begin a lane anew, after a handshake."""
+        self.sockets[lane] = Socket(self.sockets[lane].number + 1)
 
     def __str__(self) -> str:
         return f"{self.sender} to {self.receiver}"
@@ -159,10 +184,16 @@ class Network:
         link = self.links[(sender, receiver)]
         if not link.up or lane is link.broken or (link.congested and lane is not Lane.LIVENESS):
             return False
+        socket = link.sockets[lane]
+        if socket.hangs or (link.frame_bytes_max is not None and len(frame) > link.frame_bytes_max):
+            socket.hangs = True
+            socket.frames_sent += 1
+            return True
         number = 0
         if link.cuts or link.unruly is None or orderly:
             link.sent = number = link.sent + 1
             link.due[lane].append(number)
+            socket.frames_sent += 1
         if link.cuts:
             self._hold(link, lane, frame, number)
         else:
@@ -204,11 +235,15 @@ class Network:
         if link.cuts:
             self._hold(link, lane, frame, number)
         elif number == 0:
+            link.sockets[lane].bytes_received += len(frame)
             receiver.on_frame(link.sender, lane, frame)
         else:
             due, link.early[number] = link.due[lane], frame
             while due and due[0] in link.early and life == link.life:
-                receiver.on_frame(link.sender, lane, link.early.pop(due.popleft()))
+                frame = link.early.pop(due.popleft())
+                link.sockets[lane].frames_received += 1
+                link.sockets[lane].bytes_received += len(frame)
+                receiver.on_frame(link.sender, lane, frame)
 
     def _hold(self, link: Connection, lane: Lane, frame: bytes, number: int) -> None:
         link.held.append((lane, frame, number))
@@ -277,10 +312,11 @@ class Network:
 
     def _dial_lane(self, link: Connection, life: int) -> None:
         """Connect the broken lane again. If that fails, the others break too."""
-        if life != link.life:
+        if life != link.life or link.broken is None:
             return
         sender, receiver = self._nodes[link.sender], self._nodes[link.receiver]
         if sender.answers and receiver.answers and self.reaches(link.sender, link.receiver) and self._proven(link):
+            link.open_socket(link.broken)
             link.broken = None
             sender.on_connected(link.receiver)
         else:
@@ -336,6 +372,8 @@ class Network:
         elif not receiver.answers or not self._proven(link) or not _introduced(sender, receiver):
             self._dial_later(link)
         else:
+            for lane in Lane:
+                link.open_socket(lane)
             link.up = True
             link.life += 1
             sender.on_connected(link.receiver)
@@ -350,6 +388,10 @@ class Network:
     def reaches(self, sender: NodeId, receiver: NodeId) -> bool:
         """Whether packets pass in both directions."""
         return not self.links[(sender, receiver)].cuts and not self.links[(receiver, sender)].cuts
+
+    def answers(self, sender: NodeId, receiver: NodeId) -> bool:
+        """Whether the receiver's process would respond on a new connection."""
+        return self.reaches(sender, receiver) and self._nodes[receiver].answers
 
     def connect(self, pair: Link) -> None:
         """Like `PeerTransport.connect`."""

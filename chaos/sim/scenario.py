@@ -54,6 +54,7 @@ from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.operator import OperatorTask
 from chaos.sim.operator_edits import CLOCK, STEPS
 from chaos.sim.overload import OVERLOADED
+from chaos.sim.path_faults import PATH_FAULTS
 from chaos.sim.placement import PlacementScenario, draw_placement
 from chaos.sim.power_cuts import CUT_OFF
 from chaos.sim.random_documents import RandomDocumentWorkload
@@ -237,6 +238,7 @@ class Scenario:
     flooded: whether a connection flood exhausts a node's file descriptors after convergence.
     work_counted: whether the work that requests cause is counted after convergence.
     broken_lanes: whether single lanes from a leader to a gateway break after convergence.
+    path_faults: whether the run ends with links that fail without closing.
     commits_timed: whether commit latency is checked with unequal links and disks after convergence.
     splits_ms: when shards are split.
     crowd: thousands of viewers of one document.
@@ -284,6 +286,7 @@ class Scenario:
     transfers: bool = False
     flooded: bool = False
     broken_lanes: bool = False
+    path_faults: bool = False
     commits_timed: bool = False
     power_cut: bool = False
     bounds: tuple[Bound, ...] = ()
@@ -419,6 +422,7 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
     scenario = replace(scenario, power_cut=streams.named("power cuts/whether").random() < CUT_OFF)
     scenario = replace(scenario, flooded=streams.named("connection flood/whether").random() < FLOODED)
     scenario = replace(scenario, work_counted=streams.named("counted work/whether").random() < COUNTED)
+    scenario = replace(scenario, path_faults=streams.named("paths/whether").random() < PATH_FAULTS)
     if scenario.limits.watch_credit_bytes >= CREDIT_BYTES_MIN:
         scenario = replace(scenario, broken_lanes=streams.named("broken lanes/whether").random() < BROKEN_LANES)
     if scenario.limits.sync_ms <= FAST_MS and not scenario.limits.entry_cost_ms:

@@ -113,4 +113,5 @@ def trimmed(scenario: Scenario, *, every: int = 1) -> Scenario:
         work_counted=False,
         commits_timed=False,
         broken_lanes=False,
+        path_faults=False,
     )
