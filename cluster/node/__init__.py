@@ -28,6 +28,7 @@ guest_spaces.py     determines which spaces admit guests
 public_pages.py     determines which spaces may serve public pages
 sizing.py           the manual's formulas for the resources of a node
 safety_copies.py    saves and expires the copies of the data directory from before quorum recoveries
+succession.py       starts a new node in the place of one that was removed or lost its volume
 divergence_hook.py  test hook: makes replicas diverge
 meter_hook.py       test hook: disables step metering
 router_failures.py  reports failures of author code from a router to a member

@@ -37,7 +37,7 @@ from cluster.foundation.config import NodeConfig
 from cluster.foundation.durable_files import FULL
 from cluster.foundation.logs import log_event
 from cluster.foundation.private_directories import ONLY_OWNER
-from cluster.node.membership import succession
+from cluster.node import succession
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.node.watchdogs.disk_space import reserve_bytes
 from cluster.shard.storage.rocks import MIB

@@ -4,7 +4,6 @@ bootstrap.py          decides at startup whether to create, join or resume a clu
 new_cluster.py        derives a new cluster's ID and initial configuration from the settings
 stored_settings.py    compares the settings with the cluster in the data directory
 start_check.py        asks the peers whether this node may start
-succession.py         starts a new node in the place of one that was removed or lost its volume
 initial_version.py    raises the log version of a new cluster
 hosts.py              infers from their addresses which nodes share a host
 credentials.py        loads or obtains the credentials of a node in a secure cluster

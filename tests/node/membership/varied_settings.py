@@ -23,7 +23,7 @@ CONSTANT = {
     "router_credential": "only a router may have it",
     "advertise_peer_port": "any other value than the node's own port needs a proxy",
     "advertise_gossip_port": "likewise",
-    "instance_id": "it applies before a node starts; see test_succession.py",
+    "instance_id": "it applies before a node starts; see tests/node/test_succession.py",
     "shared_client_port": "only a supervisor sets it",
 }
 DEVIATES = 0.2

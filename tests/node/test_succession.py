@@ -8,7 +8,7 @@ import pytest
 from cluster.errors import ConfigurationInvalid, IdentityFenced, NodeRemoved
 from cluster.foundation.config import load
 from cluster.node.membership.data_directory import identity_for_joining, load_directory_identity
-from cluster.node.membership.succession import prepare_successor, record_instance, resolve_node
+from cluster.node.succession import prepare_successor, record_instance, resolve_node
 
 REMOVED = NodeRemoved("removed")
 FENCED = IdentityFenced("fenced")
