@@ -275,7 +275,7 @@ def test_a_node_that_stalled_during_a_probe_accuses_no_peer() -> None:
 
 
 def test_the_ack_timeout_follows_the_rtt_of_each_peer() -> None:
-    for rtt_ms, timeout_ms in ((1, CONFIG.probe_timeout_ms // 2), (180, CONFIG.probe_interval_ms // 2)):
+    for rtt_ms, timeout_ms in ((1, CONFIG.probe_timeout_ms // 2), (120, CONFIG.probe_interval_ms // 2), (180, 270)):
         core = Core(1)
         for _ in range(20):
             ping = until_ping(core, 1)

@@ -229,7 +229,7 @@ class Inbox:
             GrantItem: DispatchEntry(self._on_grant, PEER, identified=False),
             CloseItem: DispatchEntry(self._on_close, PEER, identified=False),
             ResetItem: DispatchEntry(self._on_reset, NODE, identified=False),
-            PaddingItem: DispatchEntry(lambda node, item, now_ms: None, PEER, identified=False),
+            PaddingItem: DispatchEntry(self._on_padding, PEER, identified=True),
             ReachRequest: DispatchEntry(routes.unreachable_leaders.on_item, PEER, identified=True),
             ReachReply: DispatchEntry(routes.unreachable_leaders.on_item, NODE, identified=True),
             # Cluster metadata and deployed code.
@@ -428,6 +428,9 @@ class Inbox:
         self._bundles.responses_lost(node)
         self._streams.node_lost(node, now_ms)
         self._context.schedule.close_node(self._context.replicas, node)
+
+    def _on_padding(self, node: NodeId, item: PaddingItem, now_ms: float) -> None:
+        """Discard padding, which the transport has already counted."""
 
     def _on_bundle_request(self, node: NodeId, item: BundleRequest, now_ms: float) -> None:
         bundle = self._bundles.get(item.code_hash)
