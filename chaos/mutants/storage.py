@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
+from itertools import permutations
 from typing import Any
 from zlib import crc32
+
+from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import CONFLICTS, Reach, only, steady
@@ -25,7 +28,7 @@ from cluster.node.core.subsystems.disk import DiskPressure
 from cluster.raft.effects import Persist
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, HardState
 from cluster.shard import refusals
-from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
+from cluster.shard.messages.ready import RaftItem, ReadyBuilder, SnapshotChunk, StreamKey
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import keys
@@ -91,6 +94,37 @@ def reset_leaves_old_entries(patch: Patch) -> None:
         original(log, Batch())
 
     original = patch.set(ShardLog, "_drop_entries", drop)
+
+
+def _unruly_outages(scenario: Scenario, source: random.Random) -> Iterator[faults.Fault]:
+    """Outages, with links that lose and reorder frames until after the last one."""
+    made = list(outages(scenario, source))
+    yield from made
+    links = tuple(permutations(node_names(scenario.nodes), 2))
+    yield faults.Unruly(
+        0.0,
+        max(fault.end_ms for fault in made) + 1_000.0,
+        links,
+        loss=0.05,
+        duplicates=0.05,
+        reordering=0.1,
+        late_ms=20.0,
+        breaks=True,
+    )
+
+
+@mutant(
+    "a snapshot's receiver stores a chunk that was sent ahead of a lost one",
+    steady(_unruly_outages, every_entries=16, lagging_entries=2, snapshot_chunk_bytes=1),
+)
+def chunk_after_gap_stored(patch: Patch) -> None:
+    def on_chunk(receiver: SnapshotReceiver, replica: ShardReplica, chunk: SnapshotChunk, *more: Any) -> None:
+        partial = replica.stored.partial
+        if partial is not None and chunk.after > partial.after:
+            chunk = replace(chunk, after=partial.after)
+        original(receiver, replica, chunk, *more)
+
+    original = patch.set(SnapshotReceiver, "on_chunk", on_chunk)
 
 
 @mutant("compaction does not write the new start of the log (gap between snapshot and log)")

@@ -1,13 +1,16 @@
 """Clients that upload large files, attach them to `album` documents, read them, copy the albums, and remove some files.
 
-Each file has its own sequential client, which therefore always knows whether the file must be readable. `chaos.checkers.files`
-checks the files on the disks.
+Each file has its own client, which therefore always knows whether the file must be readable. It sends the chunks through the
+real clients' window, but each to any gateway, so that they overtake each other. `chaos.checkers.files` checks the files on the
+disks.
 """
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import hashlib
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -22,6 +25,7 @@ from chaos.sim.clients import UnaryCall
 from cluster.documents.state.values.blob import BLOB_BYTES_MAX
 from cluster.errors import FileGone, OutcomeUnknown, StorageError, UploadLost
 from cluster.foundation.session.operations import Kind, Operation, Reply
+from cluster.foundation.session.pipelining import each_of, pipelined
 from cluster.ids import DocumentId, Principal
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
@@ -61,6 +65,8 @@ class UploadWorkload(Observer):
         self.needed = world.scenario.uploads
         self._source = world.streams.named("uploading")
         self._streaming = world.streams.named("streamed uploads")
+        self._loop = world.new_loop()
+        self._loop.handled = (UploadLost,)
         self._open = 0
         self.hashes: list[str] = []
         """The hashes of all uploaded files."""
@@ -106,29 +112,38 @@ class UploadWorkload(Observer):
         return Operation(0, kind.value, SPACE, key, _WHO, channel, payload, identity)
 
     def _upload(self, key: str, name: str, data: bytes) -> None:
-        """Upload a file, from the beginning."""
+        """Upload a file, from the beginning, and attach it."""
+
+        async def upload() -> None:
+            while True:
+                with suppress(UploadLost):
+                    named = await self._attempt(key, data)
+                    break
+            self._hang(key, name, data, named)
+
+        self._loop.begin(upload())
+
+    async def _attempt(self, key: str, data: bytes) -> dict[str, Any]:
+        """Send a file's chunks, and return its reference. Raises UploadLost."""
         upload = self._source.randbytes(16).hex()
         streamed = self._streaming.random() < STREAMED
-        offsets = iter([-1, *range(0, len(data), PART_BYTES), *([] if self._source.random() < HASTY else [len(data)])])
 
-        def bring(reply: Reply | None = None) -> None:
-            offset = next(offsets, None)
-            if offset is None:
-                named = {
-                    "hash": hashlib.sha256(data).hexdigest(),
-                    "size": len(data),
-                    "upload": upload,
-                    "media_type": "image/png",
-                }
-                self._hang(key, name, data, named)
-                return
+        async def bring(offset: int) -> None:
             part = data[offset : offset + PART_BYTES] if offset >= 0 else b""
             operation = self._operation(Kind.UPLOAD, key, upload, part)
-            known = min(len(data), max(offset, 0) + PART_BYTES + 1) if streamed else len(data)
-            operation.size, operation.offset = known, offset
-            self._ask(operation, bring, partial(self._upload, key, name, data))
+            operation.size = min(len(data), max(offset, 0) + PART_BYTES + 1) if streamed else len(data)
+            operation.offset = offset
+            is_taken: asyncio.Future[bool] = self._loop.create_future()
+            self._ask(operation, lambda reply: _settle(is_taken, True), lambda: _settle(is_taken, False))
+            if not await is_taken:
+                raise UploadLost
 
-        bring()
+        await bring(-1)
+        async for _ in pipelined(bring, each_of(range(0, len(data), PART_BYTES)), PART_BYTES, math.inf):
+            pass
+        if self._source.random() >= HASTY:
+            await bring(len(data))
+        return {"hash": hashlib.sha256(data).hexdigest(), "size": len(data), "upload": upload, "media_type": "image/png"}
 
     def _hang(self, key: str, name: str, data: bytes, named: dict[str, Any]) -> None:
         def hung(reply: Reply) -> None:
@@ -201,6 +216,11 @@ class UploadWorkload(Observer):
             self._ask(self._operation(Kind.SEND, key, "take_down", payload), ended, _never)
         else:
             ended()
+
+
+def _settle(future: asyncio.Future[bool], result: bool) -> None:
+    if not future.cancelled():
+        future.set_result(result)
 
 
 def _never() -> None:
