@@ -81,7 +81,7 @@ class BundleFetch:
         """The bundle that is currently being prefetched."""
         self._awaited: NodeId | None = None
         """The peer that was asked for it, unless the response may have been lost."""
-        self._collecting: Wait | None = None
+        self._collecting_ms = float("-inf")
 
     def get(self, code_hash: bytes) -> bytes | None:
         """Return a stored bundle, or None. A corrupt bundle counts as missing, and is fetched again when it is needed."""
@@ -104,12 +104,11 @@ class BundleFetch:
             if not self._is_under_way(code_hash, peers, ASK_EVERY_MS, now_ms):
                 self._request(peer, code_hash, now_ms, turn)
 
-    def _request(self, peer: NodeId, code_hash: bytes, now_ms: float, turn: ReadyBuilder) -> Wait:
+    def _request(self, peer: NodeId, code_hash: bytes, now_ms: float, turn: ReadyBuilder) -> None:
         waits = self._unanswered.setdefault(code_hash, {})
         size = min(2 * waits[peer].size, EXPECTED_BYTES << DOUBLINGS_MAX) if peer in waits else EXPECTED_BYTES
         waits[peer] = self._links.of(peer).expect(size, now_ms)
         turn.send_bulk(peer, BundleRequest(code_hash))
-        return waits[peer]
 
     def _is_under_way(self, code_hash: bytes, peers: list[NodeId], timeout_ms: float, now_ms: float) -> bool:
         """Return whether a request to one of `peers` for a bundle has not timed out yet."""
@@ -127,7 +126,8 @@ class BundleFetch:
         self._want(self._programs.missing)
 
         if self._collected is not None:
-            if self._awaited in peers and self._collecting and now_ms < self._collecting.ends_ms(COLLECT_AGAIN_MS):
+            is_recent = now_ms - self._collecting_ms < COLLECT_AGAIN_MS
+            if self._awaited in peers and (is_recent or self._is_under_way(self._collected, peers, COLLECT_AGAIN_MS, now_ms)):
                 return
             self._wanted[self._collected] = self._wanted.pop(self._collected)
             self._collected = None
@@ -142,10 +142,11 @@ class BundleFetch:
             return  # `ask` has requested it
 
         self._collected = code_hash
+        self._collecting_ms = now_ms
         search.requests += 1
         likely = [peer for peer in peers if peer not in search.lacking] or peers
         self._awaited = likely[search.requests % len(likely)]
-        self._collecting = self._request(self._awaited, code_hash, now_ms, turn)
+        self._request(self._awaited, code_hash, now_ms, turn)
 
     def responses_lost(self, node: NodeId) -> None:
         """Stop waiting for a peer. A new node's first request often arrives before the peer has a connection to respond on."""
