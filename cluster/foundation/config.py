@@ -540,6 +540,13 @@ class NodeConfig:
         "leaders and replicas across nodes. With `off`, an operator must move them.",
         default="on",
     )
+    placement_follow_clients: str = _setting(
+        SHOULD_AGREE,
+        Choice(("on", "off")),
+        "Whether the leader of each shard moves to the replica where its callers' latency is lowest. This matters only if some "
+        "nodes or routers are at least 5 ms apart. With `off`, leaders are balanced by count, whatever the distances.",
+        default="on",
+    )
     placement_dead_after_ms: int = _setting(
         SHOULD_AGREE,
         Range(1_000, 86_400_000),

@@ -67,6 +67,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
     ),
     "Placement of replicas": (
         "placement",
+        "placement_follow_clients",
         "placement_dead_after_ms",
         "placement_warm_up_ms",
         "placement_balance_after_ms",
