@@ -139,6 +139,12 @@ WAIT_MS_MAX = 900.0
 """The maximum write latency when one node is killed and the others are healthy. It is less than an election timeout."""
 DEPLOYMENT_MS_MAX = 5_000.0
 """The maximum duration of a deployment in that situation, including compilation."""
+FAILOVER_ROUND_TRIPS = 20
+"""What regions add to both limits.
+
+Noticing the death takes two, electing a leader five, and the retried write three. The scheduler's slow start then needs five to
+admit the backlog, and five more once the new code runs.
+"""
 DEPLOY_PHASES = 3
 """The duration of the scenario DEPLOY, in multiples of SAFETY_MS. It measures write latency, so writes last until its end."""
 LAG_MAX = 50
@@ -426,13 +432,17 @@ class MembershipRunner(Observer):
             world.nodes[victim].down_until_ms = float("inf")
             world.nodes[victim].kill(1.0)
             await self._until("the code is deployed", lambda: not world.upgrades.unfinished())
-            if world.now_ms - began_ms > DEPLOYMENT_MS_MAX:
+            if world.now_ms - began_ms > DEPLOYMENT_MS_MAX + self._failover_ms:
                 raise Violation("days", f"with one node dead, a deployment took {world.now_ms - began_ms:.0f} ms")
             await asyncio.sleep(plan.away_ms / 1000)
             world.nodes[victim].down_until_ms = 0.0
             world.nodes[victim].restart()
-        await asyncio.sleep(WAIT_MS_MAX / 1000)
+        await asyncio.sleep((WAIT_MS_MAX + self._failover_ms) / 1000)
         self._check_waits()
+
+    @property
+    def _failover_ms(self) -> float:
+        return FAILOVER_ROUND_TRIPS * self.world.scenario.round_trip_ms
 
     async def _until_logs_differ(self) -> None:
         """Wait briefly until only one follower has the last entry of the steady load, so that only it can win an election."""
@@ -461,7 +471,7 @@ class MembershipRunner(Observer):
                 continue
             waited_ms = (call.ended_ms or self.world.now_ms) - call.began_ms
             failure = call.reply.failure if call.reply is not None else None
-            if waited_ms > WAIT_MS_MAX or (failure is not None and failure.applied == "unknown"):
+            if waited_ms > WAIT_MS_MAX + self._failover_ms or (failure is not None and failure.applied == "unknown"):
                 raise Violation("days", f"at most one node was dead, but a write waited {waited_ms:.0f} ms: {call}")
 
     async def _check_that_none_is_dead(self) -> None:

@@ -25,6 +25,8 @@ ROUND_TRIPS: Final = (0.03, 0.14)
 EQUIDISTANT: Final = 0.25
 """The share of drawn topologies in which all nodes are equally far apart."""
 BYTES_PER_S: Final = (None, None, None, 5_000_000)
+STEADY_WINDOW: Final = 16
+STEADY_APPEND_BYTES: Final = 4096
 
 
 def unchanged(scenario: Scenario) -> Scenario:
@@ -60,8 +62,13 @@ def in_regions(topology: Topology, scenario: Scenario) -> Scenario:
 
 
 def _spread(scenario: Scenario, topology: Topology) -> Scenario:
+    limits = scenario.limits
+    if scenario.story is not None:  # its steady load would outgrow windows that admit one write per round trip
+        limits = replace(
+            limits, client_window=STEADY_WINDOW, append_bytes_max=max(limits.append_bytes_max, STEADY_APPEND_BYTES)
+        )
     # The phase that times commits sets the delay of every link itself.
-    return replace(scenario, topology=topology, commits_timed=False)
+    return replace(scenario, limits=limits, topology=topology, commits_timed=False)
 
 
 def parse_layout(regions: str, bandwidth: str | None) -> tuple[Layout, str]:
