@@ -75,7 +75,14 @@ class Distances:
             if alive_ms > distance.alive_ms:  # a silent peer's last sample would look steady
                 distance.alive_ms = alive_ms
                 distance.record(sample_ms)
+        self._publish()
 
+    def forget(self, router: NodeId) -> None:
+        """Drop the distance to a router that has gone."""
+        self._peers.pop(router, None)
+        self._publish()
+
+    def _publish(self) -> None:
         known = [(peer, distance.ms) for peer, distance in self._peers.items() if distance.ms is not None]
         self.far = frozenset(peer for peer, ms in known if ms)
         self.round_trips = tuple(sorted(known)) if self.far else ()

@@ -127,6 +127,7 @@ class PeerNetwork:
         """Close the streams of an attached router, and drop all of its state."""
         self._schedule.parts_called = True
         self._schedule.close_node(self._context.replicas, router)
+        self._replica_set.placement.distances.forget(router)
         self.routers.forget(router)
 
     def _is_forgotten(self, node: NodeId) -> bool:
