@@ -25,6 +25,8 @@ ROUND_TRIPS: Final = (0.03, 0.14)
 EQUIDISTANT: Final = 0.25
 """The share of drawn topologies in which all nodes are equally far apart."""
 BYTES_PER_S: Final = (None, None, None, 5_000_000)
+REPAIR_ROUND_TRIPS: Final = 100
+"""What regions add to the time for a repair or an episode, which is a sequence of elections, restarts and admin calls."""
 STEADY_WINDOW: Final = 16
 STEADY_APPEND_BYTES: Final = 4096
 
@@ -67,6 +69,9 @@ def _spread(scenario: Scenario, topology: Topology) -> Scenario:
         limits = replace(
             limits, client_window=STEADY_WINDOW, append_bytes_max=max(limits.append_bytes_max, STEADY_APPEND_BYTES)
         )
+    if (plan := scenario.disasters) is not None:
+        plan = replace(plan, repair_ms=plan.repair_ms + REPAIR_ROUND_TRIPS * topology.farthest_ms)
+        scenario = replace(scenario, disasters=plan)
     # The phase that times commits sets the delay of every link itself.
     return replace(scenario, limits=limits, topology=topology, commits_timed=False)
 

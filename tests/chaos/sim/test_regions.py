@@ -48,7 +48,7 @@ def test_some_seeds_have_a_topology():
 @pytest.mark.parametrize("suite", [ORDINARY, *SUITES.values()], ids=lambda suite: suite.option)
 def test_a_drawn_topology_fits_the_timeouts_and_shifts_no_other_draw(suite):
     plain, spread = suite.draw(1), suite.in_regions("drawn").scenario(1)
-    assert replace(spread, topology=None, commits_timed=plain.commits_timed, limits=plain.limits) == plain
+    assert (spread.faults, spread.work, spread.errands, spread.story) == (plain.faults, plain.work, plain.errands, plain.story)
     assert all(0.029 < ms / plain.limits.election_timeout_ms < 0.141 for ms in spread.topology.round_trips_ms)
 
 
