@@ -168,18 +168,23 @@ class PathFaults(FinalPhase):
         gateway.submit(stream, [operation], [])
         return replies
 
+    def _call(self, gateway: SimulatedNode, operation: Operation, ends_ms: float) -> Reply | None:
+        replies = self._submit(gateway, operation)
+        self._world.run_until(ends_ms, lambda: bool(replies), LOOK_MS)
+        return replies[0] if replies else None
+
     def _write(self, gateway: SimulatedNode, size: int, when: str) -> None:
         """Write through a gateway. Like a client, retry only after an error, and change the gateway only if redirected."""
         world = self._world
         ends_ms = world.now_ms + SERVED_WAITS * self._wait_ms
         operation = self._operation(size)
         while world.now_ms < ends_ms:
-            replies = self._submit(gateway, msgspec.structs.replace(operation))
-            if not world.run_until(ends_ms, replies.__len__, LOOK_MS):
+            reply = self._call(gateway, msgspec.structs.replace(operation), ends_ms)
+            if reply is None:
                 break
-            if replies[0].failure is None:
+            if reply.failure is None:
                 return
-            error = error_of(replies[0].failure)
+            error = error_of(reply.failure)
             if isinstance(error, LeaderOutOfReach):
                 named = error.details["nodes"].split(",")[0]
                 gateway = world.nodes[NodeId(named)] if named else self._source.choice(world.running())

@@ -9,7 +9,6 @@ remedies.py             the remedies for outages, with their preconditions
 archive_findings.py     the findings about the archive
 incomplete_replicas.py  the incomplete copies of the shards
 replication.py          the progress of shards toward the replication factor
-blocked_links.py        links that carry heartbeats but not data
 finding.py              the format of a finding
 halts.py                the remedy for each kind of halted replica
 blocked_shards.py       the remedy if no voter of a shard can rebuild the others

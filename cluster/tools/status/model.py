@@ -7,15 +7,15 @@ redundancy has one answer here, so the parts of the output cannot contradict eac
 from __future__ import annotations
 
 import shlex
+from collections import Counter
 from collections.abc import Iterable, Iterator, Set
 from functools import cached_property
 from typing import Final
 
 from cluster.foundation.humanize import natural_order
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, is_router
 from cluster.shard.placement.tolerance import Tolerance, Voters
 from cluster.tools.rpc.rows import Row
-from cluster.tools.status.blocked_links import find_cut_off
 from cluster.tools.status.blocked_shards import blocked_remedies
 
 LOOPBACK: Final = ("127.", "localhost:", "[::1]:")
@@ -54,6 +54,7 @@ class ClusterModel:
         self.silent = frozenset(node for node in self.alive if self.nodes[node]["gateway_address"] in data["unreachable"])
         self.full = frozenset(node for node in self.alive - self.silent if _is_full(self.nodes[node]))
         self.without_directory = frozenset(node for node, row in self.nodes.items() if row.get("data_directory_missing"))
+        self.blocked_links: list[Row] = data.get("blocked_links", [])
         self.archive_options = _archive_options(data["archive"])
 
         self.voters = dict(_voters(data.get("voter_sets", ()))) if self.nodes else {}
@@ -73,7 +74,7 @@ class ClusterModel:
         self.unavailable = self.without_quorum.union(self.without_space, self.blocked, self.leaderless, replaying, stuck)
 
         impaired = self.silent | self.full | self.without_directory | {row["peer"] for row in data["peer_problems"]}
-        impaired |= find_cut_off(data.get("blocked_links", ()))
+        impaired |= find_cut_off(self.blocked_links)
         self.tolerance = Tolerance(self.voters.items(), self.alive, lambda shard: impaired.union(faulty.get(shard, ())))
 
         rows = data.get("replicas_incomplete", ())
@@ -145,8 +146,13 @@ class ClusterModel:
         zones: dict[str, list[NodeId]] = {}
         for node in sorted(self.nodes, key=natural_order):
             zones.setdefault(self.nodes[node]["labels"].get("zone", ""), []).append(node)
-        absent = self.down | self.silent
+        absent = self.absent
         return [(zone, there) for zone, there in zones.items() if zone and absent.issuperset(there)]
+
+    @property
+    def absent(self) -> frozenset[NodeId]:
+        """The nodes that are down or silent. A blocked link explains silence, because it also carries status requests."""
+        return self.down | self.silent.difference(*[link.values() for link in self.blocked_links])
 
     @property
     def vital_hosts(self) -> list[str]:
@@ -228,3 +234,15 @@ def _archive_options(archive: Row | None) -> str:
     words += ["--key-file", row["key_file"]] if row["key_file"] else []
     words += ["--machine-credentials"] if row["machine_credentials"] else []
     return shlex.join(words)
+
+
+def find_cut_off(links: list[Row]) -> set[NodeId]:
+    """Return nodes without which the links between the other members work, preferring those with the most blocked links."""
+    pairs = sorted({tuple(sorted((link["sender"], link["receiver"]))) for link in links})
+    pairs = [pair for pair in pairs if not any(map(is_router, pair))]
+    counts = Counter(node for pair in pairs for node in pair)
+    cut_off: set[NodeId] = set()
+    for pair in pairs:
+        if cut_off.isdisjoint(pair):
+            cut_off.add(max(pair, key=counts.__getitem__))
+    return cut_off

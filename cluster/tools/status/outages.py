@@ -6,10 +6,9 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from typing import Final
 
 from cluster.foundation.humanize import counted, duration, natural_order, numbers, size
-from cluster.ids import NodeId
+from cluster.ids import NodeId, is_router, name_of
 from cluster.tools.rpc.rows import Row
 from cluster.tools.status import remedies
-from cluster.tools.status.blocked_links import report_links
 from cluster.tools.status.finding import Finding, finding
 from cluster.tools.status.halts import text_of
 from cluster.tools.status.model import LOOPBACK, ClusterModel
@@ -25,11 +24,14 @@ def outages(model: ClusterModel) -> Iterator[Finding]:
     halted = {row["shard"] for row in model.data["halted"]}
     yield from _map_conflicts(model)
     yield from _missing_directories(model)
-    yield from _mark_consequences(_nodes_down(model), [*_quorum(model), *_leaderless(model, model.leaderless - halted)])
+    links = _blocked_links(model.blocked_links)
+    yield from _mark_consequences(
+        [*links, *_nodes_down(model)], [*_quorum(model), *_leaderless(model, model.leaderless - halted)]
+    )
     yield from _full_disks(model)
     yield from _mark_consequences(_halts(model), [*_report_blocked(model), *_leaderless(model, model.leaderless & halted)])
     yield from _replays(model)
-    yield from _mark_consequences([*_peer_problems(model), *report_links(model.data.get("blocked_links", ()))], _lagging(model))
+    yield from _mark_consequences(_peer_problems(model), _lagging(model))
 
 
 def _mark_consequences(causes: Iterable[Finding], consequences: Iterable[Finding]) -> list[Finding]:
@@ -46,7 +48,7 @@ def _error(about: str, text: str, next_step: str = "") -> Finding:
 
 def _nodes_down(model: ClusterModel) -> Iterator[Finding]:
     """Report the nodes that are down or silent. A zone or host whose nodes are all down for no known reason is one finding."""
-    absent = model.down | model.silent
+    absent = model.absent
     remaining = set(model.nodes)
     for zone, nodes in model.lost_zones:
         if not any(_explain_absence(model, node) for node in nodes):
@@ -201,6 +203,16 @@ def replay_progress(rows: Sequence[Row]) -> str:
     left = counted(sum(row["commit_index"] - row["applied_index"] for row in rows), "entry", "entries")
     shards = numbers(sorted({row["shard"] for row in rows}))
     return f"{', '.join(nodes)} {'is' if len(nodes) == 1 else 'are'} replaying the log of {shards}: {left} left"
+
+
+def _blocked_links(links: Sequence[Row]) -> Iterator[Finding]:
+    """Yield one finding for each sender whose data is lost. A router's link affects no shard, so it is only a warning."""
+    for sender in sorted({link["sender"] for link in links}):
+        receivers = sorted(link["receiver"] for link in links if link["sender"] == sender)
+        only_routers = is_router(sender) or all(map(is_router, receivers))
+        names = ", ".join(map(name_of, receivers))
+        text = f"data from {name_of(sender)} does not reach {names}, although heartbeats do, and reconnecting has not helped"
+        yield finding("warning" if only_routers else "error", "links", text, remedies.FOR_BLOCKED_LINK)
 
 
 def _peer_problems(model: ClusterModel) -> Iterator[Finding]:

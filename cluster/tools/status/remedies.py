@@ -10,6 +10,7 @@ from cluster.tools.rpc.rows import Row
 from cluster.tools.status.halts import recovery_command, remedy_of
 from cluster.tools.status.model import ClusterModel
 
+FOR_BLOCKED_LINK = "check the MTU of this path (ping -M do -s 1472), and any firewall or proxy in front of peer_port"
 _RESTORE = "the only copy of shard 0 is corrupt, which rules out a recovery: moot backup restore --help"
 
 

@@ -14,8 +14,8 @@ from cluster.errors import NotLeader, Unavailable
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.humanize import size
 from cluster.tools.rpc.calls import NodeRoute, ask_one
-from cluster.tools.status.blocked_links import find_cut_off
 from cluster.tools.status.findings import MEMORY_FREE_LOW
+from cluster.tools.status.model import find_cut_off
 from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.status.healthy_cluster import SETTLED, well
 from tests.cli.terminal import Finished, called

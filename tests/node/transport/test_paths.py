@@ -2,18 +2,15 @@
 
 import asyncio
 import logging
-import os
 
 import pytest
 
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.transport import dialling, tcp_outbound
 from cluster.node.transport.patience import note_progress, patience
-from cluster.node.transport.peer_wire import frame_header
 from tests.idle_time import IdleTimeLoop
 from tests.node.transport.recorder import HOST, Peer, eventually, join
 from tests.node.transport.secured import proof
-from tests.node.transport.test_tcp import greeted
 
 plain_and_tls = pytest.mark.parametrize("prove", [lambda name: None, proof], ids=["plain", "tls"])
 
@@ -31,16 +28,6 @@ async def test_both_ends_count_the_same_frames_on_the_same_connection(prove):
         sent = [(each.connection, each.frames) for each in n1.transport.count_sent(n2.name)]
         assert sent == [(each.connection, each.frames) for each in n2.transport.count_received(n1.name)]
         assert [frames for _, frames in sent] == [2, 2, 3]
-
-
-async def test_part_of_a_frame_is_counted():
-    async with Peer("n1") as n1:
-        _, writer = await greeted(n1)
-        frame = os.urandom(1_000)
-        writer.write((frame_header(frame) + frame)[:500])
-        await eventually(lambda: n1.transport.count_received("n9")[Lane.RAFT].size == 500)
-        assert n1.transport.count_received("n9")[Lane.RAFT].frames == 0
-        writer.close()
 
 
 @plain_and_tls

@@ -87,6 +87,15 @@ async def test_frames_arrive_in_order_per_lane_and_once() -> None:
         assert {node for node, _, _ in n2.events.frames} == {n1.name}
 
 
+async def test_part_of_a_frame_is_counted() -> None:
+    async with Peer("n1") as n1:
+        _, writer = await greeted(n1)
+        writer.write(framed(bytes(1_000))[:500])
+        await eventually(lambda: n1.transport.count_received(NodeId("n9"))[Lane.RAFT].size == 500)
+        assert n1.transport.count_received(NodeId("n9"))[Lane.RAFT].frames == 0
+        writer.close()
+
+
 def send_in_thread(sender: Peer, receiver: Peer, *frames: bytes) -> None:
     """Send at once from another thread. The loop is blocked meanwhile."""
     with ThreadPoolExecutor(1) as thread:
