@@ -24,8 +24,8 @@ from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
 from cluster.documents.state.values.blob import BLOB_BYTES_MAX
 from cluster.errors import FileGone, OutcomeUnknown, StorageError, UploadLost
+from cluster.foundation.http2.pipelining import each_of, pipelined
 from cluster.foundation.session.operations import Kind, Operation, Reply
-from cluster.foundation.session.pipelining import each_of, pipelined
 from cluster.ids import DocumentId, Principal
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.model.document import DocumentCheckpoint, decode_record

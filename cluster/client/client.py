@@ -59,6 +59,7 @@ from cluster.errors import (
     Unauthenticated,
     Unavailable,
 )
+from cluster.foundation.http2.pipelining import each_of, loop_ms, pipelined
 from cluster.foundation.http2.status import RpcError
 from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.client_events import UPLOAD_CHANNEL, Intent, Settings
@@ -66,7 +67,6 @@ from cluster.foundation.session.client_writes import is_outcome
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.forgotten_keys import KEPT_MS, ON_ITS_WAY_MS
 from cluster.foundation.session.operations import Consistency, Counted, FeedChange, Found, Kind, Reply
-from cluster.foundation.session.pipelining import each_of, loop_ms, pipelined
 from cluster.foundation.session.trace_context import HEADER
 from cluster.ids import DocumentId, Position, Principal, check_channel, check_key, check_space
 from cluster.v1 import admin_pb2

@@ -15,7 +15,7 @@ import msgspec
 from cluster.documents.state.values.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS, Blob, uploaded_blob
 from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE, normalize_media_type
 from cluster.errors import InvalidRequest, UploadLost
-from cluster.foundation.session.pipelining import each_of, loop_ms, pipelined
+from cluster.foundation.http2.pipelining import each_of, loop_ms, pipelined
 
 PART_BYTES: Final = BLOB_BYTES_MAX
 ATTEMPTS_MAX: Final = 5

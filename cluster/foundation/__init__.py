@@ -19,6 +19,7 @@ private_directories.py  keeps data and secrets directories private and out of gi
 text_files.py           decodes text, JSON, TOML and PEM files
 decoding.py             the exceptions that decoding untrusted input can raise
 zstd.py                 Zstandard compression, imported on first use
+window.py               limits the bytes that a transfer has in flight
 sized_cache.py          an LRU cache that is bounded in bytes
 frozen_heap.py          frees retired reference cycles without a full garbage collection
 empty.py                shared empty containers

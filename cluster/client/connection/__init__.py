@@ -16,5 +16,6 @@ hedging.py           probes other gateways while the current one is unresponsive
 codec.py             converts between session frames and protobuf messages
 token_refresh.py     refreshes the token of open streams before it expires
 identified.py        repeats `identify` with each new token
+opening.py           the timeout for opening a session, which restarts on progress
 handshake.py         diagnoses failed TLS handshakes
 """

@@ -12,7 +12,8 @@ client/            the client: channels, calls and connection setup
 messages.py        the gRPC wire protocol: length-prefixed messages, headers, timeouts, trailers
 status.py          gRPC status codes
 link.py            the adapter between a connection and an asyncio transport
-listening.py       closing a listener without leaking a connection that was just accepted
+listening.py       disabling Nagle's algorithm, and closing a listener without leaking a connection
+pipelining.py      concurrent calls for the chunks of a file, for clients and the HTTP gateway
 dual_stack.py      listeners that accept both IPv6 and IPv4
 chunked_writes.py  a transport that writes to the sockets of unauthenticated clients in small chunks
 """

@@ -22,6 +22,7 @@ divergence/         detects and repairs documents whose replicas have diverged
 peers/              frames, traffic classes and node-level heartbeats
 heartbeats.py       receives heartbeats and verifies the identity of peers
 paths.py            checks that data reaches each peer, and replaces connections that have failed
+bulk_links.py       extends the timeouts of transfers on slow or busy connections
 routers.py          the routers that are attached to this node, and what they may send
 readiness.py        decides whether load balancers should send clients to the node
 clocks.py           detects clock skew between nodes

@@ -18,6 +18,8 @@ from cluster.ids import NodeId
 
 SLOW_BYTES_PER_MS: Final = 128
 """The assumed rate of a thin link. A slower one is detected from the first late chunk."""
+SLOWEST_BYTES_PER_MS: Final = 64
+"""The lowest rate at which other frames explain the delay of a response."""
 QUEUED_BYTES_MAX: Final = 16 * 1024 * 1024
 """The most that can be ahead of a response: the sender's buffer."""
 MEASURED_BYTES_MIN: Final = 64 * 1024
@@ -57,7 +59,7 @@ class BulkLink:
     def expect(self, size: int, now_ms: float) -> Wait:
         """Start waiting for a response of about `size` bytes."""
         self._awaited_ms = min(self._awaited_ms, now_ms)
-        return Wait(self, size, now_ms, self.received_bytes)
+        return Wait(self, size, now_ms, self.received_bytes, self.transit_ms(size))
 
     def note_frame(self, size: int, now_ms: float) -> None:
         """Record the arrival of a frame."""
@@ -70,12 +72,16 @@ class BulkLink:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """The wait for one response on a bulk connection."""
+    """The wait for one response on a bulk connection.
+
+    transit_ms: fixed at the start, because nothing would wake the waiting task if a new measurement shortened its timeout.
+    """
 
     link: BulkLink
     size: int
     began_ms: float
     received_before: int
+    transit_ms: float
 
     @property
     def extension_ms(self) -> float:
@@ -85,8 +91,8 @@ class Wait:
         """
         link = self.link
         ahead_bytes = min(link.received_bytes - self.received_before, QUEUED_BYTES_MAX)
-        queued_ms = min(ahead_bytes / SLOW_BYTES_PER_MS, max(0.0, link.heard_ms - self.began_ms))
-        return queued_ms + link.transit_ms(self.size)
+        queued_ms = min(ahead_bytes / SLOWEST_BYTES_PER_MS, max(0.0, link.heard_ms - self.began_ms))
+        return queued_ms + self.transit_ms
 
     def ends_ms(self, timeout_ms: float) -> float:
         """Return when the wait times out, given its timeout on a fast and idle network."""

@@ -9,7 +9,7 @@ import pytest
 from cluster.foundation.session.operations import Kind
 from cluster.foundation.window import WINDOW_BYTES_MAX
 from cluster.ids import DocumentId
-from cluster.node.core.bulk_links import QUEUED_BYTES_MAX, SLOW_BYTES_PER_MS, BulkLinks
+from cluster.node.core.bulk_links import QUEUED_BYTES_MAX, SLOWEST_BYTES_PER_MS, BulkLinks
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
@@ -197,12 +197,12 @@ def test_a_wait_on_a_near_and_idle_link_is_not_extended():
 def test_other_frames_restart_a_wait_only_as_far_as_they_can_explain_it():
     link = BulkLinks().of("n2")
     wait = link.expect(MIB, 0)
-    link.note_frame(10 * SLOW_BYTES_PER_MS, 1_500)
+    link.note_frame(10 * SLOWEST_BYTES_PER_MS, 1_500)
     assert wait.extension_ms == 10
     link.note_frame(MIB, 1_900)
     assert wait.extension_ms == 1_900
     link.note_frame(100 * QUEUED_BYTES_MAX, 10**9)
-    assert wait.extension_ms == QUEUED_BYTES_MAX / SLOW_BYTES_PER_MS
+    assert wait.extension_ms == QUEUED_BYTES_MAX / SLOWEST_BYTES_PER_MS
 
 
 def test_a_late_chunk_extends_later_waits_until_a_chunk_is_fast():
@@ -212,3 +212,11 @@ def test_a_late_chunk_extends_later_waits_until_a_chunk_is_fast():
     assert link.expect(MIB, 5_000).extension_ms == 10_000
     link.note_frame(MIB, 5_001)
     assert link.expect(MIB, 5_001).extension_ms == 2
+
+
+def test_a_new_measurement_never_shortens_a_wait():
+    round_trips_ms = {"n2": 100}
+    wait = BulkLinks(round_trips_ms.get).of("n2").expect(MIB, 0)
+    ends_ms = wait.ends_ms(1_000)
+    round_trips_ms["n2"] = 0
+    assert wait.ends_ms(1_000) == ends_ms > 1_200, "no event would wake the task that waits"

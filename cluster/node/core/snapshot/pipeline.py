@@ -16,12 +16,18 @@ from cluster.node.core.bulk_links import BulkLink
 
 
 class Pipeline:
-    """The unacknowledged chunks of one transfer to the peer of `link`."""
+    """The unacknowledged chunks of one transfer to the peer of `link`.
 
-    __slots__ = ("_ends", "_is_held", "_window", "link")
+    queued_bytes: how much the link may have to carry before the next request, including chunks of other transfers.
+    transit_ms: the time for that, as estimated at the latest request.
+    """
 
-    def __init__(self, link: BulkLink) -> None:
+    __slots__ = ("_ends", "_is_held", "_queued_bytes", "_window", "link", "transit_ms")
+
+    def __init__(self, link: BulkLink, queued_bytes: int) -> None:
         self.link = link
+        self._queued_bytes = queued_bytes
+        self.transit_ms = link.transit_ms(queued_bytes)
         self._window = Window()
         self._ends: deque[bytes] = deque()
         self._is_held = False
@@ -46,6 +52,7 @@ class Pipeline:
 
     def note_request(self, after: bytes, now_ms: float) -> bool:
         """Record the request for the chunk that follows `after`. Returns whether that chunk still has to be sent."""
+        self.transit_ms = self.link.transit_ms(self._queued_bytes)
         if after in self._ends:
             for _ in range(self._ends.index(after) + 1):
                 self._ends.popleft()

@@ -192,12 +192,15 @@ class SnapshotSender:
             due = min(due, self._bucket.ready_at_ms(now_ms))
         return due
 
+    def _new_pipeline(self, node: NodeId) -> Pipeline:
+        return Pipeline(self._links.of(node), TRANSFERS_MAX * self._chunk_bytes)
+
     def _transfers(self) -> list[_Outgoing | _HistoryStream]:
         return [*self._outgoing.values(), *self._streams.values()]
 
     def _abandoned_ms(self, transfer: _Outgoing | _HistoryStream) -> float:
-        """Return when a transfer ends unless its receiver sends a request. A chunk may wait behind those of other transfers."""
-        return transfer.heard_ms + self._silence_ms + transfer.pipeline.link.transit_ms(TRANSFERS_MAX * self._chunk_bytes)
+        """Return when a transfer ends unless its receiver sends a request."""
+        return transfer.heard_ms + self._silence_ms + transfer.pipeline.transit_ms
 
     def _may_send_ahead(self, pipeline: Pipeline) -> bool:
         sharing = sum(transfer.pipeline.link is pipeline.link for transfer in self._transfers())
@@ -238,7 +241,7 @@ class SnapshotSender:
         if is_unconfirmed(replica):  # the receiver may lead next, and other voters need the split entry from its log
             point = max(replica.raft.snapshot.index, min(point, replica.raft.progress.get(peer, LogIndex(0))))
 
-        self._outgoing[key] = _Outgoing(replica, peer, self._number, point, now_ms, doubted, Pipeline(self._links.of(node)))
+        self._outgoing[key] = _Outgoing(replica, peer, self._number, point, now_ms, doubted, self._new_pipeline(node))
         resumed = replica.retention.interrupted.get(peer, point)
         replica.retention = replica.retention.keep(peer, max(replica.raft.snapshot.index, min(point, resumed)))
 
@@ -323,7 +326,7 @@ class SnapshotSender:
         if earlier is not None and (earlier.pull.first, earlier.pull.last) == (pull.first, pull.last):
             pipeline = earlier.pipeline
         else:
-            pipeline = Pipeline(self._links.of(node))
+            pipeline = self._new_pipeline(node)
         self._streams[key] = _HistoryStream(replica, pull, now_ms, pipeline)
         return pipeline.note_request(pull.after, now_ms)
 

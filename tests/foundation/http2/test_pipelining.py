@@ -9,7 +9,7 @@ import pytest
 
 from chaos.sim.bare_admin import run_command
 from cluster.errors import Overloaded, PermissionDenied, Unavailable, UploadLost
-from cluster.foundation.session.pipelining import each_of, loop_ms, pipelined
+from cluster.foundation.http2.pipelining import each_of, loop_ms, pipelined
 from cluster.foundation.window import WINDOW_BYTES_MAX
 from tests.seeds import seeds
 
