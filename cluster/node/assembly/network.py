@@ -21,7 +21,7 @@ from cluster.node.core.peers.lanes import Lane
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.bootstrap import save_peers
 from cluster.node.membership.clone_detection import process_id
-from cluster.node.membership.cluster_file import ClusterFile, peer_address
+from cluster.node.membership.cluster_file import ClusterFile, peer_address, without_node_list
 from cluster.node.membership.data_directory import mark_fenced
 from cluster.node.membership.gossip import NodeGossip
 from cluster.node.membership.join_client import Introduce
@@ -127,7 +127,7 @@ def build_network(
         source=random.Random(),
         on_introduction=on_introduction,
         process=process_id(wall_ms()),
-        settings=storage.cluster_file.settings,
+        settings=without_node_list(storage.cluster_file.settings),
         proof=security.proof if security is not None else None,
         inbound_max=inbound_max,
         delayed_links=None if config.chaos == "off" else delayed_links,

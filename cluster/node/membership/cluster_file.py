@@ -55,6 +55,14 @@ def make_initial_settings(
     return InitialSettings(values, enforced)
 
 
+def without_node_list(settings: InitialSettings | None) -> InitialSettings | None:
+    """Return the settings for a Hello, which must fit into a small packet. Its cluster ID already covers `initial_nodes`."""
+    if settings is None:
+        return None
+    values = {name: value for name, value in settings.values.items() if name != "initial_nodes"}
+    return InitialSettings(values, settings.enforced)
+
+
 def lists_same_peers(one: InitialSettings | None, other: InitialSettings | None) -> bool:
     """Whether two nodes were meant to create one cluster, because they have the same list of several initial nodes."""
     if one is None or other is None:
