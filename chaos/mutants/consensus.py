@@ -11,7 +11,7 @@ from chaos.sim.focused.tracks import double_failovers
 from chaos.sim.scenario import PATIENT_MS
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.node.core.node_core import NodeCore
-from cluster.raft import core, follower, quorum, replication, standby
+from cluster.raft import core, follower, pacing, quorum, replication
 from cluster.raft.log import Log
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, RequestVote, RequestVoteReply
 from cluster.raft.progress import Progress, ProgressState
@@ -234,4 +234,4 @@ def followers_never_measured_again(patch: Patch) -> None:
         state.measure_ms = math.inf
         original(state, now_ms)
 
-    original = patch.set(standby, "release_due", release_due)
+    original = patch.set(pacing, "release_due", release_due)

@@ -16,8 +16,7 @@ roles.py          the transitions between follower, pre-candidate, candidate and
 election.py       votes, pre-votes and fast failover
 follower.py       the follower's handling of AppendEntries and snapshots
 replication.py    the leader's log replication, commitment and CheckQuorum
-pipelining.py     paces proposals and reads that overlap on a long round trip
-standby.py        batches the entries for followers that a commit does not need
+pacing.py         when requests overlap, and when followers that a commit does not need receive entries
 progress.py       the leader's view of one follower's log
 configuration.py  the voters and learners of a group, and the rules for changing them
 lineage.py        the points at which a log forked from earlier histories after a quorum loss

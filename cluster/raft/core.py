@@ -487,7 +487,7 @@ class Raft:
 
     @property
     def next_proposal_ms(self) -> float:
-        """When a proposal should follow the uncommitted ones (`cluster.raft.pipelining`), or infinity if it should not."""
+        """When a proposal should follow the uncommitted ones (`cluster.raft.pacing`), or infinity if it should not."""
         state = self._state
         if state.next_proposal_ms == math.inf or not state.proposals:
             return math.inf

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from cluster.errors import ChangePending, ClusterError, InvalidRequest, LearnerBehind
 from cluster.ids import LogIndex, ReplicaId
-from cluster.raft import configuration, pipelining, reads, roles, transfer
+from cluster.raft import configuration, pacing, reads, roles, transfer
 from cluster.raft.effects import LeaderLossReason, Ticket
 from cluster.raft.events import ChangeConfiguration
 from cluster.raft.log import size_of
@@ -62,7 +62,7 @@ def _close(state: State, replica: ReplicaId, now_ms: float) -> bool:
     """Whether a learner has caught up enough to acknowledge new entries promptly as a voter (thesis 4.2.1, trap 44)."""
     progress = state.progress[replica]
     heard_ms = max(progress.heard_ms, state.liveness.acked_sent_ms(replica, state.term))
-    lag_max = state.config.promotion_lag_entries + pipelining.in_transit_max(state, replica)
+    lag_max = state.config.promotion_lag_entries + pacing.in_transit_max(state, replica)
     return (
         progress.state is ProgressState.REPLICATE
         and progress.match_index + lag_max >= state.log.last_index

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 
-from cluster.raft import lease, pipelining, quorum
+from cluster.raft import lease, pacing, quorum
 from cluster.raft.events import NEVER, PeerAcked, Read
 from cluster.raft.state import State
 
@@ -33,7 +33,7 @@ def on_read(state: State, event: Read, now_ms: float) -> None:
     if not state.reads_waiting:
         state.reads_waiting = []
     state.reads_waiting.append((event.context, index, now_ms))
-    state.next_read_ms = pipelining.next_start_ms(state, state.reads_waiting[0][2], state.read_took_ms, now_ms)
+    state.next_read_ms = pacing.next_start_ms(state, state.reads_waiting[0][2], state.read_took_ms, now_ms)
     answer_confirmed(state, now_ms)
     state.effects.round_needed = bool(state.reads_waiting)
 

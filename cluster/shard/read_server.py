@@ -76,7 +76,7 @@ class ReadServer:
 
     @property
     def must_ask(self) -> bool:
-        """Whether a confirmation should be requested now. It may overlap with earlier ones (`cluster.raft.pipelining`)."""
+        """Whether a confirmation should be requested now. It may overlap with earlier ones (`cluster.raft.pacing`)."""
         waiting = self.waiting
         return waiting.arrived and (not waiting.asked or self._replica.raft.next_read_ms <= self._replica.stepped_ms)
 

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.raft.effects import Role
 from cluster.raft.events import LeaderLost, PeerAcked, Read
-from cluster.raft.pipelining import GAPS_MAX
+from cluster.raft.pacing import GAPS_MAX
 from cluster.raft.replication import THIN_BYTES_PER_MS
 from tests.raft.network import TEST_CONFIG
 from tests.raft.solo import Solo, accept, append, appends, leading, to, vote_reply, vote_request

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.raft.events import ChangeConfiguration, Transfer
-from cluster.raft.standby import BATCH_BYTES
+from cluster.raft.pacing import BATCH_BYTES
 from tests.raft.network import TEST_CONFIG
 from tests.raft.solo import accept, appends, leading
 

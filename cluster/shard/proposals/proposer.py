@@ -3,7 +3,7 @@
 A batch consists of the clients' commands and of the background commands that are due (`leader_tasks`). It passes through
 admission control (`admission`) and validation (`batcher`), and then goes to Raft.
 
-On a long round trip, a batch may follow earlier ones that are uncommitted (`cluster.raft.pipelining`). Any other uncommitted
+On a long round trip, a batch may follow earlier ones that are uncommitted (`cluster.raft.pacing`). Any other uncommitted
 entry, such as a change of configuration, makes it wait.
 
 Invariants: a command that is rejected here was never logged. A rejection that depends on state is final only once the entries

@@ -7,7 +7,7 @@ import pytest
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
 from cluster.raft.config import RaftConfig
-from cluster.raft.pipelining import GAPS_MAX
+from cluster.raft.pacing import GAPS_MAX
 from tests.node.core.world import World
 
 ROUND_TRIP_MS = 70
