@@ -13,8 +13,9 @@ from typing import Final
 
 from chaos.plans.topology import Topology
 from chaos.sim.randomness import Streams
-from chaos.sim.scenario import Scenario
+from chaos.sim.scenario import Limits, Scenario
 from cluster.errors import ConfigurationInvalid
+from cluster.shard.model.entries import COMMANDS_MAX
 
 Layout = Callable[[Scenario], Scenario]
 """Decides where the nodes of a scenario are."""
@@ -64,16 +65,24 @@ def in_regions(topology: Topology, scenario: Scenario) -> Scenario:
 
 
 def _spread(scenario: Scenario, topology: Topology) -> Scenario:
-    limits = scenario.limits
-    if scenario.story is not None:  # its steady load would outgrow windows that admit one write per round trip
-        limits = replace(
-            limits, client_window=STEADY_WINDOW, append_bytes_max=max(limits.append_bytes_max, STEADY_APPEND_BYTES)
-        )
+    if scenario.story is not None:
+        scenario = replace(scenario, limits=_for_steady_load(scenario.limits))
     if (plan := scenario.disasters) is not None:
         plan = replace(plan, repair_ms=plan.repair_ms + REPAIR_ROUND_TRIPS * topology.farthest_ms)
         scenario = replace(scenario, disasters=plan)
     # The phase that times commits sets the delay of every link itself.
-    return replace(scenario, limits=limits, topology=topology, commits_timed=False)
+    return replace(scenario, topology=topology, commits_timed=False)
+
+
+def _for_steady_load(limits: Limits) -> Limits:
+    """Lift the tiny limits that admit only a few writes per round trip, under which a steady load would pile up."""
+    return replace(
+        limits,
+        client_window=STEADY_WINDOW,
+        append_bytes_max=max(limits.append_bytes_max, STEADY_APPEND_BYTES),
+        commands_max=COMMANDS_MAX,
+        entry_cost_ms=0.0,
+    )
 
 
 def parse_layout(regions: str, bandwidth: str | None) -> tuple[Layout, str]:
