@@ -12,7 +12,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.source import class_name, walk
 
 EXPANDED_TYPES_MAX: Final = 2**18
@@ -20,8 +19,8 @@ EXPANDED_TYPES_MAX: Final = 2**18
 _NAME: Final = re.compile(r"[^\W\d]\w*")
 
 
-def oversized_types(trees: Mapping[str, ast.Module]) -> list[Finding]:
-    """Return a finding at the line that exceeds the limit, if any. `trees` has the modules by path."""
+def find_oversized_types(trees: Mapping[str, ast.Module]) -> tuple[str, int] | None:
+    """Return the path and line at which the limit is exceeded, if any. `trees` has the modules by path."""
     definitions = {name: parts for tree in trees.values() for name, parts in _definitions_in(tree)}
     sizes: dict[str, int] = {}
     total = 0
@@ -29,9 +28,8 @@ def oversized_types(trees: Mapping[str, ast.Module]) -> list[Finding]:
         for line, names in _uses_in(tree):
             total += sum(_size_of(name, definitions, sizes) for name in names if name in definitions)
             if total > EXPANDED_TYPES_MAX:
-                reason = f"aliases, named tuples and defaults expand to more than {EXPANDED_TYPES_MAX:,} parts"
-                return [Finding(path, line, "annotation", reason, "nest frozen dataclasses instead, with None as the default")]
-    return []
+                return path, line
+    return None
 
 
 def _definitions_in(tree: ast.Module) -> Iterator[tuple[str, list[str]]]:
