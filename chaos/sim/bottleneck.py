@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from chaos.determinism.event_loop import Clock
 from cluster.node.core.peers.lanes import Lane
 
-ROUNDING_BYTES = 0.001
+ROUNDING_BYTES = 0.5
 """A frame with less left than this has been sent."""
 
 
