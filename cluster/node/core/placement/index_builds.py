@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from cluster.ids import NodeId, ShardId
+from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.node.core.context import CoreContext
 from cluster.raft.election import BEHIND_ENTRIES
 from cluster.shard.map.nodes import not_to_lead
@@ -28,11 +28,14 @@ class IndexBuilds:
     def __init__(self, context: CoreContext) -> None:
         self._context = context
         self._heard_ms: dict[NodeId, dict[ShardId, float]] = {}
+        self._announced_at: dict[ShardId, LogIndex] = {}
+        """The applied index at each build's latest announcement. A reply cannot cover what is applied during its round trip."""
 
     def announce(self, replica: ShardReplica) -> None:
         """Tell the other members about a long build. Call it once per housekeeping round."""
         replica.cache.indexer.count_round()
         if replica.cache.indexer.is_build_long and (spaces := replica.cache.indexer.building):
+            self._announced_at[replica.id] = replica.applied
             for _, node in replica.raft.configuration.places:
                 if node in self._context.connected:
                     self._context.turn.send_now(node, FilesQuery(replica.id, spaces))
@@ -56,7 +59,7 @@ class IndexBuilds:
             replica is not None
             and replica.leads
             and replica.cache.indexer.is_build_long
-            and (reply.healthy_at or 0) > max(0, replica.applied - BEHIND_ENTRIES)
+            and (reply.healthy_at or 0) > max(0, self._announced_at.get(replica.id, replica.applied) - BEHIND_ENTRIES)
             and replica.members.replica_on(node) not in context.clocks.worse(replica)
             and node not in not_to_lead(metadata.nodes, metadata.placement.maintenance_holder(context.clocks.read_ms(now_ms)))
         )

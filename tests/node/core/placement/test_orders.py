@@ -270,6 +270,16 @@ def test_a_leader_in_a_long_build_hands_over_to_a_voter_that_is_ready(node, obst
     assert replica.events == ([] if obstacle else [Transfer(2)])
 
 
+def test_a_distant_voter_is_ready_although_the_leader_has_applied_much_since_it_asked(node) -> None:
+    replica = node.lead(1)
+    replica.cache.indexer.is_build_long = True
+    replica.cache.indexer.building = ("notes",)
+    node.changes.builds.announce(replica)
+    replica.applied += 2 * BEHIND_ENTRIES
+    node.changes.offer_successor("b", FilesReply(1, LAST_INDEX), 0)
+    assert replica.events == [Transfer(2)]
+
+
 @pytest.mark.parametrize("case", ["moved", "follower", "initial", "joint", "learner", "unknown"])
 def test_a_leader_proposes_only_committed_new_voters_for_the_map(node, case) -> None:
     replica = node.lead(9 if case == "unknown" else 1)
