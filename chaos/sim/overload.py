@@ -58,6 +58,10 @@ ALL_WAIT_MS: Final = 4_500.0
 """The maximum latency for all users: twice the allowed queueing time, plus network delays."""
 WORKS: Final = 0.6
 """The minimum utilization of the leader. The rest of the time goes to network delays and work on other nodes."""
+LOGGED_MS: Final = 2 * WORK_MS
+"""The work that admission control lets into the log at a time. Across regions, the leader then waits a round trip for more."""
+WAIT_ROUND_TRIPS: Final = 5
+"""What regions add to a latency: the hop to the leader, the commits of the work ahead, and the command's own."""
 PAUSE_MS: Final = 3_000.0
 AFTERWARDS: Final = 300
 """The number of users that send cheap messages after the pause."""
@@ -184,12 +188,14 @@ class Overload:
 
     def _check_shares(self, worked: float, learnt_ms: float) -> None:
         """Check utilization and latency. worked: the leader's utilization. learnt_ms: when it knows each sender's cost."""
-        if worked < WORKS:
+        round_trip_ms = self._world.scenario.round_trip_ms
+        if worked < WORKS * (LOGGED_MS / (LOGGED_MS + round_trip_ms)):
             raise Violation("overload", f"an overloaded leader was busy for {100 * worked:.0f} % of the time")
         if self._refused & self._small:
             raise Violation("overload", "a client with little load was rejected because of the load of other clients")
         later = {number for number in self._small if self._sent_ms[number] >= learnt_ms}
-        for who, most_ms in ((later, SMALL_WAITS_MS), (set(self._waited_ms), ALL_WAIT_MS)):
+        for who, near_ms in ((later, SMALL_WAITS_MS), (set(self._waited_ms), ALL_WAIT_MS)):
+            most_ms = near_ms + WAIT_ROUND_TRIPS * round_trip_ms
             if (waited_ms := max(self._waited_ms[number] for number in who)) > most_ms:
                 raise Violation("overload", f"a command waited {waited_ms:.0f} ms, but the limit is {most_ms:.0f} ms")
 
