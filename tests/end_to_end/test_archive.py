@@ -39,9 +39,10 @@ async def test_commands_are_archived_without_blocking_and_can_be_restored(tmp_pa
             lags_ms = [(await live.ask(node, "GetStatus")).archive.lag_ms for node in live.nodes]
             return not any(lags_ms) and not (await archive())["findings"]
 
-        async def away() -> dict[str, Any] | None:
+        async def away() -> bool:
+            """An upload that was running when the directory moved reports another error first."""
             found = await archive()
-            return found if found["findings"] and found["lag_ms"] else None
+            return bool(found["lag_ms"] and found["findings"]) and "directory does not exist" in found["findings"][0]["text"]
 
         await live.deploy("ledger", LEDGER)
         await live.deploy("album", example("album"))
@@ -55,8 +56,7 @@ async def test_commands_are_archived_without_blocking_and_can_be_restored(tmp_pa
         async with live.client() as client:
             await client.create("ledger", "a")
             await client.send("ledger", "a", "append", {"number": 4711})
-        missed = await until(away, "status says that the archive is away, and behind")
-        assert "directory does not exist" in missed["findings"][0]["text"]
+        await until(away, "status says that the archive's directory does not exist, and that the archive is behind")
 
         elsewhere.rename(folder)
 

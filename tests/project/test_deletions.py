@@ -45,6 +45,7 @@ EXCEPTIONS = {
         *("ReplicaLifecycle._remove", "ReplicaLifecycle.create"),
         *("QuorumRecovery._remove_abandoned", "SplitExecutor._yield_to_loaded"),
     },
+    "the replicas of an initial node that has met no peer and has no cluster metadata": {"forget_first_replicas"},
     "an unfinished copy": {
         *("CopyRelocator.cancel", "SplitExecutor._forget_copies", "SplitStaging._copy", "SplitStaging.step"),
         *("CopyRelocator.put_back", "StoredShard.begin", "StoredShard.give_up"),

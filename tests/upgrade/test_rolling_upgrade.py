@@ -32,6 +32,8 @@ from tests.upgrade.searched_notes import SearchedNotes, files_with, is_indexed, 
 pytestmark = pytest.mark.slow
 
 SHOWCASE = Path(__file__).with_name("showcase.py")
+STORED_INDEXES_FORMAT = 7
+"""The bundle format of the first release that stores its indexes."""
 KEYS = ["first"]
 DOCUMENTS = (("ledger", KEYS[0]), ("showcase", "vitrine"))
 SEARCH_FORMAT = 6
@@ -100,7 +102,7 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
             assert await load.verify() > 0
             await until(lambda: all_rung(client, len(promised)), "every alarm has rung")
             if notes:
-                await erase_and_upgrade_again(live, notes)
+                await erase_and_upgrade_again(live, notes, stores_indexes=known >= STORED_INDEXES_FORMAT)
         await check_replicas(live)
 
 
@@ -128,13 +130,12 @@ async def run_releases(live, first, others):
     return await releases_of(live) == first + [others] * (len(live.nodes) - len(first))
 
 
-async def erase_and_upgrade_again(live: MixedCluster, notes: SearchedNotes) -> None:
-    """The earlier release leaves the indexes out of date. The operator drops them only on the last node."""
+async def erase_and_upgrade_again(live: MixedCluster, notes: SearchedNotes, *, stores_indexes: bool) -> None:
+    """A release that stores no indexes leaves them out of date. The operator drops them only on the last node."""
     word = await notes.change()
     await asyncio.to_thread(live.local.stop_all)
     first, _, last = [live.local.data_path(node) / "store" for node in live.nodes]
-    assert is_indexed(first, word)
-    assert is_indexed(last, word)
+    assert is_indexed(first, word) == is_indexed(last, word) == (not stores_indexes)
     done = await asyncio.to_thread(moot, "node", "drop-indexes", ".", cwd=last.parent)
     assert done.code == 0, done
     assert not is_indexed(last, word)

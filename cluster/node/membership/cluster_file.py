@@ -18,7 +18,7 @@ import msgspec
 from cluster.errors import ConfigurationInvalid, StorageDamaged
 from cluster.foundation.config import InitialNode, address_text
 from cluster.foundation.durable_files import replace_file
-from cluster.node.transport.peer_wire import InitialSettings
+from cluster.node.transport.initial_settings import InitialSettings
 
 CLUSTER_FILE = "CLUSTER"
 CLUSTER_ID_BYTES = 16

@@ -18,11 +18,11 @@ from cluster.foundation.config import NodeConfig
 from cluster.foundation.session.failures import error_of
 from cluster.node.core.deploy.metadata import read_metadata
 from cluster.node.membership.join_server import wall_ms
+from cluster.node.transport.initial_settings import InitialSettings
 from cluster.node.transport.introduction import IntroductionResponse, IsNode, introduce, is_any_node
 from cluster.node.transport.peer_wire import (
     PROTOCOL_VERSION_MAX,
     PROTOCOL_VERSION_MIN,
-    InitialSettings,
     Introduction,
     NameClaim,
 )

@@ -30,6 +30,7 @@ from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Failure
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX
 from cluster.node.transport.dialling import dial, hang_up
+from cluster.node.transport.initial_settings import InitialSettings
 from cluster.node.transport.patience import note_progress, patience
 from cluster.node.transport.peer_wire import (
     HELLO_BYTES_MAX,
@@ -37,7 +38,6 @@ from cluster.node.transport.peer_wire import (
     Authority,
     AuthorityRequest,
     FrameDecoder,
-    InitialSettings,
     Introduction,
     Opening,
     decode_opening,

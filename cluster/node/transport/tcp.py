@@ -21,8 +21,8 @@ from cluster.foundation.http2.listening import stop_listening
 from cluster.ids import NodeId, is_router
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX, Lane
 from cluster.node.core.peers.receipts import NO_COUNTS, Counts
+from cluster.node.transport.initial_settings import InitialSettings
 from cluster.node.transport.peer import LaneBounds, PeerCounters, PeerEvents
-from cluster.node.transport.peer_wire import InitialSettings
 from cluster.node.transport.tcp_inbound import INBOUND_CONNECTIONS_MAX, InboundConnections, OnIntroduction
 from cluster.node.transport.tcp_local import LocalEnd
 from cluster.node.transport.tcp_outbound import Link

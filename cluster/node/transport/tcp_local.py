@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from cluster.ids import NodeId
 from cluster.node.core.peers.lanes import Lane
+from cluster.node.transport.initial_settings import InitialSettings
 from cluster.node.transport.peer import LaneBounds, PeerCounters, PeerEvents
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, InitialSettings
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello
 from cluster.node.transport.rejected_hosts import RejectedHosts
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from cluster.node.membership.bootstrap import initialize
 from cluster.node.membership.cluster_file import CLUSTER_FILE, load_cluster_file, store_cluster_file
 from cluster.node.membership.data_directory import holds_node, reset_if_unshared
 from cluster.node.membership.new_cluster import new_cluster
-from cluster.node.transport.peer_wire import InitialSettings
+from cluster.node.transport.initial_settings import InitialSettings
 from cluster.tools.status.verdict import diagnose
 from tests.node.membership.founding import boot, comes, configured
 from tests.node.membership.starts import NAMES, Machines, Start
