@@ -18,7 +18,7 @@ from chaos.plans.operations import ScheduledOperation
 from chaos.sim import workload
 from chaos.sim.aimed.mechanisms import always, erasure, retention, split, upload
 from chaos.sim.aimed.world import RARE_SCANS
-from chaos.sim.buggify import SITES, early_housekeeping
+from chaos.sim.buggify import SITES, deep_pipeline, early_housekeeping
 from chaos.sim.disasters.draw import draw_custody
 from chaos.sim.fault_plan import with_index_rot
 from chaos.sim.focused.tracks import TRACKS, outages, spans
@@ -34,6 +34,8 @@ FOCUSED_MARKS: Final = (
 )
 CLIENTS: Final = 2
 WRITE_EVERY_MS: Final = 80.0
+BURST_WRITES: Final = 16
+BURST_GAP_MS: Final = 0.5
 FEATURES: Final[dict[str, Callable[[random.Random], tuple[ScheduledOperation, ...]]]] = {
     "sessions": lambda source: workload.Workload(source, CLIENTS).draw(),
     "alarms": lambda source: workload.AlarmWorkload(source, CLIENTS).draw_clocks(),
@@ -100,6 +102,8 @@ def draw_focused(seed: int) -> Scenario:
     sites = [list(SITES)[seed % len(SITES)], source.choice(list(SITES))]
     if move in mechanisms:  # a node examines its retired copies only once a second
         sites.append(early_housekeeping.__name__)
+    if deep_pipeline.__name__ in sites:
+        scenario = _with_bursts(scenario, streams.named("focus/bursts"))
     subjects = dict.fromkeys((feature, *[each.__name__ for each in (*mechanisms, *tracks)], *sites))
     return replace(scenario, faults=tuple(sorted(drawn, key=lambda fault: fault.start_ms)), focus=Focus(tuple(subjects)))
 
@@ -138,6 +142,20 @@ def _steady_writes(source: random.Random) -> Iterator[ScheduledOperation]:
         client, payload = source.randrange(CLIENTS), b'{"number":%d}' % next(numbers)
         yield ScheduledOperation(round(at_ms, 1), client, Kind.SEND, "ledger", source.choice(keys), "append", payload)
         at_ms += source.expovariate(1 / WRITE_EVERY_MS)
+
+
+def _with_bursts(scenario: Scenario, source: random.Random) -> Scenario:
+    """Add writes that follow each other faster than they can commit. Steady writes would overlap only during faults."""
+    work, numbers = list(scenario.work), count(2_000_000)
+    for start_ms, _ in spans(source, 300.0):
+        client = source.randrange(CLIENTS)
+        for offset in range(BURST_WRITES):
+            at_ms = round(start_ms + offset * BURST_GAP_MS, 1)
+            work.append(
+                ScheduledOperation(at_ms, client, Kind.SEND, "ledger", "s0", "append", b'{"number":%d}' % next(numbers))
+            )
+    limits = replace(scenario.limits, client_window=BURST_WRITES, sync_ms=3.0)
+    return replace(scenario, limits=limits, work=tuple(sorted(work, key=lambda each: each.at_ms)))
 
 
 def _recoveries(seed: int, source: random.Random) -> Scenario:
