@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
 
-NAME: Final = "paths"
+CHECKER: Final = "paths"
 
 
 def count_redials(world: World) -> int:
@@ -28,15 +28,15 @@ def list_blocked(nodes: Iterable[SimulatedNode]) -> list[str]:
 def check_undisturbed(world: World, redials_before: int, cause: str) -> None:
     """Raise Violation if a node has redialed, or considers a link blocked, although all links work."""
     if count_redials(world) > redials_before:
-        raise Violation(NAME, f"a node replaced working connections because of {cause}")
+        raise Violation(CHECKER, f"a node replaced working connections because of {cause}")
     for blocked in list_blocked(world.running()):
-        raise Violation(NAME, f"{blocked} because of {cause}")
+        raise Violation(CHECKER, f"{blocked} because of {cause}")
 
 
 def check_named(node: SimulatedNode) -> None:
     """Raise Violation unless a node whose data does not arrive reports that."""
     if not any(sender == node.name for sender, _ in node.core.network.paths.list_blocked()):
-        raise Violation(NAME, f"{node.name} does not report that its large packets are lost")
+        raise Violation(CHECKER, f"{node.name} does not report that its large packets are lost")
 
 
 def check_follows(node: SimulatedNode, shard: ShardId) -> None:
@@ -46,4 +46,4 @@ def check_follows(node: SimulatedNode, shard: ShardId) -> None:
         return
     others = {replica.members.node_of(voter) for voter in replica.raft.configuration.voters} - {node.name}
     if others and others <= node.core.liveness.blocked:
-        raise Violation(NAME, f"{node.name} leads shard {shard} again, although all its links are blocked")
+        raise Violation(CHECKER, f"{node.name} leads shard {shard} again, although all its links are blocked")
