@@ -23,7 +23,7 @@ from cluster.shard.map.map import Split
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.purge_summary import PurgeBounds
 
-SEMANTICS = 7
+SEMANTICS = 8
 """The latest log version, which selects the rules that apply follows. See `RULES`."""
 
 SEMANTICS_MIN = 1
@@ -112,7 +112,7 @@ _RULES_2 = _RULES_3._replace(
     many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
 )
 _RULES_1 = _RULES_2._replace(keeps_keys=False, limits_answers=False, offloads=False, erases=False)
-RULES = {1: _RULES_1, 2: _RULES_2, 3: _RULES_3, 4: _RULES_4, 5: _RULES_5, 6: Rules(), 7: Rules()}
+RULES = {1: _RULES_1, 2: _RULES_2, 3: _RULES_3, 4: _RULES_4, 5: _RULES_5, 6: Rules(), 7: Rules(), 8: Rules()}
 """The rules by log version. A flag that is set in all supported versions can be removed, along with its branches."""
 
 COMMANDS_MAX = 512
