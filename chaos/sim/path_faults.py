@@ -46,7 +46,7 @@ class PathFaults(FinalPhase):
     """A simulated network that misbehaves in one way after the other, and a client that writes meanwhile."""
 
     def __init__(self, world: World) -> None:
-        super().__init__(world, paths.NAME, SPACE)
+        super().__init__(world, paths.CHECKER, SPACE)
         self._wait_ms = world.scenario.limits.election_timeout_ms + 4 * world.scenario.round_trip_ms
 
     def run(self) -> None:
@@ -189,7 +189,7 @@ class PathFaults(FinalPhase):
                 named = error.details["nodes"].split(",")[0]
                 gateway = world.nodes[NodeId(named)] if named else self._source.choice(world.running())
             world.run_until(world.now_ms + self._wait_ms / 4)
-        raise Violation(paths.NAME, f"a write at {gateway.name} did not succeed {when}")
+        raise Violation(paths.CHECKER, f"a write at {gateway.name} did not succeed {when}")
 
 
 def _loses_frames(link: Connection) -> bool:
