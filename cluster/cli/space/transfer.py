@@ -16,7 +16,7 @@ from cluster.cli.output import command, err, failure_of, if_json, named_file, pr
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.client import Client
 from cluster.errors import Applied, ClusterError, RejectedError
-from cluster.foundation.command_errors import Exit, WrongUsage
+from cluster.foundation.command_errors import Exit, Refused, WrongUsage
 from cluster.foundation.durable_files import replacing
 from cluster.foundation.humanize import counted
 from cluster.tools.transfer.calls import Problem, Report
@@ -25,7 +25,9 @@ from cluster.tools.transfer.exporting import export_space, from_own_replicas
 from cluster.tools.transfer.importing import import_export
 from cluster.tools.transfer.row_import import RowOptions, import_rows
 from cluster.tools.transfer.text_input import as_text, rereadable
+from cluster.v1 import admin_pb2
 
+DOWN: Final = (admin_pb2.NODE_STATE_DEAD, admin_pb2.NODE_STATE_LEFT)
 LISTED_MAX: Final = 1_000
 """The number of problems in the JSON result. All problems are printed to stderr."""
 
@@ -95,14 +97,24 @@ def export(
     with named_file("write", file, "nothing was written"), replacing(file) as out, progress("exporting", None) as advance:
         report.on_progress = advance
         if node:
+            run(_check_running(cluster, cluster.node_id(node)))
             routes = [route.passed_on(cluster.node_id(node)) for route in cluster.routes]
             run(export_space(from_own_replicas(partial(ask_first, routes)), name, out, report))
         else:
             cluster.call(lambda client: export_space(client.admin, name, out, report))
     if_json({"space": name, "file": str(file), "exported": report.transferred, "omitted": report.problems, "problems": listed})
     omitted = f"; {report.problems:,} omitted" if report.problems else ""
-    say(f"exported {counted(report.transferred, 'document')} of {name} to {file}{omitted}")
+    partial_source = f" from the replicas of {node} alone" if node else ""
+    say(f"exported {counted(report.transferred, 'document')} of {name}{partial_source} to {file}{omitted}")
     return Exit.NO if report.problems else Exit.DONE
+
+
+async def _check_running(cluster: Cluster, node: str) -> None:
+    """Raise Refused if a node is known to be down. The export would otherwise retry for a minute."""
+    listing = await ask_first(cluster.routes, "ListNodes")
+    if any(each.node_id == node and each.state in DOWN for each in listing.nodes):
+        why = f"{node} is not running, and only it can export its replicas"
+        raise Refused(why, next_step="start it, and export again", reason="UNAVAILABLE")
 
 
 @command

@@ -62,7 +62,7 @@ def _find_ineffective(
     if sources["replication_factor"] != "default" and config.replication_factor != factor:
         why = f"the cluster has a replication factor of {factor}"
         if config.replication_factor > factor:
-            why += f"; to raise it, run `moot shards replicate {config.replication_factor}`"
+            why += f"; to raise it once there are enough nodes, run `moot shards replicate {config.replication_factor}`"
         yield "replication_factor", config.replication_factor, why
 
     shard_count = cluster_file.settings.values.get("shard_count") if cluster_file.settings is not None else None

@@ -13,6 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from itertools import combinations
 
+from cluster.foundation.humanize import counted
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement.draft import NOT_CROWDED, Draft, exposure, replace_voter
@@ -174,7 +175,12 @@ def _missing(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[No
     if len(voters) >= wanted or draft.awaits_hosts:
         return None
     return Repair(
-        shard, Cause.UNSAFE, None, True, _usable_learner(draft, report), f"it has {len(voters)} voters and should have {wanted}"
+        shard,
+        Cause.UNSAFE,
+        None,
+        True,
+        _usable_learner(draft, report),
+        f"it has {counted(len(voters), 'voter')} and should have {wanted}",
     )
 
 
@@ -183,7 +189,7 @@ def _too_many(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[N
     if len(voters) <= wanted:
         return None
     leaving = min(voters, key=lambda voter: _removal_order(draft, report, voter))
-    why = f"it has {len(voters)} voters and should have {wanted}"
+    why = f"it has {counted(len(voters), 'voter')} and should have {wanted}"
     if not _safe(draft, voters, leaving, None):
         draft.explain(shard, State.BLOCKED, f"{why}, but a majority of the remaining voters is down")
         return None

@@ -7,6 +7,7 @@ from typing import Final
 
 from cluster.foundation.humanize import counted, duration, natural_order, numbers, size
 from cluster.ids import NodeId, is_router, name_of
+from cluster.node.transport.peer import Refusal
 from cluster.tools.rpc.rows import Row
 from cluster.tools.status import remedies
 from cluster.tools.status.finding import Finding, finding
@@ -24,10 +25,8 @@ def outages(model: ClusterModel) -> Iterator[Finding]:
     halted = {row["shard"] for row in model.data["halted"]}
     yield from _map_conflicts(model)
     yield from _missing_directories(model)
-    links = _blocked_links(model.blocked_links)
-    yield from _mark_consequences(
-        [*links, *_nodes_down(model)], [*_quorum(model), *_leaderless(model, model.leaderless - halted)]
-    )
+    causes = [*_setting_mismatches(model), *_blocked_links(model.blocked_links), *_nodes_down(model)]
+    yield from _mark_consequences(causes, [*_quorum(model), *_leaderless(model, model.leaderless - halted)])
     yield from _full_disks(model)
     yield from _mark_consequences(_halts(model), [*_report_blocked(model), *_leaderless(model, model.leaderless & halted)])
     yield from _replays(model)
@@ -215,10 +214,22 @@ def _blocked_links(links: Sequence[Row]) -> Iterator[Finding]:
         yield finding("warning" if only_routers else "error", "links", text, remedies.FOR_BLOCKED_LINK)
 
 
+def _setting_mismatches(model: ClusterModel) -> Iterator[Finding]:
+    for row in model.data["peer_problems"]:
+        if Refusal.SETTINGS_DIFFER in row["why"]:
+            remedy = "give all initial nodes the same value, and restart each node that you change"
+            yield _error("peers", _describe_peer_problem(row), remedy)
+
+
 def _peer_problems(model: ClusterModel) -> Iterator[Finding]:
     for row in model.data["peer_problems"]:
-        text = f"{row['node_id']} and {row['peer']} cannot communicate: {row['why']}"
-        yield _error("peers", text, "compare their releases (moot nodes), secrets (moot secrets status) and settings")
+        if Refusal.SETTINGS_DIFFER not in row["why"]:
+            remedy = "compare their releases (moot nodes) and their secrets (moot secrets status)"
+            yield _error("peers", _describe_peer_problem(row), remedy)
+
+
+def _describe_peer_problem(row: Row) -> str:
+    return f"{row['node_id']} and {row['peer']} cannot communicate: {row['why']}"
 
 
 def _lagging(model: ClusterModel) -> Iterator[Finding]:

@@ -169,3 +169,12 @@ def test_different_shard_maps_are_the_first_error_of_the_status():
     status = diagnose(data, 0, whole=True)
     assert (status["state"], status["findings"][0]["severity"]) == ("degraded", "error")
     assert "shard_count is 6 on n1, but 3 on n2" in status["findings"][0]["text"]
+
+
+def test_a_mismatch_of_settings_precedes_the_absence_that_it_causes():
+    data = cluster_of()
+    data["nodes"].append(data["nodes"][0] | {"node_id": "n2", "state": "dead"})
+    data["peer_problems"] = [{"node_id": "n1", "peer": "n2", "why": "(settings_differ: shard_count is 3 on n1, but 5 on n2)"}]
+    texts = [each["text"] for each in diagnose(data, 0, whole=False)["findings"]]
+    assert ["shard_count" in text for text in texts[:2]] == [True, False]
+    assert sum("shard_count" in text for text in texts) == 1

@@ -1,9 +1,8 @@
-"""Tests for the relay that gives loopback connections a topology. Only lower bounds on time are checked."""
+"""Tests for the relay that gives loopback connections a topology."""
 
 from __future__ import annotations
 
 import asyncio
-import time
 from contextlib import asynccontextmanager, closing
 
 import pytest
@@ -61,17 +60,31 @@ def test_a_late_timer_costs_no_bandwidth_but_an_idle_link_saves_none():
 
 
 async def test_a_connection_costs_a_handshake_and_a_round_trip_per_window(monkeypatch):
+    passes, unacknowledged = [], [0]
+    let_pass, acknowledge = Relay._pass, relay_module._Window.acknowledge
+
+    async def record_pass(relay, way, arrived_s, size):
+        passes.append((way, size))
+        unacknowledged.append(unacknowledged[-1] + size)
+        await let_pass(relay, way, arrived_s, size)
+
+    def record_acknowledgement(window, size):
+        unacknowledged.append(unacknowledged[-1] - size)
+        acknowledge(window, size)
+
+    monkeypatch.setattr(Relay, "_pass", record_pass)
+    monkeypatch.setattr(relay_module._Window, "acknowledge", record_acknowledgement)
     monkeypatch.setattr(relay_module, "WINDOW_BYTES", 1000)
     data = bytes(range(250)) * 20
-    async with asyncio.timeout(WITHIN_S), Relay(Topology((1000 * ROUND_TRIP_S,))) as relay:
-        began_s = time.monotonic()
-        async with connection(relay) as (writer, reader):
-            connected_s = time.monotonic()
-            writer.write(data)
-            assert await reader.readexactly(len(data)) == data
-            received_s = time.monotonic()
-    assert connected_s - began_s >= 1.5 * ROUND_TRIP_S
-    assert received_s - connected_s >= 4 * ROUND_TRIP_S, "five windows, of which the last needs no acknowledgement"
+    async with (
+        asyncio.timeout(WITHIN_S),
+        Relay(Topology((1000 * ROUND_TRIP_S,))) as relay,
+        connection(relay) as (writer, reader),
+    ):
+        writer.write(data)
+        assert await reader.readexactly(len(data)) == data
+    assert passes[:3] == [(WAY, 0), (WAY[::-1], 0), (WAY, 0)], "the handshake crosses the link three times"
+    assert max(unacknowledged) == 1000
     assert relay.carried[WAY] == len(data)
 
 

@@ -157,7 +157,7 @@ def test_sends_continue_after_a_leader_could_not_confirm_that_it_leads(
     handle, asked = ShardReplica.handle, []
 
     def handled(replica: ShardReplica, event: Any, now_ms: float, turn: ReadyBuilder) -> Effects:
-        reads = replica.read_server.waiting._asked.get(event.context, ()) if type(event) is Read else ()
+        _, reads = replica.read_server.waiting._asked.get(event.context, (0, ())) if type(event) is Read else (0, ())
         if not asked and any(stream == ITSELF for stream, _ in reads):
             asked.append(event)
             refuse(replica, event, turn)
