@@ -101,14 +101,14 @@ async def test_the_exports_of_all_nodes_have_every_acknowledged_write(tmp_path, 
             may_halt = "--replication-factor" in flags  # two Raft groups then share a shard's number
             assert exported.code == 0 or (may_halt and "the replica of shard" in exported.err), exported.err
 
-        last = live.nodes[-1]
-        await asyncio.to_thread(live.local.kill, last)
+        killed = live.nodes[0]
+        await asyncio.to_thread(live.local.kill, killed)
 
         async def is_down():
             return any(row["state"] == "dead" for row in (await moot(live, "status", "--json")).json["nodes"])
 
         await until(is_down, "the killed node is dead")
-        stopped = await moot(live, "space", "export", "tally", "stopped.jsonl", "--node", last.node_id)
+        stopped = await moot(live, "space", "export", "tally", "stopped.jsonl", "--node", killed.node_id)
         assert (stopped.code, "is not running" in stopped.err) == (4, True)
     finally:
         live.local.kill_all()
