@@ -103,13 +103,8 @@ async def test_the_exports_of_all_nodes_have_every_acknowledged_write(tmp_path, 
 
         killed = live.nodes[0]
         await asyncio.to_thread(live.local.kill, killed)
-
-        async def is_down():
-            return any(row["state"] == "dead" for row in (await moot(live, "status", "--json")).json["nodes"])
-
-        await until(is_down, "the killed node is dead")
         stopped = await moot(live, "space", "export", "tally", "stopped.jsonl", "--node", killed.node_id)
-        assert (stopped.code, "is not running" in stopped.err) == (4, True)
+        assert (stopped.code, "cannot be reached" in stopped.err) == (4, True)
     finally:
         live.local.kill_all()
 

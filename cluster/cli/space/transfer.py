@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import zoneinfo
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -15,19 +16,21 @@ from cluster.cli.cluster_calls import AsPrincipal, Cluster, ask_first, run
 from cluster.cli.output import command, err, failure_of, if_json, named_file, progress, say
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.client import Client
-from cluster.errors import Applied, ClusterError, RejectedError
+from cluster.errors import Applied, ClusterError, RejectedError, Unavailable
 from cluster.foundation.command_errors import Exit, Refused, WrongUsage
 from cluster.foundation.durable_files import replacing
 from cluster.foundation.humanize import counted
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.transfer.calls import Problem, Report
 from cluster.tools.transfer.export_file import is_export, verify
 from cluster.tools.transfer.exporting import export_space, from_own_replicas
 from cluster.tools.transfer.importing import import_export
 from cluster.tools.transfer.row_import import RowOptions, import_rows
 from cluster.tools.transfer.text_input import as_text, rereadable
-from cluster.v1 import admin_pb2
 
-DOWN: Final = (admin_pb2.NODE_STATE_DEAD, admin_pb2.NODE_STATE_LEFT)
+REACH_ATTEMPTS: Final = 10
+REACH_PAUSE_S: Final = 0.5
+"""A node that has just started needs a moment to connect to its peers."""
 LISTED_MAX: Final = 1_000
 """The number of problems in the JSON result. All problems are printed to stderr."""
 
@@ -97,8 +100,8 @@ def export(
     with named_file("write", file, "nothing was written"), replacing(file) as out, progress("exporting", None) as advance:
         report.on_progress = advance
         if node:
-            run(_check_running(cluster, cluster.node_id(node)))
             routes = [route.passed_on(cluster.node_id(node)) for route in cluster.routes]
+            run(_check_reachable(routes, node))
             run(export_space(from_own_replicas(partial(ask_first, routes)), name, out, report))
         else:
             cluster.call(lambda client: export_space(client.admin, name, out, report))
@@ -109,12 +112,15 @@ def export(
     return Exit.NO if report.problems else Exit.DONE
 
 
-async def _check_running(cluster: Cluster, node: str) -> None:
-    """Raise Refused if a node is known to be down. The export would otherwise retry for a minute."""
-    listing = await ask_first(cluster.routes, "ListNodes")
-    if any(each.node_id == node and each.state in DOWN for each in listing.nodes):
-        why = f"{node} is not running, and only it can export its replicas"
-        raise Refused(why, next_step="start it, and export again", reason="UNAVAILABLE")
+async def _check_reachable(routes: list[NodeRoute], node: str) -> None:
+    """Raise Refused unless these routes soon reach a node. The export itself would retry for a minute."""
+    for _ in range(REACH_ATTEMPTS):
+        with suppress(Unavailable):
+            await ask_first(routes, "ListNodes")
+            return
+        await asyncio.sleep(REACH_PAUSE_S)
+    why = f"{node} cannot be reached, and only it can export its replicas"
+    raise Refused(why, next_step="start it, and export again", reason=Unavailable.reason)
 
 
 @command
