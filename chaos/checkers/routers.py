@@ -10,7 +10,10 @@ from typing import TYPE_CHECKING
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.ids import is_router
+from cluster.node.core.placement.callers import CallerSampler
 from cluster.shard.accounting.traces import Traces
+from cluster.shard.messages.placement import ShardState
+from cluster.shard.placement.view import ShardReport
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
@@ -18,8 +21,8 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 _CONTAINERS = (dict, list, tuple, set, frozenset, deque)
-_SKIPPED = (ShardReplica, Traces)
-"""`chaos.checkers.orphans` checks the replicas, and the tables of traces evict their oldest entries."""
+_SKIPPED = (ShardReplica, Traces, CallerSampler, ShardState, ShardReport)
+"""`chaos.checkers.orphans` checks the replicas. Traces and the samples of a shard's callers are bounded records of the past."""
 
 
 class Routers(Checker):
