@@ -96,7 +96,7 @@ async def checkpoint_hides_archived_parent(stage: EpisodeContext) -> None:
     await restart_after(stage, lambda: damage_entry(stage, first_unsaved))
     await _lose_child(stage)
     await stage.housekeep()
-    (copy,) = node.core.replica_set.recovery._survivors.copies(FIRST)
+    (copy,) = [each for each in node.core.replica_set.recovery._survivors.copies(FIRST) if each.reserve]
     assert copy.last_index < archived < copy.saved, "the archive ends between the log and the checkpoint"
     for each in (await stage.dry_run(N5, only=frozenset(), archive=True)).shards:
         if each.kept[1] < archived and "archive has" not in each.caution:
