@@ -12,6 +12,7 @@ latest request from each replica is kept.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -185,10 +186,9 @@ class SnapshotSender:
             return _NEVER
         if not all(transfer.offered for transfer in self._outgoing.values()):
             return now_ms
-        transfers = self._transfers()
-        due = min(map(self._abandoned_ms, transfers), default=_NEVER)
+        due = min(map(self._abandoned_ms, self._transfers()), default=_NEVER)
         is_requested = self._history or any(transfer.pull is not None for transfer in self._outgoing.values())
-        if is_requested or any(self._may_send_ahead(transfer.pipeline) for transfer in transfers):
+        if is_requested or self._find_pipelines_with_room():
             due = min(due, self._bucket.ready_at_ms(now_ms))
         return due
 
@@ -202,9 +202,11 @@ class SnapshotSender:
         """Return when a transfer ends unless its receiver sends a request."""
         return transfer.heard_ms + self._silence_ms + transfer.pipeline.transit_ms
 
-    def _may_send_ahead(self, pipeline: Pipeline) -> bool:
-        sharing = sum(transfer.pipeline.link is pipeline.link for transfer in self._transfers())
-        return pipeline.may_send_ahead(WINDOW_BYTES_MAX // sharing)
+    def _find_pipelines_with_room(self) -> set[Pipeline]:
+        """Return the pipelines that may send a chunk ahead, within their share of the link's window."""
+        pipelines = [transfer.pipeline for transfer in self._transfers()]
+        sharing = Counter(pipeline.link for pipeline in pipelines)
+        return {each for each in pipelines if each.may_send_ahead(WINDOW_BYTES_MAX // sharing[each.link])}
 
     # -- transfers ---------------------------------------------------------------------------------------------------
 
@@ -349,9 +351,10 @@ class SnapshotSender:
 
     def _send_ahead(self, now_ms: float, turn: ReadyBuilder, work_for: FaultBoundary) -> None:
         """Fill the windows with the rate that requested chunks have left, so that no transfer starves another."""
+        with_room = self._find_pipelines_with_room()
 
         def is_due(pipeline: Pipeline) -> bool:
-            return self._may_send_ahead(pipeline) and self._bucket.ready_at_ms(now_ms) <= now_ms
+            return pipeline in with_room and self._bucket.ready_at_ms(now_ms) <= now_ms
 
         for key, transfer in list(self._outgoing.items()):
             if key in self._outgoing and is_due(transfer.pipeline):

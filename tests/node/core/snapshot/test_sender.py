@@ -1,5 +1,6 @@
 """Tests for the sending side of snapshots and history: slots, timeouts, the rate limit and the retention of the log."""
 
+import cProfile
 import math
 
 import msgspec
@@ -242,6 +243,19 @@ def test_a_request_for_history_waits_for_the_rate_limit_and_its_repetition_is_ac
     node.transfers.node_lost("n3", 0, node.turn, work_for)
     assert (node.tick(11), node.transfers.deadline_ms(11)) == ([("n2", SERVED)], SILENCE_MS)
     assert (node.tick(SILENCE_MS), node.transfers.deadline_ms(SILENCE_MS)) == ([], math.inf), "a silent receiver is forgotten"
+
+
+def test_the_work_of_a_turn_grows_only_linearly_with_the_transfers_of_history():
+    def count_calls(shards):
+        node = Sender()
+        for shard in range(1, shards + 1):
+            node.transfers.on_item(make_leader(shard), HistoryPull(shard, 2, 1, 5, 20, b"x"), 0, node.turn)
+        with cProfile.Profile() as profile:
+            node.tick(0)
+            node.transfers.deadline_ms(0)
+        return sum(entry.callcount for entry in profile.getstats())
+
+    assert count_calls(200) <= 10 * count_calls(20)
 
 
 @pytest.mark.parametrize(
