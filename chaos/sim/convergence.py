@@ -5,7 +5,6 @@ from __future__ import annotations
 from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
 from chaos.sim.node import SimulatedNode
-from chaos.sim.regions import REPAIR_ROUND_TRIPS
 from chaos.sim.world import World
 from cluster.errors import CodeMissing
 from cluster.shard.replica import ShardReplica
@@ -13,10 +12,8 @@ from cluster.shard.replica import ShardReplica
 HEAL_MS = 60_000.0
 
 
-def converge(world: World, within_ms: float | None = None) -> None:
+def converge(world: World, within_ms: float = HEAL_MS) -> None:
     """Run until nothing is unfinished. Raises Violation if that takes too long."""
-    if within_ms is None:
-        within_ms = HEAL_MS + REPAIR_ROUND_TRIPS * world.scenario.round_trip_ms
     world.divergences.touch()
     world.links.watch()
     every_ms = 50.0 if world.scenario.large is None else 250.0  # each check visits all pairs of nodes

@@ -27,7 +27,7 @@ EQUIDISTANT: Final = 0.25
 """The share of drawn topologies in which all nodes are equally far apart."""
 BYTES_PER_S: Final = (None, None, None, 5_000_000)
 REPAIR_ROUND_TRIPS: Final = 100
-"""What regions add to the time for a repair, an episode or convergence: sequences of elections, moves and admin calls."""
+"""What regions add to the time for a repair or an episode, which is a sequence of elections, restarts and admin calls."""
 STEADY_WINDOW: Final = 16
 STEADY_APPEND_BYTES: Final = 4096
 
