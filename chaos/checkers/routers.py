@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 _CONTAINERS = (dict, list, tuple, set, frozenset, deque)
-_SKIPPED = (ShardReplica, Traces, CallerSampler, ShardState, ShardReport)
+_SKIPPED = (ShardReplica, Traces, CallerSampler)
 """`chaos.checkers.orphans` checks the replicas. Traces and the samples of a shard's callers are bounded records of the past."""
 
 
@@ -58,6 +58,8 @@ def holder_of(root: object, names: Set[str]) -> str:
     seen, pending = {id(root)}, [(root, type(root).__name__)]
     while pending:
         value, owner = pending.pop()
+        if isinstance(value, ShardState | ShardReport):
+            seen.add(id(value.callers))  # a copy of the leader's sample
         for each in (*value, *value.values()) if isinstance(value, dict) else gc.get_referents(value):
             if type(each) is str and each in names:
                 return owner
