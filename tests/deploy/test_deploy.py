@@ -14,6 +14,7 @@ import yaml
 from cluster import health
 from cluster.foundation import config
 from cluster.foundation.command_errors import Exit
+from cluster.node.succession import resolve_node
 from cluster.router.http.health import LIVE, READY
 from cluster.router.http_server import KEEP_ALIVE_S
 from cluster.tools.supervisor.supervisor import STOP_S
@@ -75,6 +76,18 @@ def test_each_pod_has_a_legal_configuration_and_is_one_of_the_first_nodes(number
     mounts = {each["mountPath"]: each["name"] for each in container["volumeMounts"]}
     assert mounts[node.data_dir] == manifest("StatefulSet")["spec"]["volumeClaimTemplates"][0]["metadata"]["name"]
     assert str(Path(node.secrets_file).parent) in mounts
+
+
+def test_pods_of_a_further_stateful_set_are_new_nodes_that_join_the_cluster(tmp_path: Path) -> None:
+    """A copy of the StatefulSet is how clusters without `instance_id` have replaced their nodes."""
+    environment = environment_of_pod("moot-b-0")
+    del environment["MOOT_INITIAL_NODES"]
+    environment.update(MOOT_JOIN="moot-0.moot:7401", MOOT_DATA_DIR=str(tmp_path))
+    node = resolve_node(config.load(DEPLOY / "moot.toml", environment))
+    first = config.load(DEPLOY / "moot.toml", environment_of_pod("moot-0"))
+    assert [config.split_address(each) for each in node.join] == [(first.advertise, first.peer_port)]
+    assert node.node_id == "moot-b-0"
+    assert not node.initial_nodes, "both together are refused"
 
 
 @pytest.mark.parametrize("zone", ["eu-west-1a", "0", "Uocm_PHX.AD-1", "Z" * 63, ""])

@@ -74,6 +74,20 @@ async def test_an_older_node_gets_no_field_that_its_gateway_would_refuse(call: d
     assert told == {"authorities": [authority]}
 
 
+@pytest.mark.parametrize(("answers", "known"), [(6, False), (ANSWERS, True)], ids=["0.7.0", "this release"])
+async def test_the_previous_release_gets_a_status_without_the_new_fields(answers: int, known: bool) -> None:
+    added = {"awaits_hosts": True, "shard_map_conflicts": ["why"], "round_trips_us": {"n2": 1}, "blocked_links": []}
+
+    async def status(method: str, request: dict[str, Any], principal: str) -> dict[str, Any]:
+        return {"wal_deleted_ms": 1, **added}
+
+    there = Leaders()
+    serve_node_calls(there, status)  # type: ignore[arg-type]
+    body = msgspec.msgpack.encode({"method": "GetStatus", "request": {}, "principal": ALICE, "answers": answers})
+    told = msgspec.msgpack.decode(await there.handlers[ASK_NODE](body))["response"]
+    assert told == {"wal_deleted_ms": 1, **(added if known else {})}
+
+
 async def test_the_error_of_another_node_is_relayed_too() -> None:
     with pytest.raises(NotLeader, match="not me") as raised:
         await call_node(to_n2(), NodeId("n2"), "MoveReplica", {}, ALICE)
