@@ -26,7 +26,7 @@ all nodes.
 
 @dataclass(frozen=True, slots=True)
 class GossipConfig:
-    """The timing parameters and limits of gossip. The defaults suit a single data center.
+    """The timing parameters and limits of gossip. Probes of distant members are stretched (`stretch_probe`).
 
     probe_interval_ms: SWIM's protocol period. All detection times are multiples of it.
     probe_interval_ms_heard: the probe interval for a member that is in continuous contact over the Raft connections. It applies

@@ -25,7 +25,7 @@ REPORTED_CHANGE: Final = 0.05
 """A sample is reported if this fraction of its calls has moved to other gateways, or if its size has doubled or halved."""
 REPORTED_MAX: Final = 512
 
-Window = tuple[float, dict[NodeId, int]]
+CountedWindow = tuple[float, dict[NodeId, int]]
 """The time at which a window ended, and its calls by gateway."""
 
 
@@ -38,7 +38,7 @@ class CallerSampler:
     def __init__(self, counter: CallCounter, changed: Callable[[ShardId], None]) -> None:
         self._counter = counter
         self._changed = changed
-        self._windows: dict[ShardId, deque[Window]] = {}
+        self._windows: dict[ShardId, deque[CountedWindow]] = {}
         self._reported: dict[ShardId, Callers] = {}
         self._news: dict[ShardId, tuple[float, Callers]] = {}
         """The samples that are waiting to be reported, each with the size of its change."""
