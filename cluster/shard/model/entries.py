@@ -63,6 +63,10 @@ class Rules(NamedTuple):
     follows_recoveries: the shard map accepts the voters of a later recovery, whatever their log index.
     replaces_examples: a deployment may start a new timeline (`Deploy.replaces`).
     admits_pages: a space may have the setting `page_spaces`.
+    undoes_renames: leaders log the upgrades of a rollback so that renamed fields keep their values.
+    keeps_failures: a document records its failed unattended commands, and an operator may repeat or dismiss them.
+    forgets_claims: restores and erasures remove a document's accepted claims.
+    restores_alarms: restores and forks may bring alarms.
     """
 
     keeps_keys: bool = True
@@ -93,9 +97,16 @@ class Rules(NamedTuple):
     follows_recoveries: bool = True
     replaces_examples: bool = True
     admits_pages: bool = True
+    undoes_renames: bool = True
+    keeps_failures: bool = True
+    forgets_claims: bool = True
+    restores_alarms: bool = True
 
 
-_RULES_5 = Rules(rewinds=False, limits_steps=False, follows_recoveries=False, replaces_examples=False, admits_pages=False)
+_RULES_6 = Rules(undoes_renames=False, keeps_failures=False, forgets_claims=False, restores_alarms=False)
+_RULES_5 = _RULES_6._replace(
+    rewinds=False, limits_steps=False, follows_recoveries=False, replaces_examples=False, admits_pages=False
+)
 _RULES_4 = _RULES_5._replace(
     cuts_batches=False,
     awaits_debts=False,
@@ -112,7 +123,7 @@ _RULES_2 = _RULES_3._replace(
     many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
 )
 _RULES_1 = _RULES_2._replace(keeps_keys=False, limits_answers=False, offloads=False, erases=False)
-RULES = {1: _RULES_1, 2: _RULES_2, 3: _RULES_3, 4: _RULES_4, 5: _RULES_5, 6: Rules(), 7: Rules(), 8: Rules()}
+RULES = {1: _RULES_1, 2: _RULES_2, 3: _RULES_3, 4: _RULES_4, 5: _RULES_5, 6: _RULES_6, 7: _RULES_6, 8: Rules()}
 """The rules by log version. A flag that is set in all supported versions can be removed, along with its branches."""
 
 COMMANDS_MAX = 512
