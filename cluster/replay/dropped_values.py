@@ -21,6 +21,7 @@ from cluster.documents.state.patches.patch import Patch, pointer, same
 from cluster.documents.state.values.record import record_type_of
 from cluster.errors import InvalidRequest
 from cluster.ids import Principal
+from cluster.replay.gaps import creates
 from cluster.replay.redacted_export import NO_SEED
 from cluster.replay.verify import Replay
 
@@ -68,7 +69,7 @@ def regained(exported: dict[str, Any], present: Program, state: bytes, programs:
 
     upgrade = _newest_drop(exported, replay, present)
     if upgrade is None:
-        if exported["whole"]:
+        if exported["whole"] or any(map(creates, exported["commands"])):
             return RecoveredValues([])
         raise InvalidRequest("the document's retained history contains no upgrade that dropped one of its fields")
 

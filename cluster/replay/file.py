@@ -164,7 +164,8 @@ def epoch_at(exported: dict[str, Any], index: int, latest: int) -> int:
 
 def starts_by_restore(first: dict[str, Any], epochs: Container[int]) -> bool:
     """Return whether the first command of an epoch is a restore that ended another of these epochs."""
-    return first["kind"] == "repair" and position_of(first).epoch - 1 in epochs
+    previous = position_of(first).epoch - 1
+    return first["kind"] == "repair" and previous > 0 and previous in epochs
 
 
 def limits_of(row: dict[str, Any]) -> Limits | None:

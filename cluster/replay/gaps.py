@@ -46,6 +46,11 @@ def begins(row: Row) -> bool:
     return row["position"]["index"] == 1 or row["kind"] in ("fork", "import")
 
 
+def creates(row: Row) -> bool:
+    """Return whether a command created the document, so that all earlier commands belong to another one or to none."""
+    return row["kind"] in ("create", "fork", "import") and row["code"] == "OK"
+
+
 def gaps_in(rows: Sequence[Row], after: Position | None = None, end: Position | None = None) -> list[Gap]:
     """Return the gaps in a sequence of commands, in order.
 
@@ -97,6 +102,8 @@ def _follows(before: Position, row: Row) -> bool:
     is_next = position.index == before.index + 1
     if position.epoch == before.epoch:
         return is_next
+    if not before.epoch:  # after a purge, a document starts above the epochs that its name may have had
+        return begins(row)
     is_recovered = position.epoch // EPOCHS_SKIPPED > before.epoch // EPOCHS_SKIPPED
     is_next_epoch = position.epoch == before.epoch + 1 or is_recovered or _skips_epochs(row)
     return is_next_epoch and (is_next or begins(row) or row["kind"] == "thaw")

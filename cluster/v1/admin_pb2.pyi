@@ -4688,6 +4688,7 @@ class ReadHistoryRequest(_message.Message):
     LIMIT_FIELD_NUMBER: _builtins.int
     WITH_RECORD_FIELD_NUMBER: _builtins.int
     ARCHIVED_FIELD_NUMBER: _builtins.int
+    BEFORE_CREATION_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
     """The epoch to read. 0 means the latest epoch that has commands."""
     from_index: _builtins.int
@@ -4702,6 +4703,10 @@ class ReadHistoryRequest(_message.Message):
     """Whether to fall back to the archive for older commands that the node no longer has. A page can then be shorter than `limit`,
     so continue until a page is empty.
     """
+    before_creation: _builtins.bool
+    """Whether to read epoch 0 instead of `epoch`. It holds the attempts to create the document that failed before the first one
+    succeeded. Releases before 0.8 ignore this field.
+    """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The document."""
@@ -4715,10 +4720,11 @@ class ReadHistoryRequest(_message.Message):
         limit: _builtins.int = ...,
         with_record: _builtins.bool = ...,
         archived: _builtins.bool = ...,
+        before_creation: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archived", b"archived", "document", b"document", "epoch", b"epoch", "from_index", b"from_index", "limit", b"limit", "with_record", b"with_record"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archived", b"archived", "before_creation", b"before_creation", "document", b"document", "epoch", b"epoch", "from_index", b"from_index", "limit", b"limit", "with_record", b"with_record"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4757,7 +4763,7 @@ class ReadHistoryResponse(_message.Message):
 
     @_builtins.property
     def epochs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The epochs that have retained commands, in ascending order."""
+        """The epochs that have retained commands, in ascending order. For epoch 0, see `ReadHistoryRequest.before_creation`."""
 
     def __init__(
         self,

@@ -11,6 +11,7 @@ import json
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import dropwhile
 from typing import Any, Final, Protocol, TypeVar
 
 from cluster.documents.handlers.outbox import MADE_ID, decode_conclusion, decode_delivery
@@ -25,7 +26,6 @@ from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.next_steps import Unreached
-from cluster.v1 import admin_pb2
 
 PAGE: Final = 50
 """The default number of commands per response. This many messages always fit, but imports and repairs can be larger."""
@@ -279,18 +279,19 @@ async def list_across_restores(
 
 
 async def position_at_time(addresses: Sequence[NodeRoute], target: DocumentId, time_ms: float) -> Position | None:
-    """Return a document's position at a time, or None if it was created later. Raises HistoryTrimmed or HistoryGap."""
+    """Return a document's position at a time, or None if it did not exist yet. Raises HistoryTrimmed or HistoryGap."""
     epoch, count = 0, 1
     while True:
         listing = await list_commands(addresses, target, epoch, 0, 0, count)
-        if earlier := [position_of(row) for row in listing.rows if row["time_ms"] <= time_ms]:
-            following = Position(earlier[-1].epoch, earlier[-1].index + 1)
+        if earlier := [row for row in listing.rows if row["time_ms"] <= time_ms]:
+            position = position_of(earlier[-1])
+            following = Position(position.epoch, position.index + 1)
             if gap := next((each for each in listing.gaps if each.first == following), None):
                 raise gap.error(target)
-            return earlier[-1]
+            return None if _is_erasure(earlier[-1]) or _is_failed_creation(earlier[-1]) else position
         if len(listing.rows) == count:
             count *= PAGE
-        elif older := [each for each in listing.answer.epochs if each < (epoch or max(listing.answer.epochs))]:
+        elif older := [each for each in listing.answer.epochs if 0 < each < (epoch or max(listing.answer.epochs))]:
             epoch = max(older)
         elif listing.rows and begins(listing.rows[0]):
             return None
@@ -411,28 +412,45 @@ async def export_from(
     commands: list[Any] = []
     for epoch in epochs:
         with contextlib.suppress(HistoryTrimmed):  # it was deleted in the meantime, which leaves a gap
-            commands += (await read_history(ask, target, epoch, 0, 0, archived=archived, skips_gaps=True))[0]
+            found, _ = await read_history(_exactly(ask, epoch), target, epoch, 0, 0, archived=archived, skips_gaps=True)
+            commands += [each for each in found if each.position.epoch == epoch]
     commands = [each for each in commands if _is_at_or_before(each.position, position)]
     # An erasure is a valid start, but the document may have been created again since.
-    if not record and all(map(_is_erasure, commands)) and not (commands and inspected.deleted):
+    if not record and all(_is_erasure(command_row(each)) for each in commands) and not (commands and inspected.deleted):
         first = Position(commands[-1].position.epoch + 1 if commands else 1, 1)
         return Export(Gap(first, position).error(target), position, warnings, ask)
-    commands = [each for each in commands if not _is_erasure(each)]
+    commands = [each for each in commands if not _is_erasure(command_row(each))]
+    if not record:
+        commands = _skip_tombstone(commands, is_deleted=inspected.deleted)
     names = {each.code_hash for each in commands if each.kind in CODE_BRINGING}
     if record:
         begun = decode_record(record)
         commands = [each for each in commands if not _is_at_or_before(each.position, begun)]
         names |= {begun.code_hash} if begun.alive else set()
     # After a purge or recovery, new documents start above epoch 1. Releases before 0.4 do not set `starts_chain`.
-    whole = (
-        bool(commands) and (commands[0].starts_chain or commands[0].position.epoch == 1) and begins(command_row(commands[0]))
-    )
+    starts_chain = bool(commands) and (commands[0].starts_chain or commands[0].position.epoch == epochs[0] == 1)
+    whole = starts_chain and begins(command_row(commands[0]))
     exported = export_of(target, commands, await _bundles(ask, names), inspected, whole=whole, record=record)
     try:
         content, gaps = replayable(exported, *until)
     except HistoryGap as gap:
         return Export(gap, position, warnings, ask)
     return Export(content, position, [*warnings, *[gap.error(target).message for gap in gaps]], ask)
+
+
+def _exactly(ask: Ask, epoch: int) -> Ask:
+    """Return a caller for which epoch 0 holds the failed creations that precede epoch 1, instead of meaning the latest epoch.
+
+    Nodes of releases before 0.8 return the latest epoch regardless.
+    """
+    return ask if epoch else functools.partial(ask, before_creation=True)
+
+
+def _skip_tombstone(commands: list[Any], *, is_deleted: bool) -> list[Any]:
+    """Drop the first commands of a history without a checkpoint if they reached no document, and no replay can start there."""
+    rest = list(dropwhile(lambda command: _can_reach_tombstone(command_row(command)), commands))
+    is_start = begins(command_row(rest[0])) if rest else is_deleted
+    return rest if is_start and commands and not begins(command_row(commands[0])) else commands
 
 
 async def _bundles(ask: Ask, names: set[bytes]) -> dict[bytes, bytes]:
@@ -449,7 +467,10 @@ async def _beginning(
     named = {"space": target.space, "key": target.key}
     try:
         newest = await ask("ReadHistory", document=named, limit=1, archived=archived)
-        oldest = await ask("ReadHistory", document=named, limit=1, epoch=newest.epochs[0], with_record=True, archived=archived)
+        first = newest.epochs[0]
+        oldest = await _exactly(ask, first)(
+            "ReadHistory", document=named, limit=1, epoch=first, with_record=True, archived=archived
+        )
     except HistoryTrimmed:
         return [], b"", (math.inf, 0)
     if oldest.archive_trouble:
@@ -468,10 +489,18 @@ def _position(position: Any) -> Position:
     return Position(position.epoch, position.index)
 
 
-def _is_erasure(command: Any) -> bool:
+def _is_erasure(row: dict[str, Any]) -> bool:
     """Return whether a command erased the document, so that later commands belong to a new one."""
-    is_erasure = command.kind == admin_pb2.COMMAND_KIND_ERASE and command.code == "OK"
-    return is_erasure and not json.loads(command.payload).get("history")
+    return row["kind"] == "erase" and row["code"] == "OK" and not json.loads(row["payload"]).get("history")
+
+
+def _is_failed_creation(row: dict[str, Any]) -> bool:
+    return bool(row["kind"] == "create" and row["code"] != "OK")
+
+
+def _can_reach_tombstone(row: dict[str, Any]) -> bool:
+    """Return whether a command is of a kind that a deleted document accepts, and that leaves it deleted."""
+    return row["kind"] in ("erase", "sent", "forget") or _is_failed_creation(row)
 
 
 def _is_at_or_before(position: Any, end: Any) -> bool:

@@ -94,7 +94,8 @@ async def read_history(context: AdminContext, request: Row) -> Row:
         epochs = store.epochs(document)
     else:
         epochs = context.histories.read(store, document, replica.id, begins, bounds[1][0])
-    epoch = request["epoch"] or (epochs or [live.epoch])[-1]
+    # A request that a node of release 0.7 has forwarded lacks this field.
+    epoch = 0 if request.get("before_creation") else request["epoch"] or (epochs or [live.epoch])[-1]
     earliest, start = store.earliest_index(document, epoch), request["from_index"]
 
     older, trouble = NOTHING_OLDER, ""

@@ -1,0 +1,58 @@
+"""A real node in this process, with `moot` commands and clients that reach it over loopback."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from cluster.client import Client, connect
+from tests.cli.terminal import Finished, called, patience
+from tests.node.membership.founding import a_cluster
+
+
+@dataclass(frozen=True)
+class OperatedNode:
+    """A cluster of one node.
+
+    member, stranger: clients of ann@acme and eve@rival.
+    """
+
+    folder: Path
+    address: str
+    member: Client
+    stranger: Client
+
+    async def moot(self, words: str) -> Finished:
+        """Run a command in `folder`."""
+        with patience():
+            return await asyncio.to_thread(called, *words.split(), "--address", self.address, cwd=self.folder)
+
+    async def json(self, words: str):
+        """Run a command that must succeed, and return its JSON."""
+        done = await self.moot(f"{words} --json")
+        assert done.code == 0, f"moot {words}\n{done.out}{done.err}"
+        return done.json
+
+    async def moment(self) -> str:
+        """Return a time for `--at` that separates the commands so far from all later ones, whose times are in milliseconds."""
+        moment_s = time.time() + 0.002
+        await asyncio.sleep(0.005)
+        return datetime.fromtimestamp(moment_s, UTC).isoformat()
+
+
+@asynccontextmanager
+async def operated_node(folder: Path) -> AsyncIterator[OperatedNode]:
+    """Run a cluster of one node at the latest log version."""
+    async with a_cluster(folder, placement="off", shard_count=1) as (node, _):
+        address = f"127.0.0.1:{node.config.client_port}"
+        async with (
+            connect(address, principal="ann@acme", call_timeout_ms=60_000) as member,
+            connect(address, principal="eve@rival", call_timeout_ms=60_000) as stranger,
+        ):
+            await member.admin("FinishUpgrade")
+            yield OperatedNode(folder, address, member, stranger)
