@@ -133,6 +133,13 @@ class TestKit:
                 return self._create(simulation.beside(self._class_at(request.path), by=None, key=request.key), request)
             case "deploy":
                 return simulation.deploy(self._class_at(request.path), force=request.force)
+            case "rollback":
+                effects = simulation.rollback()
+                return {
+                    "returns": effects.returns,
+                    "fieldsDropped": effects.fields_dropped,
+                    "fieldsReset": effects.fields_reset,
+                }
             case "advance":
                 return simulation.advance(timedelta(milliseconds=request.ms))
             case "now":

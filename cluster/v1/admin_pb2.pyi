@@ -3659,23 +3659,31 @@ class RollbackSpaceResponse(_message.Message):
     FIELDS_DROPPED_FIELD_NUMBER: _builtins.int
     HELD_BACK_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
+    FIELDS_RESET_FIELD_NUMBER: _builtins.int
+    ADVICE_FIELD_NUMBER: _builtins.int
     returns: _builtins.bool
     """Whether documents that run the withdrawn code revert to the previous code the next time they are used. If false, they keep
     the withdrawn code until a later deployment.
     """
     held_back: _builtins.bool
     """Whether the rollback was skipped because of `keep_fields` or `keep_audience`."""
+    advice: _builtins.str
+    """What the operator can do so that the rollback loses less, if anything. Since release 0.8."""
     @_builtins.property
     def space(self) -> Global___Space:
         """The space after the rollback."""
 
     @_builtins.property
     def fields_dropped(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The fields that documents lose when they revert."""
+        """The fields that documents lose when they revert, for every version that they may have."""
 
     @_builtins.property
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """A warning for each field that more viewers may see after the rollback."""
+
+    @_builtins.property
+    def fields_reset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The fields of the previous code that do not get their values back when documents revert. Since release 0.8."""
 
     def __init__(
         self,
@@ -3685,10 +3693,12 @@ class RollbackSpaceResponse(_message.Message):
         fields_dropped: _abc.Iterable[_builtins.str] | None = ...,
         held_back: _builtins.bool = ...,
         warnings: _abc.Iterable[_builtins.str] | None = ...,
+        fields_reset: _abc.Iterable[_builtins.str] | None = ...,
+        advice: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["space", b"space"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fields_dropped", b"fields_dropped", "held_back", b"held_back", "returns", b"returns", "space", b"space", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["advice", b"advice", "fields_dropped", b"fields_dropped", "fields_reset", b"fields_reset", "held_back", b"held_back", "returns", b"returns", "space", b"space", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

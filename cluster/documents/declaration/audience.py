@@ -8,11 +8,11 @@ from typing import Any, Final
 from cluster.documents.api.document import anyone
 from cluster.documents.declaration.compatibility import Change, plan_migration
 from cluster.documents.declaration.declaration import Declaration
+from cluster.documents.runtime import NO_RENAMES, Renames
 from cluster.documents.state import StateType
-from cluster.documents.state.conversion import PARTS, source_of
+from cluster.documents.state.conversion import DOCUMENT, source_of, value_types
 from cluster.documents.state.types import MembersType
 from cluster.documents.state.values.record import RecordType
-from cluster.documents.state.values.tuples import FixedTupleType
 
 _ADVICE: Final = "check that the stored values may be shown"
 
@@ -20,10 +20,10 @@ _Pair = tuple[str, Any, Any]
 """The name of a field in the new code, and its old and new visibility."""
 
 
-def find_wider_audiences(old: Declaration, new: Declaration) -> list[Change]:
+def find_wider_audiences(old: Declaration, new: Declaration, renames: Renames = NO_RENAMES) -> list[Change]:
     """Find the existing values whose audience may grow when documents move from `old` to `new`."""
     changes = []
-    for name, was, now in _pairs(old, new):
+    for name, was, now in _pairs(old, new, renames):
         before, after = _describe_visibility(was), _describe_visibility(now)
         if before not in (after, "public") and after != "private":
             reason = f"the audience of {name} {'grows' if before == 'private' or after == 'public' else 'may grow'}"
@@ -39,18 +39,18 @@ def _describe_visibility(visibility: Any) -> str:
     return "public" if visibility in (None, anyone) else f"visible by the policy {getattr(visibility, '__name__', '')}"
 
 
-def _pairs(old: Declaration, new: Declaration) -> Iterator[_Pair]:
-    sources = plan_migration(old, new).sources
+def _pairs(old: Declaration, new: Declaration, renames: Renames) -> Iterator[_Pair]:
+    sources = plan_migration(old, new, renames=renames).sources
     seen: set[tuple[int, int]] = set()
     for name, spec in new.fields.items():
-        if (before := old.fields.get(sources.get(name, name))) is not None:
+        unplanned = renames.get(DOCUMENT, {}).get(name, name)  # a hook may convert the field
+        if (before := old.fields.get(sources.get(name, unplanned))) is not None:
             yield name, before.visibility, spec.visibility
-            yield from _nested_fields(
-                before.type, spec.type, seen
-            )  # even in a private field, because a view may show its records
+            # even in a private field, because a view may show its records
+            yield from _nested_fields(before.type, spec.type, renames, seen)
 
 
-def _nested_fields(old: StateType, new: StateType, seen: set[tuple[int, int]]) -> Iterator[_Pair]:
+def _nested_fields(old: StateType, new: StateType, renames: Renames, seen: set[tuple[int, int]]) -> Iterator[_Pair]:
     """Yield the record fields inside two versions of a type."""
     old, new = old.without_none, new.without_none
     if (id(old), id(new)) in seen:
@@ -59,20 +59,13 @@ def _nested_fields(old: StateType, new: StateType, seen: set[tuple[int, int]]) -
 
     if isinstance(old, MembersType) and isinstance(new, MembersType):
         for name, kind in new.fields.items():
-            if (source := source_of(old, new, name)) in old.fields:
+            if (source := source_of(old, new, name, renames)) in old.fields:
                 yield f"{new.name}.{name}", _visibility(old, source), _visibility(new, name)
-                yield from _nested_fields(old.fields[source], kind, seen)
+                yield from _nested_fields(old.fields[source], kind, renames, seen)
         return
-    for before, after in zip(_parts(old), _parts(new), strict=False):
-        yield from _nested_fields(before, after, seen)
+    for before, after in zip(value_types(old), value_types(new), strict=False):
+        yield from _nested_fields(before, after, renames, seen)
 
 
 def _visibility(kind: MembersType, name: str) -> Any:
     return kind.visibility_of(name, viewing=True) if isinstance(kind, RecordType) else "public"
-
-
-def _parts(kind: StateType) -> list[StateType]:
-    """Return the types of a container's values. Keys cannot hold records."""
-    if isinstance(kind, FixedTupleType):
-        return list(kind.items)
-    return [part for name in PARTS if name != "key" and isinstance(part := getattr(kind, name, None), StateType)]

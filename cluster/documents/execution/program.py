@@ -38,12 +38,14 @@ from cluster.documents.runtime import (
     DELETE_CHANNEL,
     HTTP_CHANNEL,
     MISSING_CHANNEL,
+    NO_RENAMES,
     UPGRADE_CHANNEL,
     Fingerprints,
     Invocation,
     Limits,
     Outcome,
     Program,
+    Renames,
     Settings,
     Verdict,
 )
@@ -289,11 +291,11 @@ class DocumentProgram:
         return instance
 
     def upgrade(
-        self, document: DocumentId, state: bytes, before: Program, invocation: Invocation
+        self, document: DocumentId, state: bytes, before: Program, invocation: Invocation, renames: Renames = NO_RENAMES
     ) -> tuple[DocumentInstance | None, Outcome]:
         """See runtime.Program."""
         assert isinstance(before, DocumentProgram), "both programs must be of the same kind"
-        return upgrades.upgrade(self, document, state, before, invocation)
+        return upgrades.upgrade(self, document, state, before, invocation, renames)
 
     def place_of(self, member: str) -> tuple[str, int]:
         """Return the file and line of a field or handler, or of the class if it has no such member."""

@@ -4,8 +4,8 @@ The state is loaded into a new instance of the new class. The old instance is on
 unchanged. Records are converted first. The document's hooks then run in version order within one command: upgrading from
 version 2 to version 4 runs the hooks for versions 2 and 3.
 
-Invariant: the outcome is a function of the old state, both code versions and the invocation. A document either has the new code
-and all writes of the hooks, or is unchanged.
+Invariant: the outcome is a function of the old state, both code versions, the renames and the invocation. A document either has
+the new code and all writes of the hooks, or is unchanged.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.author_errors import error_id_of
 from cluster.documents.handlers.context import Command
 from cluster.documents.meter import METER
-from cluster.documents.runtime import Code, Invocation, Outcome
+from cluster.documents.runtime import NO_RENAMES, Code, Invocation, Outcome, Renames
 from cluster.documents.state import Record
 from cluster.documents.state.node import Node, hand_out
 from cluster.documents.state.old_state import OldStateTypes
@@ -40,7 +40,12 @@ ROW_STEPS = 1_000
 
 
 def upgrade(
-    program: DocumentProgram, document: DocumentId, state: bytes, before: DocumentProgram, invocation: Invocation
+    program: DocumentProgram,
+    document: DocumentId,
+    state: bytes,
+    before: DocumentProgram,
+    invocation: Invocation,
+    renames: Renames,
 ) -> tuple[DocumentInstance | None, Outcome]:
     """See runtime.Program.upgrade."""
     old, new = before.declaration, program.declaration
@@ -53,7 +58,7 @@ def upgrade(
             hand_out(row, row._moot_reached())
         return hook(*running, Before(row, None, record))
 
-    taken = plan_migration(old, new, run)
+    taken = plan_migration(old, new, run, renames)
     if taken.changes and old.version not in new.upgrades:
         return None, _refuse_upgrade(invocation, "; ".join(change.reason for change in taken.changes))
     previous = (_with_new_classes(before, program) if new.semantics >= RECORD_UPGRADES else before).load(document, state)
@@ -74,7 +79,9 @@ def upgrade(
         if taken.conversions:
             instance.take((name, convert(previous.raw(taken.sources[name]))) for name, convert in taken.conversions.items())
         if instance.pending is not None and instance.pending.flows is not None:
-            instance.pending.flows.take_over(lambda path: translate_path(path, old, new, taken.sources), invocation.now_ms)
+            instance.pending.flows.take_over(
+                lambda path: translate_path(path, old, new, taken.sources, renames), invocation.now_ms
+            )
         if instance.pending is not None and old.zones.rules:
             instance.pending.adopt_zone_rules(old.zones)
         hooks = [hook for since, hook in sorted(new.upgrades.items()) if since >= old.version]
@@ -97,7 +104,7 @@ def upgrade(
 
 
 def carry_over(
-    program: DocumentProgram, document: DocumentId, state: bytes, before: DocumentProgram
+    program: DocumentProgram, document: DocumentId, state: bytes, before: DocumentProgram, renames: Renames = NO_RENAMES
 ) -> tuple[bytes, list[str]]:
     """Convert a state to other code like an upgrade, but without running hooks. Raises InvalidRequest if one is needed.
 
@@ -110,7 +117,7 @@ def carry_over(
     def run(hook: Callable[..., Any], record: type[Record], row: object) -> object:
         raise refuse(f"the rows of {record.__name__} need an upgrade hook")
 
-    taken = plan_migration(before.declaration, program.declaration, run)
+    taken = plan_migration(before.declaration, program.declaration, run, renames)
     if taken.changes:
         raise refuse("; ".join(change.reason for change in taken.changes))
     instance = DocumentInstance(program, document)

@@ -48,6 +48,11 @@ export interface Simulation<M> {
    * reject messages that the old code accepts. Resolves to the same simulation, typed for the new code.
    */
   deploy<N = M>(options?: { path?: string; force?: boolean }): Promise<Simulation<N>>;
+  /**
+   * Rolls the space back to its previous code, like `moot space rollback`. Resolves to the fields that documents lose, and to
+   * whether they revert at all, which they do not if that would need an upgrade hook.
+   */
+  rollback(): Promise<{ returns: boolean; fieldsDropped: string[]; fieldsReset: string[] }>;
   /** Advances the clock by the given number of milliseconds. Alarms fire at their scheduled times. */
   advance(ms: number): Promise<void>;
   /** Returns the current time as handlers see it. */

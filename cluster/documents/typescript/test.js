@@ -127,6 +127,7 @@ async function created(how, args = {}, { by, seed, key, path } = {}) {
       delete: () => on({ do: "delete", who }),
     }),
     deploy: ({ path, force } = {}) => on({ do: "deploy", path, force }).then(() => simulation),
+    rollback: () => on({ do: "rollback" }),
     advance: (ms) => on({ do: "advance", ms: Math.round(ms) }),
     now: () => on({ do: "now" }).then((time) => new Date(time)),
     restart: () => on({ do: "restart" }),

@@ -25,6 +25,7 @@ from cluster.documents.execution.answers import AnswerRedactor
 from cluster.documents.runtime import (
     CONSTRUCT_CHANNEL,
     NO_LINK_USES,
+    NO_RENAMES,
     Code,
     CodeFailure,
     DeclaredAggregate,
@@ -37,6 +38,7 @@ from cluster.documents.runtime import (
     Outcome,
     Program,
     Projection,
+    Renames,
     Settings,
     Verdict,
 )
@@ -295,7 +297,7 @@ class SystemProgram:
         return self.check(channel, payload)
 
     def upgrade(
-        self, document: DocumentId, state: bytes, before: Program, invocation: Invocation
+        self, document: DocumentId, state: bytes, before: Program, invocation: Invocation, renames: Renames = NO_RENAMES
     ) -> tuple[SystemInstance | None, Outcome]:
         """Deny the upgrade: the system document's code ships with the release and is never deployed."""
         return None, Outcome(Code.DENIED, b"{}")

@@ -15,6 +15,7 @@ from cluster.documents.execution.answers import AnswerRedactor
 from cluster.documents.runtime import (
     DELETE_CHANNEL,
     NO_LINK_USES,
+    NO_RENAMES,
     Code,
     CodeFailure,
     Fingerprints,
@@ -24,6 +25,7 @@ from cluster.documents.runtime import (
     Outcome,
     Program,
     Projection,
+    Renames,
     Settings,
 )
 from cluster.errors import ApplyHalted, InvalidArguments, InvalidBundle, InvalidPayload, StorageDamaged, UnknownChannel
@@ -89,7 +91,7 @@ class TallyProgram:
         return TallyInstance([], self._halts)
 
     def upgrade(
-        self, document: DocumentId, state: bytes, before: Program, invocation: Invocation
+        self, document: DocumentId, state: bytes, before: Program, invocation: Invocation, renames: Renames = NO_RENAMES
     ) -> tuple[TallyInstance | None, Outcome]:
         if self.fails_upgrades:
             return None, Outcome(Code.FAILED, b'{"error_id":"0"}', error="the hook failed")

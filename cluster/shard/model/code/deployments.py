@@ -152,6 +152,10 @@ class Space(Struct, frozen=True, array_like=True):
         """Whether the timeline has a deployment of this code."""
         return any(deployment.code_hash == code_hash for deployment in reversed(self.walked))
 
+    def has_withdrawn(self, code_hash: bytes) -> bool:
+        """Whether the latest deployment of this code was rolled back."""
+        return next((each.withdrawn for each in reversed(self.walked) if each.code_hash == code_hash), False)
+
     def entry_points(self, key: str, version: int, recovered_ms: int) -> list[bytes]:
         """Return the code that a document with unlisted code of `version` may upgrade to, in order of preference.
 

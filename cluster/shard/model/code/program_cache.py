@@ -10,10 +10,11 @@ from cluster.documents.deploy.bundle import decode
 from cluster.documents.deploy.wasm_loading import read_schema
 from cluster.documents.http.static_files import is_static
 from cluster.documents.runaways import unguarded
-from cluster.documents.runtime import Fingerprints, Loader, Program
+from cluster.documents.runtime import Fingerprints, Loader, Program, Renames
 from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamaged
 from cluster.foundation.sized_cache import SizedCache
 from cluster.shard.model.code.compilations import Compilations
+from cluster.shard.model.code.routes import Route
 from cluster.shard.storage.bundles import note_named
 from cluster.shard.storage.engine import Batch
 
@@ -26,6 +27,8 @@ LISTINGS_BYTES_MAX = 16 * 1024 * 1024
 """The limits on the cached lists of the static files of bundles."""
 FINGERPRINTS_MAX = 16_384
 """The number of bundles whose fingerprints are kept, so that comparing evicted programs does not recompile them."""
+ROUTES_MAX = 1_024
+"""The number of routes whose renames are kept, so that a rollback compares its codes once instead of once per document."""
 
 
 class Bundles(Protocol):
@@ -49,6 +52,7 @@ class ProgramCache:
         self._programs: SizedCache[bytes, Program] = SizedCache(BUNDLES_BYTES_MAX, PROGRAMS_MAX)
         self._listings: SizedCache[bytes, frozenset[str]] = SizedCache(LISTINGS_BYTES_MAX, LISTINGS_MAX)
         self._fingerprints: SizedCache[bytes, Fingerprints] = SizedCache(FINGERPRINTS_MAX, FINGERPRINTS_MAX)
+        self._renames: SizedCache[Route, Renames] = SizedCache(ROUTES_MAX, ROUTES_MAX)
 
         self.compilations = Compilations()
         """Which nodes have compiled which code."""
@@ -109,6 +113,14 @@ class ProgramCache:
     def fingerprints(self, code_hash: bytes) -> Fingerprints | None:
         """Return the fingerprints of a bundle if this node has compiled it."""
         return self._fingerprints.get(code_hash)
+
+    def renames(self, route: Route) -> Renames:
+        """Return the renames on a route. Raises the errors of `get`."""
+        renames = self._renames.get(route)
+        if renames is None:
+            renames = route.renames(self.get)
+            self._renames.put(route, renames, 1)
+        return renames
 
     def static_paths(self, code_hash: bytes) -> frozenset[str]:
         """Return the URL paths of a bundle's static files without compiling it. There are none if it is not on this node."""

@@ -1,0 +1,142 @@
+"""Follows the names of fields across several versions of a document class, backward as well as forward.
+
+`was=` describes one step forward. Earlier code knows nothing of a later rename, and later code may omit the option, so a state
+that goes back or skips a version needs the renames of every step in between.
+
+Invariant: no two fields take their value from the same old field.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator, Sequence
+from functools import reduce
+from typing import NamedTuple
+
+from cluster.documents.declaration.compatibility import field_source
+from cluster.documents.declaration.declaration import Declaration
+from cluster.documents.runtime import Renames
+from cluster.documents.state import StateType
+from cluster.documents.state.conversion import DOCUMENT, owner_of, source_of, value_types
+from cluster.documents.state.types import MembersType
+
+_Owner = tuple[str, str]
+"""The names of a record class before and after a step. Both are empty for the document."""
+_Names = dict[str, str]
+"""The old name of each name that a rename affects, or "" if it has none. Every other name stands for itself."""
+_Step = dict[_Owner, _Names]
+
+
+class _Class(NamedTuple):
+    """The document or one of its records, in two versions.
+
+    declared: the source of each new field according to the new version's `was` options.
+    """
+
+    owner: _Owner
+    old: dict[str, StateType]
+    new: dict[str, StateType]
+    declared: dict[str, str]
+
+
+def renames_along(back: Sequence[Declaration], forward: Sequence[Declaration]) -> Renames:
+    """Return the renames for a state that goes back through the versions `back`, and then on through `forward`.
+
+    The last version of `back` is the first of `forward`. The result omits whatever the final version declares itself.
+    """
+    steps = [_reverse(_step(earlier, later)) for later, earlier in itertools.pairwise(back)]
+    steps += [_step(earlier, later) for earlier, later in itertools.pairwise(forward)]
+    if not steps:
+        return {}
+    whole = reduce(_join, steps)
+
+    found = {}
+    for each in _classes(back[0], forward[-1], whole):
+        names = whole.get(each.owner)
+        if names is not None and (differing := _corrections(each, names, advances=len(forward) > 1)):
+            found[owner_of(*each.owner)] = differing
+    return found
+
+
+def _corrections(each: _Class, names: _Names, *, advances: bool) -> _Names:
+    """Return the sources that differ from the declared ones.
+
+    advances: whether the route ends with a step forward. If so, `was` may also name a field that an earlier step dropped.
+    """
+    sources = {name: source for name in each.new if (source := names.get(name, name)) in each.old}
+    taken = set(sources.values())
+    corrections = {}
+    for name, declared in each.declared.items():
+        if declared not in each.old:
+            declared = ""
+        is_recovered = advances and declared != name and declared not in taken
+        source = sources.get(name, declared if is_recovered else "")
+        taken.add(source)
+        if source != declared:
+            corrections[name] = source
+    return corrections
+
+
+def _step(old: Declaration, new: Declaration) -> _Step:
+    """Return the renames of an upgrade from one version to the next."""
+    step = {}
+    for each in _classes(old, new, {}):
+        # If a hook lets two fields share a source, the renamed one continues it.
+        successors = {source: name for name, source in each.declared.items() if source != name and source in each.old}
+        step[each.owner] = dict.fromkeys(successors, "") | {name: source for source, name in successors.items()}
+    return step
+
+
+def _reverse(step: _Step) -> _Step:
+    return {
+        (new, old): dict.fromkeys(names, "") | {source: name for name, source in names.items() if source}
+        for (old, new), names in step.items()
+    }
+
+
+def _join(first: _Step, second: _Step) -> _Step:
+    """Return the renames of two consecutive steps."""
+    following: dict[str, list[tuple[str, _Names]]] = {}
+    for (middle, new), later in second.items():
+        following.setdefault(middle, []).append((new, later))
+    return {
+        (old, new): earlier | {name: earlier.get(source, source) for name, source in later.items()}
+        for (old, middle), earlier in first.items()
+        for new, later in following.get(middle, ())
+    }
+
+
+def _classes(old: Declaration, new: Declaration, step: _Step) -> Iterator[_Class]:
+    """Yield the document, and each pair of records that hold the same values. Renames in `step` take precedence over `was`."""
+    document = _Class(
+        (DOCUMENT, DOCUMENT),
+        {name: spec.type for name, spec in old.fields.items()},
+        {name: spec.type for name, spec in new.fields.items()},
+        {name: field_source(old, new, name) for name in new.fields},
+    )
+    yield document
+
+    pending = list(_carried(document, step))
+    seen: set[tuple[int, int]] = set()
+    while pending:
+        before, after = (kind.without_none for kind in pending.pop())
+        if (id(before), id(after)) in seen:
+            continue
+        seen.add((id(before), id(after)))
+
+        if isinstance(before, MembersType) and isinstance(after, MembersType):
+            declared = {name: source_of(before, after, name) for name in after.fields}
+            record = _Class((before.name, after.name), before.fields, after.fields, declared)
+            yield record
+            pending += _carried(record, step)
+        else:
+            pending += zip(value_types(before), value_types(after), strict=False)
+
+
+def _carried(each: _Class, step: _Step) -> Iterator[tuple[StateType, StateType]]:
+    """Yield the old and the new type of each field that has a source."""
+    names = step.get(each.owner, {})
+    for name, kind in each.new.items():
+        kept = name if each.owner in step and name in each.old else each.declared[name]
+        if (source := names.get(name, kept)) in each.old:
+            yield each.old[source], kind

@@ -1,0 +1,110 @@
+"""Predicts what a rollback does to the documents of a space, from its code alone.
+
+Invariant: the prediction covers every listed code whose documents the rollback redirects, whether or not any document has it.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.documents.deploy.version_check import audiences_grown, fields_dropped, fields_reset, goes_back
+from cluster.documents.runtime import Program, Renames
+from cluster.documents.state.conversion import moved_fields
+from cluster.errors import InvalidRequest
+from cluster.shard.model.code.deployments import Deployment, Space
+from cluster.shard.model.code.routes import codes_of, route_between
+
+_KEEPS: Final = "after `moot node finish-upgrade`, a rollback undoes renames, and would keep the values of {}"
+_REVERTS: Final = "after `moot node finish-upgrade`, a rollback undoes renames, and documents could revert"
+
+
+@dataclass(frozen=True, slots=True)
+class RollbackEffects:
+    """What a rollback does to documents. A field of a record is written as `Bid.cents`.
+
+    returns: whether documents with the latest code revert. If that needs a hook, they keep it until a later deployment.
+    fields_dropped: the fields whose values documents lose, by their names in the code that the documents leave.
+    fields_reset: the fields of the earlier code that start again from their defaults, or get the value of another field.
+    warnings: a warning for each field that more viewers may see.
+    advice: what the operator can do to lose less, if anything.
+    """
+
+    returns: bool
+    fields_dropped: tuple[str, ...] = ()
+    fields_reset: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    advice: str = ""
+
+
+def rollback_target(space: Space) -> Deployment:
+    """Return the deployment that a rollback returns to. Raises InvalidRequest if there is none."""
+    target = space.behind()
+    if target is None:
+        raise InvalidRequest(f"space {space.name} has no earlier deployment to roll back to")
+    return target
+
+
+def predict_rollback(space: Space, program: Callable[[bytes], Program], *, undoes_renames: bool) -> RollbackEffects:
+    """Return the effects of rolling a space back now. Raises InvalidRequest, and the errors of `program`.
+
+    program: looks up code by hash.
+    undoes_renames: see `Rules`.
+    """
+    target = rollback_target(space).code_hash
+    codes = codes_of(space.walked)
+
+    def renames_of(before: bytes, after: bytes) -> Renames:
+        return route_between(codes, before, after).renames(program)
+
+    latest = renames_of(space.code_hash, target)
+    if not goes_back(program(space.code_hash), program(target), latest if undoes_renames else {}):
+        would_return = goes_back(program(space.code_hash), program(target), latest)
+        return RollbackEffects(False, advice=_REVERTS if would_return else "")
+
+    withdrawn = [(code, target) for code in _withdrawn_codes(space)]
+    dropped: list[str] = []
+    reset: list[str] = []
+    warnings: list[str] = []
+    renamed: list[str] = []
+    for before, after in [*withdrawn, *_skipped_upgrades(space)]:
+        old = program(before)
+        new = program(after)
+        renames = renames_of(before, after)
+        logged = renames if undoes_renames else {}
+        if (before, after) in withdrawn:
+            if not goes_back(old, new, logged):
+                continue  # these documents keep their code and their values
+            reset += fields_reset(old, new, logged)
+        dropped += fields_dropped(old, new, logged)
+        warnings += audiences_grown(old, new, logged)
+        if not undoes_renames:
+            moved = moved_fields(renames)
+            renamed += [source for _, source in moved if source]
+            reset += [name for name, _ in moved]
+
+    advice = _KEEPS.format(", ".join(_distinct(renamed))) if renamed else ""
+    return RollbackEffects(True, _distinct(dropped + renamed), _distinct(reset), _distinct(warnings), advice)
+
+
+def _withdrawn_codes(space: Space) -> list[bytes]:
+    """Return the codes that documents leave because of the rollback, newest first, including those of earlier rollbacks."""
+    after = space.rolled_back("", 0, returns=True)
+    codes = dict.fromkeys(each.code_hash for each in reversed(space.walked))
+    leaving = [code for code in codes if after.has_withdrawn(code) and after.next_code("", code) == after.code_hash]
+    return [code for code in leaving if not space.has_withdrawn(code) or space.next_code("", code) != after.code_hash]
+
+
+def _skipped_upgrades(space: Space) -> Iterator[tuple[bytes, bytes]]:
+    """Return the upgrades of the documents that were outside the plan of the code to which all documents now return."""
+    after = space.rolled_back("", 0, returns=True)
+    before_rollback = replace(after, timeline=after.timeline[:-1])
+    return itertools.pairwise(reversed(before_rollback.served_codes))
+
+
+def _distinct(names: list[str]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(names))

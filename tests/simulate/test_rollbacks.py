@@ -1,0 +1,214 @@
+"""Tests for rollbacks in a simulation: renames are undone, and whatever is lost is announced."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import random
+from datetime import timedelta
+
+import pytest
+
+from cluster.errors import InvalidRequest
+from tests.seeds import share
+from tests.simulate.conftest import Define
+
+HEAD = "from cluster import Command, Document, Record, Table, anyone, field, on\n"
+NAMES = ("a", "b", "c", "d")
+
+
+def declared(fields, kind="str", default='""'):
+    """Return the declarations of fields that are written as `name` or `name<was`."""
+    lines = []
+    for each in fields:
+        name, _, was = each.partition("<")
+        lines.append(f"    {name}: {kind} = field.public({default}{f', was={was!r}' if was else ''})\n")
+    return "".join(lines)
+
+
+def flat(version, *fields, **options):
+    """Return a class with these fields, whose message `fill` writes each field's name into it."""
+    writes = "".join(f"        self.{name} = {name!r}\n" for name in (each.partition("<")[0] for each in fields))
+    head = f"{HEAD}class Board(Document, version={version}):\n    gate = anyone\n"
+    return f"{head}{declared(fields, **options)}    @on.message\n    def fill(self, ctx: Command) -> None:\n{writes}"
+
+
+@pytest.mark.parametrize(
+    ("versions", "expected", "dropped", "reset"),
+    [
+        (["a", "b<a"], {"a": "b"}, set(), set()),
+        (["a", "b<a", "c<b"], {"a": "c"}, set(), set()),
+        (["a", "b<a", "b x"], {"a": "b"}, {"x"}, set()),
+        (["a b", "a<b b<a"], {"a": "b", "b": "a"}, set(), set()),
+        (["a b", "a<b b<a", "a<b b<a x"], {"a": "b", "b": "a"}, {"x"}, set()),
+        (["a b", "b<a"], {"a": "b", "b": ""}, set(), {"b"}),
+        (["a", "b<a", "a<b"], {"a": "a"}, set(), set()),
+        (["a", "b<a", "b a"], {"a": "b"}, {"a"}, set()),
+        (["a", "x", "a<x"], {"a": ""}, {"a", "x"}, {"a"}),
+    ],
+)
+def test_rollbacks_undo_the_renames_of_all_versions(define: Define, versions, expected, dropped, reset) -> None:
+    first, *later = [define(flat(version, *fields.split())).Board for version, fields in enumerate(versions, 1)]
+    board = first.simulate()
+    for cls in later:
+        board.deploy(cls)
+    ann = board.visitor("ann@acme")
+    ann.fill()
+    effects = [board.rollback() for _ in later][-1]
+    assert ann.view() == expected
+    assert (set(effects.fields_dropped), set(effects.fields_reset)) == (dropped, reset)
+    assert board.replay().equal
+
+
+def test_a_rollback_that_needs_no_renames_logs_the_command_of_earlier_releases(define: Define) -> None:
+    board = define(flat(1, "a")).Board.simulate()
+    ann = board.visitor("ann@acme")
+    board.deploy(define(flat(2, "a", "x")).Board)
+    ann.fill()
+    board.rollback()
+    assert ann.view() == {"a": "a"}
+    upgrades = [row for row in board.node.history(board.document)["commands"] if row["kind"] == "upgrade"]
+    assert [list(json.loads(row["payload"])) for row in upgrades] == [["before", "deployment"]] * 2
+
+
+def test_documents_keep_a_renamed_field_whose_type_cannot_go_back(define: Define) -> None:
+    board = define(flat(1, "a")).Board.simulate()
+    with pytest.raises(InvalidRequest, match="no earlier deployment"):
+        board.rollback()
+    board.deploy(define(flat(2, "b<a", kind="str | None", default="None")).Board)
+    ann = board.visitor("ann@acme")
+    ann.fill()
+    assert not board.rollback().returns
+    assert ann.view() == {"b": "b"}
+
+
+def test_a_rollback_warns_if_the_old_name_has_more_viewers(define: Define) -> None:
+    board = define(flat(1, "a")).Board.simulate()
+    board.deploy(define(flat(2, "b<a").replace("public", "private")).Board)
+    (warning,) = board.rollback().warnings
+    assert "the audience of a grows" in warning
+
+
+FLOW = f"""{HEAD}from datetime import timedelta
+
+class Seat(Record):
+    taken: str = field.public("")
+
+class Board(Document, version=1):
+    gate = anyone
+    seats: Table[Seat] = field.public()
+
+    @on.message
+    def book(self, ctx: Command) -> None:
+        ctx.start(self.wait)
+
+    async def wait(self, ctx: Command) -> None:
+        self.seats.put(Seat())
+        seat = next(iter(self.seats.values()))
+        await ctx.sleep(timedelta(hours=1))
+        seat.taken = "ann"
+"""
+
+
+def test_a_suspended_flow_keeps_its_row_in_a_renamed_table(define: Define) -> None:
+    board = define(FLOW).Board.simulate()
+    renamed = FLOW.replace("version=1", "version=2").replace("seats", "chairs").replace("public()", 'public(was="seats")')
+    board.deploy(define(renamed).Board)
+    ann = board.visitor("ann@acme")
+    ann.book()
+    board.rollback()
+    board.advance(timedelta(hours=2))
+    assert list(ann.view()["seats"].values()) == [{"taken": "ann"}]
+
+
+# Generated versions. Each field has an identity, which a rename keeps, and every write stores that identity as the value.
+
+
+def evolve(source, fields, identities):
+    """Return the next version of a class's fields, which map each name to its identity and its `was` option."""
+    fields = {name: (identity, "") for name, (identity, _) in fields.items()}
+    old = source.choice(sorted(fields))
+    new = source.choice([name for name in NAMES if name != old])
+    change = source.choice(["rename", "rename", "swap", "add", "none"])
+    if change == "add" and new not in fields:
+        fields[new] = (f"v{next(identities)}", "")
+    elif change == "swap" and new in fields:
+        fields |= {new: (fields[old][0], old), old: (fields[new][0], new)}
+    elif change == "rename" and new not in fields:
+        fields[new] = (fields.pop(old)[0], old)
+    return fields
+
+
+class Version:
+    """A document class with a keyed table of records, each of which holds a list of other records."""
+
+    def __init__(self, number, source, identities, before=None):
+        self.number = number
+        self.parts = {part: {"a": (f"v{next(identities)}", "")} for part in ("Board", "Row", "Cell")}
+        self.table = source.choice(["rows", "lines"])
+        self.key = source.choice(["key", "title"])
+        self.cell = source.choice(["Cell", "Box"])
+        self.before = before or self
+        if before is not None:
+            self.parts = {part: evolve(source, fields, identities) for part, fields in before.parts.items()}
+            # An option that equals the one in the previous version refers to the earlier rename.
+            if any(was and was == before.parts[part].get(name, ("", ""))[1] for part, name, was in self._renames()):
+                self.parts = before.parts
+
+    def _renames(self):
+        return [(part, name, was) for part, fields in self.parts.items() for name, (_, was) in fields.items()]
+
+    def values(self, part):
+        return {name: identity for name, (identity, _) in self.parts[part].items()}
+
+    def source(self):
+        fields = {part: declared(f"{name}<{was}" for name, (_, was) in each.items()) for part, each in self.parts.items()}
+        writes = "".join(f"        self.{name} = {value!r}\n" for name, value in self.values("Board").items())
+        cell = f"{self.cell}(**{self.values('Cell')})"
+        return f"""{HEAD}
+class {self.cell}(Record):
+{fields["Cell"]}
+class Row(Record):
+    {self.key}: str = field.public(was={self.before.key!r})
+    cells: list[{self.cell}] = field.public()
+{fields["Row"]}
+class Board(Document, version={self.number}):
+    gate = anyone
+    {self.table}: Table[Row] = field.public(key={self.key!r}, was={self.before.table!r})
+{fields["Board"]}
+    @on.message
+    def fill(self, ctx: Command) -> None:
+        self.{self.table}.put(Row({self.key}="k", cells=[{cell}], **{self.values("Row")}))
+{writes}""".replace(f"was={self.key!r}", "").replace(f"was={self.table!r}", "")
+
+    def check(self, view, written):
+        """Check that each field has its own value if the document ever got one, and never that of another field."""
+        row = view[self.table]["k"]
+        for part, found in (("Board", view), ("Row", row), ("Cell", row["cells"][0])):
+            for name, identity in self.values(part).items():
+                if identity in written:
+                    assert found[name] == identity, f"{part}.{name} of version {self.number}"
+
+
+@pytest.mark.parametrize("seed", share(range(150), 4))
+def test_values_follow_their_fields_through_random_deployments_and_rollbacks(define: Define, seed) -> None:
+    source = random.Random(seed)
+    identities = itertools.count()
+    standing = [Version(1, source, identities)]
+    board = define(standing[0].source()).Board.simulate()
+    ann = board.visitor("ann@acme")
+    ann.fill()
+    filled = standing[0]
+
+    for number in range(2, 12):
+        if len(standing) > 1 and source.random() < 0.45:
+            standing.pop()
+            assert board.rollback().returns
+        else:
+            standing.append(Version(number, source, identities, standing[-1]))
+            board.deploy(define(standing[-1].source()).Board)
+        if source.random() < 0.5:  # otherwise the document stays at its version
+            standing[-1].check(ann.view(), {identity for part in filled.parts for identity in filled.values(part).values()})
+            ann.fill()
+            filled = standing[-1]
+    assert board.replay().equal
