@@ -11,9 +11,10 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import only
 from chaos.plans import faults
 from chaos.sim.purges import has_purges
+from cluster.documents.execution.copied_state import disarm
 from cluster.documents.runtime import Outcome
 from cluster.foundation.session.table import SessionTable
-from cluster.shard.apply import forks, imports, incarnations
+from cluster.shard.apply import imports, incarnations
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
@@ -54,7 +55,7 @@ def erasure_keeps_answers(patch: Patch) -> None:
 
 @mutant("an import drops pending alarms, as a fork does", only("transfers"), checker="transfers")
 def import_drops_alarms(patch: Patch) -> None:
-    patch.set(imports, "adopt_state", lambda program, document, state: forks.disarm(state))
+    patch.set(imports, "adopt_state", lambda program, document, state: disarm(state))
 
 
 @mutant("a payment replaces the earlier payments of its space", only("till"), checker="balances")

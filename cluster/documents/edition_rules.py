@@ -373,3 +373,8 @@ such a user, the same or older claims succeed without running the handler.
 """
 STRICT_PROJECT_KEYS: Final = 7
 """With a pin, a key that has no effect in a project's configuration is an error."""
+
+# Edition 0.8
+
+CLAIMS_PER_DEPLOYMENT: Final = 8
+"""With a pin, an upgrade or rollback empties `-identities`, because it may reset the fields that those claims have set."""

@@ -5579,8 +5579,9 @@ class RestoreDocumentRequest(_message.Message):
     EXPECTED_FIELD_NUMBER: _builtins.int
     THAW_FIELD_NUMBER: _builtins.int
     KEPT_FIELDS_FIELD_NUMBER: _builtins.int
+    WITH_ALARMS_FIELD_NUMBER: _builtins.int
     state: _builtins.bytes
-    """The state, as in `ExportedDocument`. Its alarms, asks and other pending work are ignored."""
+    """The state, as in `ExportedDocument`. Its asks and other pending work are ignored. So are its alarms, without `with_alarms`."""
     code_hash: _builtins.bytes
     """The hash of the bundle that the state belongs to."""
     idempotency_key: _builtins.bytes
@@ -5597,6 +5598,10 @@ class RestoreDocumentRequest(_message.Message):
     """Without `create`: as in `RepairDocumentRequest`."""
     thaw: _builtins.bool
     """Without `create`: as in `RepairDocumentRequest`."""
+    with_alarms: _builtins.bool
+    """Whether the state's alarms replace those of the document, except for the alarms of flows. If the class has an identify
+    handler, a state with alarms requires this, and none of them may be overdue.
+    """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The document to write."""
@@ -5629,10 +5634,11 @@ class RestoreDocumentRequest(_message.Message):
         expected: _documents_pb2.Position | None = ...,
         thaw: _builtins.bool = ...,
         kept_fields: _abc.Iterable[_builtins.str] | None = ...,
+        with_alarms: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "expected", b"expected", "position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "create", b"create", "document", b"document", "dry_run", b"dry_run", "expected", b"expected", "idempotency_key", b"idempotency_key", "kept_fields", b"kept_fields", "position", b"position", "reason", b"reason", "seen_by", b"seen_by", "source", b"source", "state", b"state", "thaw", b"thaw"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "create", b"create", "document", b"document", "dry_run", b"dry_run", "expected", b"expected", "idempotency_key", b"idempotency_key", "kept_fields", b"kept_fields", "position", b"position", "reason", b"reason", "seen_by", b"seen_by", "source", b"source", "state", b"state", "thaw", b"thaw", "with_alarms", b"with_alarms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5645,6 +5651,9 @@ class RestoreDocumentResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     POSITION_FIELD_NUMBER: _builtins.int
+    WITH_ALARMS_FIELD_NUMBER: _builtins.int
+    with_alarms: _builtins.bool
+    """Confirms `with_alarms`, which releases before 0.8 ignore."""
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
         """The position of the command. Unset after a dry run."""
@@ -5653,10 +5662,11 @@ class RestoreDocumentResponse(_message.Message):
         self,
         *,
         position: _documents_pb2.Position | None = ...,
+        with_alarms: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["position", b"position", "with_alarms", b"with_alarms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5706,6 +5716,7 @@ class EraseDocumentResponse(_message.Message):
     ARCHIVE_KEEPS_FIELD_NUMBER: _builtins.int
     ARCHIVE_KEEPS_VERSIONS_FIELD_NUMBER: _builtins.int
     KEY_CLEAR_MS_FIELD_NUMBER: _builtins.int
+    KEEPS_CLAIMS_FIELD_NUMBER: _builtins.int
     disks_clear_ms: _builtins.int
     """The time by which the erased data is also removed from the nodes' Raft logs and files, in Unix milliseconds. A node that is
     down keeps the data until it restarts.
@@ -5724,6 +5735,10 @@ class EraseDocumentResponse(_message.Message):
     """The time at which the key and the record of the erasure are removed, in Unix milliseconds. 0 if they remain, because only the
     history was erased or an upgrade from release 0.3 is unfinished.
     """
+    keeps_claims: _builtins.bool
+    """Whether the document may keep digests of its users' claims, because only the history was erased, and nodes of release 0.7
+    may still join the cluster.
+    """
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
         """The position of the erasure."""
@@ -5737,10 +5752,11 @@ class EraseDocumentResponse(_message.Message):
         archive_keeps: _builtins.bool = ...,
         archive_keeps_versions: _builtins.bool = ...,
         key_clear_ms: _builtins.int = ...,
+        keeps_claims: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_clear_ms", b"archive_clear_ms", "archive_keeps", b"archive_keeps", "archive_keeps_versions", b"archive_keeps_versions", "disks_clear_ms", b"disks_clear_ms", "key_clear_ms", b"key_clear_ms", "position", b"position"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_clear_ms", b"archive_clear_ms", "archive_keeps", b"archive_keeps", "archive_keeps_versions", b"archive_keeps_versions", "disks_clear_ms", b"disks_clear_ms", "keeps_claims", b"keeps_claims", "key_clear_ms", b"key_clear_ms", "position", b"position"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -131,7 +131,7 @@ def test_the_development_server_honors_the_pin(tmp_path, edition, format, warned
     node.look_at_files()
     assert (node.findings, node._programs["hall"].semantics) == ("", format)
     assert any('# moot: edition = "0.3"' in line for line in printed) == warned
-    assert ('add `edition = "0.7"`' in node.pin_advice) == (not edition)
+    assert ('add `edition = "0.8"`' in node.pin_advice) == (not edition)
 
 
 @pytest.mark.slow

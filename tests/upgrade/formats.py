@@ -193,6 +193,10 @@ _SINCE_8: Mapping[str, str] = {
     ),
     "ExplainPlacementResponse.callers": "0.8.0: older releases ignore it or omit it; `moot shards why` then shows no callers",
     "UpgradeOrder.renames": "0.8.0: left out until log semantics 8, which older releases refuse",
+    **dict.fromkeys(
+        ("ForkOrder.alarms", "WholeState.alarms", "RepairOrder.forgets_claims"),
+        "0.8.0: left out until log semantics 8, which older releases refuse",
+    ),
     "PaddingItem": "0.8.0: sent only to a process that has sent receipts",
     "Refusal.SETTINGS_DIFFER": "0.8.0: sent only to a node that has stated its settings",
 }

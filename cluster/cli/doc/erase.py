@@ -27,7 +27,8 @@ def erase(
     code runs, and the key can be reused. Copies elsewhere remain, such as forks and messages sent to other documents.
     The key itself and the record of the erasure are removed a day later, unless the key is reused.
 
-    With --history, only the history is erased. The document keeps running, and clients stay connected.
+    With --history, only the history and the digests of accepted claims are erased. The document keeps running, and
+    clients stay connected.
 
     `moot doc delete` keeps a document's history. To remove that history, run this command on the deleted document.
 
@@ -45,6 +46,7 @@ def erase(
     clear = {"disks_clear": disks, "archive_clear": archive, "archive_keeps": answer.archive_keeps}
     clear["archive_keeps_versions"] = answer.archive_keeps_versions
     clear["key_clear"] = day(answer.key_clear_ms)
+    clear["keeps_claims"] = answer.keeps_claims
     if_json({"document": str(target), "position": position_json(position), "history": history, **clear})
 
     later = ", or later if the document was offloaded there"  # a pack is deleted only when none of its documents is needed
@@ -53,6 +55,8 @@ def erase(
         say(f"its key remains in `moot doc log` until {moment(answer.key_clear_ms)} UTC", "dim")
     elif not history:
         say("its key remains; to remove it, erase the document again after `moot node finish-upgrade`", "yellow")
+    if answer.keeps_claims:
+        say("digests of its users' claims remain; to remove them, repeat this after `moot node finish-upgrade`", "yellow")
     say(f"the last traces leave the disks by {disks}" + (f", and the archive by {archive}{later}" if archive else ""), "dim")
     if answer.archive_keeps:
         say("the archive keeps everything (archive_days = 0), but no restore brings it back", "yellow")

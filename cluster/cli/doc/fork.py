@@ -12,12 +12,18 @@ from cluster.cli.doc.commands import position_json
 from cluster.cli.doc.history import Source, reading, state_of, write_export
 from cluster.cli.doc.time_travel import Epoch, Viewer, principal_named
 from cluster.cli.output import changing, if_json, say
+from cluster.documents.execution.copied_state import alarms_in
+from cluster.documents.handlers.identities import IDENTITIES_FIELD
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId
 from cluster.replay.timeline import at as position_at
 from cluster.replay.timeline import cut, seen_by
 from cluster.tools.transfer.restoring import Restorer, Snapshot
+
+WithAlarms = Annotated[
+    bool, typer.Option("--with-alarms", help="Also restore the alarms that were pending. Overdue ones fire immediately.")
+]
 
 
 @changing("moot doc read {to}")
@@ -29,6 +35,7 @@ def fork(
     index: Annotated[int, typer.Option("--at", help="Last index to include; 0 for all.", min=0)] = 0,
     viewer: Viewer = None,
     epoch: Epoch = 0,
+    with_alarms: WithAlarms = False,
 ) -> None:
     """Copy an earlier state of a document into a file or a new document.
 
@@ -36,8 +43,8 @@ def fork(
     `Document.simulate(history=FILE)`, and the `moot doc` commands replay, show, diff, why and audit can read it. With --as, the
     file contains no commands, only the state that the principal could see: hidden fields have their default values.
 
-    With --to, a single logged command creates a new document with that state. The constructor and the gate do not run, pending
-    alarms do not fire, and open asks are not dispatched. The document's code must already have been deployed to the target
+    With --to, a single logged command creates a new document with that state. The constructor and the gate do not run. The new
+    document has no asks or flows, and alarms only with --with-alarms. The code must already have been deployed to the target
     space.
 
     Exit codes: 0 success. 2 no such position, or the gate denied the principal. 3 no node is reachable. 4 no such document, or
@@ -47,21 +54,30 @@ def fork(
     """
     if (output is None) is (not to):
         raise WrongUsage("exactly one of --output and --to is required", next_step="--output FILE, or --to SPACE/KEY")
+    if with_alarms and (viewer or not to):
+        raise WrongUsage("--with-alarms requires --to, and excludes --as", state="nothing was sent")
     who = principal_named(viewer)
     target = document_of(to) if to else None
     exported = state_of(source, cluster, epoch, index)
     with reading():
-        position, _ = position_at(exported, index, epoch)
+        position, original = position_at(exported, index, epoch)
         forked = cut(exported, position)
         forked, left_out = (forked, []) if who is None else seen_by(forked, who)
 
     result: dict[str, Any]
+    alarms_left = 0
     if target is not None:
         with reading():
             snapshot = snapshot_at(forked)._replace(seen_by=viewer or "")
-        created = cluster.call(lambda client: Restorer(client.admin).create(target, snapshot)).position
+        alarms_left = 0 if with_alarms else len(alarms_in(original.dump()))
+        if viewer and alarms_left and original.tree.is_set(IDENTITIES_FIELD):  # the leader never sees the alarms of a view
+            message = "the state has alarms, which may end the roles that @on.identify granted, and a view lacks them"
+            raise WrongUsage(
+                message, state="nothing was sent", next_step="omit --as, or write the view to a file with --output"
+            )
+        created = cluster.call(lambda client: Restorer(client.admin, with_alarms=with_alarms).create(target, snapshot)).position
         assert created is not None, "a real run has a position"
-        result = {"to": str(target), "made": position_json(created)}
+        result = {"to": str(target), "made": position_json(created), "alarms_left": alarms_left}
         text = f"{target} begins at {created} as {forked['document']} was"
     else:
         assert output is not None, "there is --output or --to"
@@ -75,8 +91,15 @@ def fork(
         result |= {"as": viewer, "left_out": left_out}
     if_json(result)
     say(text)
+    say_alarms_left(alarms_left)
     if left_out:
         say(f"these fields were only partly visible and are omitted: {', '.join(left_out)}", "yellow")
+
+
+def say_alarms_left(count: int) -> None:
+    """Warn that a restore or fork omits some alarms of its state."""
+    if count:
+        say(f"left behind: {counted(count, 'alarm')} of that state; to restore alarms too, use --with-alarms", "yellow")
 
 
 def snapshot_at(exported: dict[str, Any], index: int = 0, epoch: int = 0) -> Snapshot:

@@ -13,7 +13,7 @@ import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, run
 from cluster.cli.doc.commands import Address, position_json, position_of
-from cluster.cli.doc.fork import snapshot_at
+from cluster.cli.doc.fork import WithAlarms, say_alarms_left, snapshot_at
 from cluster.cli.doc.history import Source, reading, state_of, warn
 from cluster.cli.doc.time_travel import show_patch
 from cluster.cli.output import changing, if_json, say
@@ -56,6 +56,7 @@ def repair(
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the changes without applying them.")] = False,
     who: AsPrincipal = "",
+    with_alarms: WithAlarms = False,
 ) -> None:
     """Modify the state of a document manually with a JSON Patch.
 
@@ -64,8 +65,9 @@ def repair(
     document code runs, but types and limits are checked as for a handler.
 
     Instead of --patch, you can pass --back-to, which resets the fields to their values at an earlier position, or --like, which
-    copies them from another document. Both work for states of any size, including their files. They leave alarms and asks
-    unchanged, as well as any field that only one of the two states has. --back-to creates a deleted document again.
+    copies them from another document. Both work for states of any size, including their files. They leave asks and flows
+    unchanged, as well as any field that only one of the two states has. Alarms change only with --with-alarms. --back-to
+    creates a deleted document again.
 
     With --dry-run and --patch, you can pass a file written by `moot doc log --export` instead of a document.
 
@@ -77,21 +79,18 @@ def repair(
     if len([each for each in (patch, like, back_to) if each]) > 1:
         message = "--patch, --like and --back-to are mutually exclusive"
         raise WrongUsage(message, state="nothing was sent", next_step="pass only one of them")
+    if with_alarms and not (like or back_to):
+        raise WrongUsage("--with-alarms requires --back-to or --like", state="nothing was sent")
     operations = _operations(patch or "[]")
     if not reason.strip():
         raise WrongUsage("a repair requires a reason", state="nothing was sent", next_step="--reason TEXT")
     expected = position_of(expect) if expect else None
-    if dry_run and not (like or back_to):
-        wanted = [expected.epoch, expected.index] if expected is not None else None
-        tried = {"patch": operations, "reason": reason, "expect": wanted, "thaw": thaw}
-        _try_repair(source, tried, principal_of(who), cluster)
-        return
-    target = document_of(source)
     if like or back_to:
+        target = document_of(source)
         model = document_of(like) if like else position_of(back_to if "." in back_to else f"0.{back_to}")
 
         async def restore(client: Client) -> Result:
-            restorer = Restorer(client.admin, reason, thaw, dry_run)
+            restorer = Restorer(client.admin, reason, thaw, dry_run, with_alarms=with_alarms)
             if isinstance(model, DocumentId):
                 return await restorer.replace(target, await current_snapshot(client.admin, model), expected)
             exported = await exported_state(cluster.routes, target, (model.epoch, model.index), warn)
@@ -99,20 +98,31 @@ def repair(
                 snapshot = snapshot_at(exported, model.index, model.epoch)
             return await (restorer.replace(target, snapshot, expected) if expected else restorer.put_back(target, snapshot))
 
-        result = cluster.call(restore, who)
-        if result.position is None:
-            if_json({"document": str(target), "dry_run": True, "created": True})
-            say(f"{target} was deleted, and would be created again; nothing was changed", "dim")
-            return
-        position, operations = result.position, result.patch
-        if dry_run:
-            _say_tried(str(target), position, operations)
-            return
+        _say_restored(target, cluster.call(restore, who), thaw=thaw, dry_run=dry_run)
+    elif dry_run:
+        wanted = [expected.epoch, expected.index] if expected is not None else None
+        tried = {"patch": operations, "reason": reason, "expect": wanted, "thaw": thaw}
+        _try_repair(source, tried, principal_of(who), cluster)
     else:
+        target = document_of(source)
         order = {"reason": reason, "thaw": thaw, "expected": position_json(expected) if expected is not None else None}
         answer = cluster.ask("RepairDocument", who, document=target._asdict(), patch=json.dumps(operations).encode(), **order)
-        position = Position(answer.position.epoch, answer.position.index)
-    if_json({"document": str(target), "position": position_json(position), "operations": len(operations), "thawed": thaw})
+        _say_repaired(target, Position(answer.position.epoch, answer.position.index), operations, thawed=thaw)
+
+
+def _say_restored(target: DocumentId, result: Result, *, thaw: bool, dry_run: bool) -> None:
+    if result.position is None:
+        if_json({"document": str(target), "dry_run": True, "created": True, "alarms_left": result.alarms_left})
+        say(f"{target} was deleted, and would be created again; nothing was changed", "dim")
+    elif dry_run:
+        _say_tried(str(target), result.position, result.patch, alarms_left=result.alarms_left)
+    else:
+        _say_repaired(target, result.position, result.patch, thawed=thaw, alarms_left=result.alarms_left)
+    say_alarms_left(result.alarms_left)
+
+
+def _say_repaired(target: DocumentId, position: Position, operations: Patch, **details: object) -> None:
+    if_json({"document": str(target), "position": position_json(position), "operations": len(operations), **details})
     say(f"{target} repaired at {position}", hint=f"moot doc log {target} --from {position.index}")
 
 
@@ -143,8 +153,8 @@ def _try_repair(source: str, order: dict[str, Any], who: str, cluster: Cluster) 
     _say_tried(exported["document"], position, changes)
 
 
-def _say_tried(document: str, position: Position, changes: Patch) -> None:
-    if_json({"document": document, "position": position_json(position), "dry_run": True, "patch": changes})
+def _say_tried(document: str, position: Position, changes: Patch, **details: object) -> None:
+    if_json({"document": document, "position": position_json(position), "dry_run": True, "patch": changes, **details})
     say(f"{document} at {position} would change in {counted(len(changes), 'place')}; nothing was changed", "dim")
     show_patch(changes)
 

@@ -17,6 +17,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.cluster_calls import Cluster, open_client, run
+from cluster.cli.doc.fork import WithAlarms, say_alarms_left
 from cluster.cli.output import changing, if_json, progress, say, styled
 from cluster.cli.space.commands import SpaceName, checked_space, plan_text
 from cluster.client import Client
@@ -35,7 +36,7 @@ from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId, Position
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.tools.local.connections import NamedCluster, access_to_node
-from cluster.tools.transfer.restoring import AT_ONCE, Restorer, Snapshot
+from cluster.tools.transfer.restoring import AT_ONCE, Restorer, Result, Snapshot
 
 PAGE: Final = 1_000
 ATTEMPTS: Final = 30
@@ -58,11 +59,12 @@ def fork(
             metavar="DIRECTORY",
         ),
     ],
+    with_alarms: WithAlarms = False,
 ) -> Exit:
     """Copy all documents of a space from a restored node into a new space of a running cluster.
 
-    The new space gets the code that the original had at the restored point in time. In the copies, pending alarms do not fire
-    and open asks are not dispatched.
+    The new space gets the code that the original had at the restored point in time. The copies have no asks or flows, and
+    alarms only with --with-alarms.
 
     Documents that already exist in the target space are left unchanged, so you can repeat the command after an interruption. To
     put documents back under their own keys, use `moot space restore`.
@@ -74,33 +76,37 @@ def fork(
     """
     checked_space(name)
     checked_space(to)
-    count, left_out = run(_fork_space(access_to_node(restored), cluster, name, to))
-    if_json({"space": name, "to": to, "documents": count, "left_out": left_out})
+    count, results = run(_fork_space(access_to_node(restored), cluster, name, to, with_alarms=with_alarms))
+    left_out = {key: result.cause for key, result in results.items() if result.outcome == "failed"}
+    alarms_left = sum(result.alarms_left for result in results.values())
+    if_json({"space": name, "to": to, "documents": count, "left_out": left_out, "alarms_left": alarms_left})
     say(styled(to, "bold") + f" has {counted(count - len(left_out), 'document')} of {name} as they were")
+    say_alarms_left(alarms_left)
     for key, why in left_out.items():
         say(f"{name}/{key} is left out: {why}", "yellow")
     return Exit.NO if left_out else Exit.DONE
 
 
-async def _fork_space(access: NamedCluster, cluster: Cluster, name: str, to: str) -> tuple[int, dict[str, str]]:
-    """Return the number of documents in the restored space, and why each skipped one was skipped."""
-    left_out: dict[str, str] = {}
+async def _fork_space(
+    access: NamedCluster, cluster: Cluster, name: str, to: str, *, with_alarms: bool
+) -> tuple[int, dict[str, Result]]:
+    """Return the number of documents in the restored space, and the result for each one that the target space lacked."""
+    results: dict[str, Result] = {}
     async with open_client(access) as past, cluster.client() as present:
         codes = await _create_target_space(past, present, name, to)
         existing = {key async for key, _ in present.list(to, page_size=PAGE)}
         keys = [key async for key, _ in past.list(name, page_size=PAGE)]
+        restorer = Restorer(present.admin, with_alarms=with_alarms)
 
         async def copy(key: str) -> None:
-            why = await _copy_document(past, present, name, to, key, codes)
-            if why:
-                left_out[key] = why
+            results[key] = await _copy_document(past, restorer, name, to, key, codes)
             advance()
 
         missing = [key for key in keys if key not in existing]
         with progress("copying", len(missing)) as advance:
             for first in range(0, len(missing), AT_ONCE):
                 await asyncio.gather(*map(copy, missing[first : first + AT_ONCE]))
-    return len(keys), left_out
+    return len(keys), results
 
 
 async def call_with_retries(client: Client, method: str, **fields: Any) -> Any:
@@ -153,19 +159,18 @@ def standing_in(response: Any) -> list[Any]:
 # -- documents ---------------------------------------------------------------------------------------------------------------
 
 
-async def _copy_document(past: Client, present: Client, name: str, to: str, key: str, codes: frozenset[bytes]) -> str:
-    """Copy a document. Returns the reason if that is impossible, and "" otherwise."""
+async def _copy_document(past: Client, restorer: Restorer, name: str, to: str, key: str, codes: frozenset[bytes]) -> Result:
+    """Copy a document, unless the target space has it."""
     record = await used_record(past, name, key, codes)
     if record.code_hash not in codes:
-        return "it has older code, because it is frozen or its upgrade failed"
+        return Result("failed", cause="it has older code, because it is frozen or its upgrade failed")
     snapshot = Snapshot(DocumentId(name, key), Position(record.epoch, record.index), record.code_hash, record.state, past.admin)
     try:
-        await Restorer(present.admin).create(DocumentId(to, key), snapshot)
+        return await restorer.create(DocumentId(to, key), snapshot)
     except DocumentExists:
-        return ""
+        return Result("unchanged")
     except (FileGone, InvalidRequest, TooLarge) as error:
-        return error.message
-    return ""
+        return Result("failed", cause=error.message)
 
 
 async def used_record(past: Client, name: str, key: str, codes: Container[bytes]) -> DocumentCheckpoint:

@@ -14,7 +14,7 @@ import typer
 
 from cluster.cli.backup.commands import moment_ms
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, open_client
-from cluster.cli.doc.fork import snapshot_at
+from cluster.cli.doc.fork import WithAlarms, say_alarms_left, snapshot_at
 from cluster.cli.doc.history import warn
 from cluster.cli.output import command, failure_of, if_json, named_file, say
 from cluster.cli.space.commands import SpaceName, checked_space
@@ -57,6 +57,7 @@ def restore(
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Check each document without changing it.")] = False,
     who: AsPrincipal = "",
+    with_alarms: WithAlarms = False,
 ) -> Exit:
     """Put the documents of a space back to their state at an earlier time.
 
@@ -93,7 +94,8 @@ def restore(
                 documents |= {DocumentId(name, key) async for key, _ in each.list(name, prefix=prefix, page_size=PAGE)}
             source = partial(_from_node, past.admin) if past else partial(_from_history, client.admin, cluster.routes, at_ms)
             remaining = sorted(each for each in documents if str(each) not in results.done)
-            await Restorer(client.admin, reason, thaw, dry_run).put_back_all(remaining, source, results.add)
+            restorer = Restorer(client.admin, reason, thaw, dry_run, with_alarms=with_alarms)
+            await restorer.put_back_all(remaining, source, results.add)
 
     try:
         cluster.call(put_back, who)
@@ -107,6 +109,7 @@ def restore(
     if_json({"space": name, "dry_run": dry_run, **totals, "documents": results.rows})
     summary = ", ".join(f"{count:,} {what.replace('_', ' ')}" for what, count in totals.items() if count)
     say(f"{'dry run of ' if dry_run else ''}{name}: {summary or 'no documents'}")
+    say_alarms_left(sum(row["alarms_left"] for row in results.rows))
     return Exit.NO if counts["failed"] else Exit.DONE
 
 
@@ -135,7 +138,8 @@ class _Results:
 
     def add(self, document: DocumentId, result: Result) -> None:
         fields = [each["path"].removeprefix("/") for each in result.patch]
-        row = {"document": str(document), "outcome": result.outcome, "fields": fields, "cause": result.cause}
+        row: dict[str, Any] = {"document": str(document), "outcome": result.outcome, "fields": fields, "cause": result.cause}
+        row["alarms_left"] = result.alarms_left
         self.rows.append(row)
         self._append(json.dumps(row | {"source": self._source}) + "\n")
         line = ": ".join(filter(None, (str(document), result.outcome, result.cause or ", ".join(fields))))

@@ -19,6 +19,7 @@ from cluster.documents.edition_rules import (
     ADOPTION_BY_GUEST,
     ASK_GATING,
     CATCHABLE_REFUSALS,
+    CLAIMS_PER_DEPLOYMENT,
     CLIENT_INDEX_LIMITS,
     DOTTED_IMPORTS,
     EXTENDED_API,
@@ -118,6 +119,11 @@ def _manifest(pattern: str) -> Search:
 def _base_with(*messages: str) -> Search:
     """Return a search for the classes that have a library base, whose messages have the same names in both languages."""
     return lambda program: [program.place_of("")] if program.declaration.channels.keys() >= set(messages) else []
+
+
+def _identify_handler(program: DocumentProgram) -> list[SourceLine]:
+    handler = program.declaration.identify
+    return [] if handler is None else [program.place_of(handler.function.__name__)]
 
 
 def _strings_of_records(program: DocumentProgram) -> Iterator[SourceLine]:
@@ -272,6 +278,11 @@ CHANGES: Final = (
         "an index limit fails only a client's write; after any other command, the document leaves the index",
         lambda program: _indexed_exports(program) if program.declaration.conflict_semantics >= INDEX_LIMITS else [],
         advisory="an alarm, an answer or another document's message is lost if it leaves this export too large for its index",
+    ),
+    EditionChange(
+        CLAIMS_PER_DEPLOYMENT,
+        "after a deployment or rollback, @on.identify runs again for a token that it has already accepted",
+        _identify_handler,
     ),
 )
 

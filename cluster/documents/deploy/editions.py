@@ -2,9 +2,9 @@
 
 An edition is named after the release that introduced it. A project pins it in one of three places:
 
-    # moot: edition = "0.7"          a comment in the document's Python file
-    edition = "0.7"                  under [tool.moot] in pyproject.toml
-    "edition": "0.7"                 under "moot" in package.json
+    # moot: edition = "0.8"          a comment in the document's Python file
+    edition = "0.8"                  under [tool.moot] in pyproject.toml
+    "edition": "0.8"                 under "moot" in package.json
 
 The pin nearest to the document's code applies.
 """
@@ -21,7 +21,7 @@ from cluster.documents.meter import SEMANTICS
 from cluster.errors import InvalidBundle
 from cluster.foundation.text_files import toml_of
 
-EDITIONS: Final = {1: "0.1", 2: "0.2", 3: "0.3", 4: "0.4", 5: "0.5", 6: "0.6", 7: "0.7"}
+EDITIONS: Final = {1: "0.1", 2: "0.2", 3: "0.3", 4: "0.4", 5: "0.5", 6: "0.6", 7: "0.7", 8: "0.8"}
 """The name of each runtime version."""
 NEWEST: Final = EDITIONS[SEMANTICS]
 UNPINNED: Final = 5

@@ -12,5 +12,6 @@ upgrades.py       migrates a document from one code version to another
 expanded_input.py limits what defaults add to an input, before the leader logs it
 body_types.py     finds the types as which HTTP handlers read their bodies
 repairs.py        applies an operator's patch to the state
+copied_state.py   decides which hidden fields a restore or fork copies
 foreign_state.py  validates an imported state
 """

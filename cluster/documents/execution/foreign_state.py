@@ -33,7 +33,7 @@ def adopt_state(program: Program, document: DocumentId, state: bytes) -> bytes:
             if name not in fields and (spec.has_default or not name.startswith("-")):
                 raise ValueError(f"the field {name} is missing")
         program.load(document, state)
-        _check_pending(fields, program.declaration.zones)
+        check_pending(fields, program.declaration.zones)
     except (StorageDamaged, InvalidName) as error:  # the request is invalid, and this node's storage is fine
         raise InvalidRequest(f"invalid state: {error.message}") from None
     except (*UNDECODABLE, ValueError, TypeError, KeyError) as error:
@@ -48,8 +48,8 @@ def adopt_state(program: Program, document: DocumentId, state: bytes) -> bytes:
     return msgspec.msgpack.encode(fields)
 
 
-def _check_pending(fields: dict[str, Any], zones: Zones) -> None:
-    """Check the properties of pending work that the types of its fields do not guarantee."""
+def check_pending(fields: dict[str, Any], zones: Zones) -> None:
+    """Check the properties of pending work that the types of its fields do not guarantee. Raises ValueError."""
     for id, alarm in fields.get(ALARMS_FIELD, {}).items():
         msgspec.json.decode(alarm["arguments"], type=dict)
         _check_time(id, alarm["due"])

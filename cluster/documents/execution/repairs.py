@@ -16,8 +16,9 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
 from cluster.documents import canonical_json
-from cluster.documents.handlers.alarms import FLOWS_FIELD
+from cluster.documents.handlers.alarms import FLOWS_FIELD, PendingHandlers
 from cluster.documents.handlers.context import RowIds
+from cluster.documents.handlers.identities import IDENTITIES_FIELD
 from cluster.documents.meter import METER, Exhausted, charge, charge_items
 from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import Invocation, Settings
@@ -42,19 +43,21 @@ def _stops(operation: dict[str, Any]) -> bool:
 
 
 class WholeState(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The state from which a repair restores a document's declared fields. Pending work, such as alarms, is not restored.
+    """The state from which a repair restores a document's declared fields. See `copied_state.py` for the hidden ones.
 
     code: the hash of the code that the state belongs to and that the document must run, in hexadecimal.
     encoded: the state in its stored form, which is base64 in JSON.
     kept: the fields that keep their current values.
     rewinds: whether the restore starts a new epoch, and puts back the rows of tables without a key. The leader sets it from log
     version 6 on. It is part of the command because histories do not record log versions.
+    alarms: whether the state's alarms replace those of the document, from log version 8 on.
     """
 
     code: str
     encoded: bytes
     kept: tuple[str, ...]
     rewinds: bool = False
+    alarms: bool = False
 
 
 class RepairOrder(Struct, frozen=True, forbid_unknown_fields=True):
@@ -65,6 +68,7 @@ class RepairOrder(Struct, frozen=True, forbid_unknown_fields=True):
     expect: the position (epoch, index) that the document must be at, or None for any.
     thaw: whether to unfreeze the document.
     state: set for a restore, from log version 5 on.
+    forgets_claims: whether to forget the accepted claims. From log version 8 on, the leader sets it if the class accepts any.
     """
 
     patch: list[dict[str, Any]]
@@ -72,6 +76,7 @@ class RepairOrder(Struct, frozen=True, forbid_unknown_fields=True):
     expect: tuple[int, int] | None = None
     thaw: bool = False
     state: WholeState | UnsetType = UNSET
+    forgets_claims: bool | UnsetType = UNSET
 
 
 _decode_order: Final = msgspec.json.Decoder(RepairOrder).decode
@@ -116,6 +121,7 @@ class RepairTargets(NamedTuple):
     root: StateRoot
     journal: Journal
     blobs: DocumentBlobs | None
+    pending: PendingHandlers | None
     stop: Callable[[str], None] | None
     load: Callable[[bytes], StateRoot]
 
@@ -129,10 +135,11 @@ def write(parts: RepairTargets, settings: Settings, invocation: Invocation, *, s
     Raises InvalidPatch, or TooLarge at a limit of the space, and leaves the state unchanged. Raises ApplyHalted for any other
     error.
     """
-    root, journal, blobs, stop, load = parts
+    root, journal, blobs, pending, stop, load = parts
     order = order_of(invocation.payload)
     patch = order.patch if stop is None else [each for each in order.patch if not _stops(each)]
-    restored = {} if order.state is UNSET else _changed_fields(root, order.state, load)
+    source = None if order.state is UNSET else _load(order.state, load)
+    restored = {} if source is None or order.state is UNSET else _changed_fields(root, source, order.state.kept)
     METER.begin(settings.steps_max if order.state is UNSET else RESTORE_STEPS_MAX, settings.call_depth_max, semantics)
     journal.begin(index=invocation.index, new_id=RowIds(invocation.seed))
     size_before = journal.size
@@ -150,6 +157,10 @@ def write(parts: RepairTargets, settings: Settings, invocation: Invocation, *, s
                 copy_rows(value, root.get(name))
             else:
                 root.set(name, root.type_of(name).admit(value))
+        if order.state and order.state.alarms and source is not None and pending is not None:
+            pending.restore_alarms(source, invocation.index)
+        if order.forgets_claims and root.is_set(IDENTITIES_FIELD):
+            root.set(IDENTITIES_FIELD, {})
         write_operations(root, patch)
         if blobs is not None:
             blobs.settle()
@@ -173,16 +184,20 @@ def write(parts: RepairTargets, settings: Settings, invocation: Invocation, *, s
     return None
 
 
-def _changed_fields(root: StateRoot, state: WholeState, load: Callable[[bytes], StateRoot]) -> dict[str, Any]:
-    """Return the values that a restore must write, by field. Raises InvalidPatch."""
+def _load(state: WholeState, load: Callable[[bytes], StateRoot]) -> StateRoot:
+    """Load the state of a restore. Raises InvalidPatch."""
     try:
-        source = load(state.encoded)
+        return load(state.encoded)
     except StorageDamaged as error:  # the request is invalid, and this node's storage is fine
         raise InvalidPatch(error.message) from None
+
+
+def _changed_fields(root: StateRoot, source: StateRoot, kept: tuple[str, ...]) -> dict[str, Any]:
+    """Return the values that a restore must write, by field."""
 
     def encode_field(holder: StateRoot, name: str) -> bytes:
         """Encode a field, because equal dictionaries and tables can differ in their order."""
         return msgspec.msgpack.encode(holder.type_of(name).to_plain(holder.raw(name))) if holder.is_set(name) else b""
 
-    names = [name for name in source.names() if not name.startswith("-") and source.is_set(name) and name not in state.kept]
+    names = [name for name in source.names() if not name.startswith("-") and source.is_set(name) and name not in kept]
     return {name: source.raw(name) for name in names if encode_field(source, name) != encode_field(root, name)}

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Before, Document
 from cluster.documents.declaration.compatibility import flows_changed, handlers_gone, plan_migration, translate_path
-from cluster.documents.edition_rules import RECORD_UPGRADES
+from cluster.documents.edition_rules import CLAIMS_PER_DEPLOYMENT, RECORD_UPGRADES
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.author_errors import error_id_of
 from cluster.documents.handlers.context import Command
@@ -67,6 +67,8 @@ def upgrade(
         instance.take_over(state, {name: source for name, source in taken.sources.items() if name not in taken.conversions})
     except StorageDamaged as error:  # the old class loaded this state, so it is intact but incompatible
         return None, _refuse_upgrade(invocation, error.message)
+    if new.semantics >= CLAIMS_PER_DEPLOYMENT:
+        instance.forget_claims()
     pending = previous.pending_handlers()
     gone = handlers_gone(pending, new)
     if old.flows:  # `deploy` does not check documents that revert to earlier code

@@ -2,6 +2,7 @@
 
 The record lets a document skip repeated claims. It is a hidden state field, so it commits or rolls back with the handler's own
 writes, and a refused user leaves nothing in it. It holds only digests, and grants nothing: without it, the handler runs again.
+The digests can confirm a guess, so an erasure removes them. So does a repair, which may change what the handler has stored.
 """
 
 from __future__ import annotations
@@ -68,6 +69,12 @@ def record(root: StateRoot, who: Principal, payload: bytes, now_ms: int) -> None
         if len(known) >= IDENTITIES_MAX or expires_ms <= now_ms:
             del known[oldest]
     known[user] = (_digest(payload), claims.issued_ms, claims.expires_ms)
+
+
+def forget(root: StateRoot) -> None:
+    """Forget all claims, outside any command. The write is not tracked, so the caller must add the state to the hash chain."""
+    if root.is_set(IDENTITIES_FIELD):
+        root.take(IDENTITIES_FIELD, root.type_of(IDENTITIES_FIELD).admit({}))
 
 
 def _digest(data: bytes) -> str:

@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol
 
 from cluster.documents.canonical_json import SMALL_BYTES, encode, parse, parse_loosely
 from cluster.documents.execution.expanded_input import check_repair, checked_delivery
-from cluster.documents.execution.repairs import check_order, order_of
+from cluster.documents.execution.repairs import order_of
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
     ADOPT_CHANNEL,
@@ -59,6 +59,9 @@ class Leader(Protocol):
 
     @property
     def programs(self) -> ProgramCache: ...
+
+    @property
+    def now_ms(self) -> int: ...
 
     def find(self, operation: Operation) -> LiveDocument | None:
         """Return the document, or None if it never existed. Raises CodeMissing, StaleRoute or StorageDamaged."""
@@ -153,12 +156,12 @@ def repair(leader: Leader, operation: Operation) -> Draft:
     code_hash = leader.code_of(operation)
     program, target = leader.programs.get(code_hash), DocumentId(operation.space, operation.key)
     if operation.channel != RESTORE_CHANNEL:
-        payload = check_order(operation.payload, program.settings)
+        payload = repairs.check_patch(operation.payload, program, leader.metadata.semantics)
         check_repair(program, payload)
         return Draft(REPAIR_CHANNEL, payload, code_hash)
     if operation.dry_run:
         repairs.check_target(leader.find(operation) or LiveDocument(target), order_of(operation.payload))
-    payload = repairs.check_restore(target, operation.payload, program, leader.metadata.semantics)
+    payload = repairs.check_restore(target, operation.payload, program, leader.metadata.semantics, leader.now_ms)
     return Draft(REPAIR_CHANNEL, payload, code_hash)
 
 
@@ -182,7 +185,7 @@ def fork(leader: Leader, operation: Operation) -> Draft:
     target = DocumentId(operation.space, operation.key)
     if operation.dry_run:
         forks.check(leader.find(operation))
-    code_hash, payload = forks.check_order(target, operation.payload, leader.metadata, leader.programs)
+    code_hash, payload = forks.check_order(target, operation.payload, leader.metadata, leader.programs, leader.now_ms)
     return Draft(FORK_CHANNEL, payload, code_hash)
 
 

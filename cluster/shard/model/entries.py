@@ -65,7 +65,7 @@ class Rules(NamedTuple):
     admits_pages: a space may have the setting `page_spaces`.
     undoes_renames: leaders log the upgrades of a rollback so that renamed fields keep their values.
     keeps_failures: a document records its failed unattended commands, and an operator may repeat or dismiss them.
-    forgets_claims: restores and erasures remove a document's accepted claims.
+    forgets_claims: repairs, restores and erasures remove a document's accepted claims.
     restores_alarms: restores and forks may bring alarms.
     """
 

@@ -10,14 +10,18 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
+from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.execution.copied_state import StoredAlarm, accepts_claims, alarms_in, disarm
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import RepairOrder, WholeState, check_order
@@ -32,6 +36,7 @@ from cluster.errors import (
     DocumentDeleted,
     DocumentFrozen,
     FileGone,
+    InvalidRequest,
     PermissionDenied,
     PositionMoved,
     RejectedError,
@@ -40,9 +45,9 @@ from cluster.errors import (
 )
 from cluster.foundation.session.identity import IDENTITY_BYTES
 from cluster.ids import DocumentId, Position, Principal
-from cluster.shard.apply.forks import disarm
 from cluster.shard.storage.files import PART_BYTES, part_count
 from cluster.tools.transfer.calls import Admin, Backoff, insist
+from cluster.tools.transfer.overdue_alarms import run_overdue
 
 AT_ONCE: Final = 8
 """The number of documents written concurrently. It is low to leave capacity for the cluster's clients."""
@@ -72,12 +77,14 @@ class Result(NamedTuple):
     position: the position of the command. If none was logged, the document's current position, if it has one.
     patch: the fields that were replaced, with their new values.
     cause: why the document was skipped or has failed.
+    alarms_left: how many alarms of the snapshot the document does not have.
     """
 
     outcome: Outcome
     position: Position | None = None
     patch: Patch = []  # noqa: RUF012 - never modified
     cause: str = ""
+    alarms_left: int = 0
 
 
 async def current_snapshot(admin: Admin, document: DocumentId) -> Snapshot:
@@ -96,6 +103,7 @@ class Restorer:
 
     reason: recorded in the history of each existing document that changes.
     thaw: whether to unfreeze the documents too.
+    with_alarms: whether the snapshots' alarms replace those of the documents.
     """
 
     admin: Admin
@@ -103,18 +111,24 @@ class Restorer:
     thaw: bool = False
     dry_run: bool = False
     entropy: Callable[[int], bytes] = os.urandom
+    with_alarms: bool = False
+    wall_s: Callable[[], float] = time.time
+    _alarms_confirmed: bool = False
     _programs: dict[bytes, DocumentProgram] = field(default_factory=dict)
 
     async def create(self, target: DocumentId, snapshot: Snapshot) -> Result:
         """Create a document with the state of a snapshot. Raises DocumentExists."""
+        left = self._alarms_left(snapshot, {})
+        snapshot = await self._end_expired_roles(target, snapshot)
         fork = {"source": str(snapshot.source), "position": asdict(snapshot.position), "seen_by": snapshot.seen_by}
         try:
-            return Result("created", await self._write(target, snapshot, dry_run=self.dry_run, create=True, **fork))
+            position = await self._write(target, snapshot, dry_run=self.dry_run, create=True, **fork)
         except RejectedError as error:
-            if self.dry_run or not _requires_upgrade(error):
+            if self.dry_run or not self._can_fall_back(error):
                 raise
-        state = {"code_hash": snapshot.code_hash, "state": snapshot.state}
-        return Result("created", _position(await self.admin("ForkDocument", document=target._asdict(), **state, **fork)))
+            state = {"code_hash": snapshot.code_hash, "state": snapshot.state}
+            position = _position(await self.admin("ForkDocument", document=target._asdict(), **state, **fork))
+        return Result("created", position, alarms_left=left)
 
     async def replace(self, target: DocumentId, snapshot: Snapshot, expected: Position | None = None) -> Result:
         """Give an existing document the fields of a snapshot. Raises UnknownDocument or DocumentDeleted."""
@@ -171,27 +185,51 @@ class Restorer:
     async def _replace(self, current: Snapshot, snapshot: Snapshot, expected: Position | None) -> Result:
         target, kept = current.source, list[str]()
         program = await self._program(current)
+        left = self._alarms_left(snapshot, alarms_in(current.state))
         if snapshot.code_hash != current.code_hash:
             # Documents are upgraded on use, so this one may still run code that was rolled back. A dry run counts as a use.
             try:
-                await self._write(target, current, dry_run=True, reason=self.reason)
+                await self._write(target, current._replace(state=disarm(current.state)), dry_run=True, reason=self.reason)
             except RejectedError as error:
-                if not (isinstance(error, FileGone) or _requires_upgrade(error)):
+                if not (isinstance(error, FileGone) or self._can_fall_back(error)):
                     raise
-            state, kept = carry_over(program, target, disarm(snapshot.state), await self._program(snapshot))
+            # The leader decides about the alarms, so it must see them.
+            state, kept = carry_over(program, target, disarm(snapshot.state, keep_alarms=True), await self._program(snapshot))
             snapshot = snapshot._replace(code_hash=current.code_hash, state=state)
+        snapshot = await self._end_expired_roles(target, snapshot)
         patch = _preview(program, current, snapshot, kept)
-        if not patch and not self.thaw:
-            return Result("unchanged", current.position)
+        changes_alarms = self.with_alarms and alarms_in(snapshot.state) != alarms_in(current.state)
+        if not (patch or changes_alarms or self.thaw):
+            return Result("unchanged", current.position, alarms_left=left)
         order = {"reason": self.reason, "thaw": self.thaw, "expected": expected and asdict(expected)}
         try:
             position = await self._write(target, snapshot, dry_run=self.dry_run, kept_fields=kept, **order)
         except RejectedError as error:
-            if not (_requires_upgrade(error) and _is_valid_patch(program, current, patch)):
+            if not (self._can_fall_back(error) and _is_valid_patch(program, current, patch)):
                 raise
             request = {"document": target._asdict(), "patch": json.dumps(patch).encode(), **order}
             position = None if self.dry_run else _position(await self.admin("RepairDocument", **request))
-        return Result("restored", position or current.position, patch)
+        return Result("restored", position or current.position, patch, alarms_left=left)
+
+    def _can_fall_back(self, error: RejectedError) -> bool:
+        """Whether the cluster needs the calls of release 0.4, and those can do what was asked."""
+        return error.details.get("requires") == "upgrade" and not self.with_alarms
+
+    def _alarms_left(self, snapshot: Snapshot, pending: dict[str, StoredAlarm]) -> int:
+        """Count the alarms of a snapshot that are neither restored nor still pending."""
+        alarms = {} if self.with_alarms else alarms_in(snapshot.state)
+        return sum(not _is_same(alarm, pending.get(id)) for id, alarm in alarms.items())
+
+    async def _end_expired_roles(self, target: DocumentId, snapshot: Snapshot) -> Snapshot:
+        """Run the overdue alarms of a class with @on.identify. In the cluster, viewers would see the state before they fire."""
+        if not (self.with_alarms and alarms_in(snapshot.state)):
+            return snapshot
+        program = await self._program(snapshot)
+        if not accepts_claims(program):
+            return snapshot
+        state = disarm(snapshot.state, keep_alarms=True)
+        state, position = run_overdue(program, target, state, snapshot.position, int(self.wall_s() * 1000), self.entropy)
+        return snapshot._replace(state=state, position=position)
 
     async def _program(self, snapshot: Snapshot) -> DocumentProgram:
         if snapshot.code_hash not in self._programs:
@@ -206,7 +244,12 @@ class Restorer:
                 with suppress(FileGone):  # this cluster or its archive may still have it
                     await self._copy_file(snapshot.origin, snapshot.source, target, hash, size)
         order |= {"code_hash": snapshot.code_hash, "state": snapshot.state, "idempotency_key": self.entropy(IDENTITY_BYTES)}
-        answer = await insist(self.admin, "RestoreDocument", document=target._asdict(), dry_run=dry_run, **order)
+        send = partial(insist, self.admin, "RestoreDocument", document=target._asdict(), with_alarms=self.with_alarms, **order)
+        if self.with_alarms and not self._alarms_confirmed:
+            if not (await send(dry_run=True)).with_alarms:
+                raise InvalidRequest("cannot restore alarms, because the node runs a release before 0.8")
+            self._alarms_confirmed = True  # the cluster rejects older nodes from then on
+        answer = await send(dry_run=dry_run)
         return None if dry_run else _position(answer)
 
     async def _copy_file(self, origin: Admin, source: DocumentId, target: DocumentId, hash: str, size: int) -> None:
@@ -227,8 +270,9 @@ def _position(response: Any) -> Position:
     return Position(response.position.epoch, response.position.index)
 
 
-def _requires_upgrade(error: RejectedError) -> bool:
-    return error.details.get("requires") == "upgrade"
+def _is_same(alarm: StoredAlarm, other: StoredAlarm | None) -> bool:
+    """Whether two alarms are equal, apart from how far a repeating one has advanced."""
+    return other is not None and other == (replace(alarm, due=other.due) if alarm.every else alarm)
 
 
 def _is_valid_patch(program: DocumentProgram, current: Snapshot, patch: Patch) -> bool:

@@ -40,7 +40,7 @@ def test_a_check_lists_what_the_newest_edition_changes_fixes_and_rejects(tmp_pat
     assert found.json["fixed"] == ["other documents that add to sold receive its sum"]
     shown = checked(tmp_path, OLD + WHO).out
     assert "it rejects:\n  hall.py:12: signature: callers of the view of could choose `who`" in shown
-    assert 'add `edition = "0.7"`' in shown
+    assert 'add `edition = "0.8"`' in shown
 
 
 @pytest.mark.parametrize(("source", "flags"), [(PLAIN, ()), (OLD, ("--edition", "0.3"))])

@@ -60,6 +60,7 @@ SAMPLES = {
     "recipient of an ask": "        ctx.ask(ctx.sender, 1, self.go, None)\n",
     "cost more steps": "        self.rows.values()\n        {}.values()\n    rows: Table[Open] = field.private()\n",
     "an adoption": PASS + "    @on.adopt\n    def take(self, ctx: Command, guest: Principal) -> None:\n" + PASS,
+    "@on.identify": PASS + "    @on.identify\n    def take(self, ctx: Command, user: Identity) -> None:\n" + PASS,
 }
 SAMPLES["an index limit"] = SAMPLES["too large for its index"]
 (RECORD_STRINGS,) = [change for change in CHANGES if "string of a record" in change.what]
@@ -70,6 +71,7 @@ IN_PYTHON = [change for change in CHANGES if "TypeScript" not in change.what and
 def test_a_change_is_found_only_in_code_that_it_affects(change):
     (sample,) = [source for words, source in SAMPLES.items() if words in change.what]
     head = HEAD.replace("(Document)", "(Document, guests=True)") if "adoption" in change.what else HEAD
+    head = head.replace(" Maybe,", " Identity, Maybe,") if "identify" in change.what else head
     ((file, line),) = change.affected_lines(loaded(head + sample, format=max(3, change.since - 1)))
     assert (file, line >= BODY_LINE) == ("document.py", True)
     assert change.affected_lines(loaded(HEAD + PASS, format=3)) == []

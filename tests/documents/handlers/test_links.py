@@ -10,13 +10,13 @@ import pytest
 
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.execution.copied_state import disarm
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.alarms import waits_of
 from cluster.documents.runtime import LINK_CHANNEL, Code, Settings
 from cluster.errors import InvalidBundle, InvalidPayload, NotArmed
 from cluster.ids import DocumentId, Position, Principal
-from cluster.shard.apply.forks import disarm
 from tests.documents.conftest import Stage, loaded
 from tests.documents.handlers.linked import SOURCE, Linked
 

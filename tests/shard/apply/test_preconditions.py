@@ -94,7 +94,8 @@ def test_a_fork_needs_a_valid_source_and_continues_its_index(parts: Parts, monke
         ({"state": b"\x01"}, errors.InvalidRequest),
         *(({"code": code.hex()}, errors.CodeMissing) for code in OTHER_CODES),
     ]:
-        assert error_of(forks.check_order, NEW, json.encode(replace(order, **changes)), parts.metadata, parts.programs) is error
+        payload = json.encode(replace(order, **changes))
+        assert error_of(forks.check_order, NEW, payload, parts.metadata, parts.programs, 0) is error
     first, second = parts.apply(*[parts.command(CommandKind.FORK, NEW.key, "", json.encode(order), code_hash=CODE)] * 2)
     assert (first.epoch, first.index, second.failure.reason) == (1, 8, errors.DocumentExists.reason)
 
@@ -212,7 +213,7 @@ def test_a_restore_needs_a_state_of_the_current_code_and_starts_an_epoch(parts: 
 
     def checked(changes: dict[str, Any], version: int = SEMANTICS) -> bytes:
         order = replace(RepairOrder([], "why", state=state), **changes)
-        return repairs.check_restore(live.id, json.encode(order), live.program, version)
+        return repairs.check_restore(live.id, json.encode(order), live.program, version, 0)
 
     assert error_of(checked, {}, 4) is errors.CodeMissing
     assert (

@@ -15,12 +15,15 @@ from itertools import chain
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.documents.canonical_json import INTEGER_MAX
+from cluster.documents.execution.copied_state import accepts_claims
 from cluster.documents.execution.repairs import RepairOrder, WholeState
 from cluster.documents.runtime import RESTORE_CHANNEL
 from cluster.errors import (
     ArchiveDamaged,
+    ClusterError,
     HistoryTrimmed,
     InvalidName,
     InvalidPatch,
@@ -297,30 +300,41 @@ async def restore_document(context: AdminContext, request: Row, principal: str) 
     document, dry_run, key = _document_to_change(request), request["dry_run"], request["idempotency_key"]
     if len(key) != IDENTITY_BYTES:
         raise InvalidRequest(f"the idempotency key must be {IDENTITY_BYTES} bytes long")
-    if dry_run or not request["create"]:
-        await _check_restores(context)
+    with_alarms = request.get("with_alarms", False)  # an older router omits it
+    await _check_restores(context, is_new=request["create"] and not dry_run, with_alarms=with_alarms)
 
     operation = Operation(1, Kind.FORK, *document, principal)
     operation.dry_run = int(dry_run)
     if request["create"]:
-        operation.payload = msgspec.json.encode(await _fork_order(context, document, request))
+        fork = await _fork_order(context, document, request)
+        operation.payload = msgspec.json.encode(replace(fork, alarms=with_alarms))
     else:
-        state = WholeState(request["code_hash"].hex(), request["state"], tuple(request["kept_fields"]))
+        state = WholeState(request["code_hash"].hex(), request["state"], tuple(request["kept_fields"]), alarms=with_alarms)
         operation.kind, operation.channel = Kind.REPAIR, RESTORE_CHANNEL
         operation.payload = msgspec.json.encode(
             RepairOrder([], request["reason"], _expected_position(request), request["thaw"], state)
         )
 
     reply = await send_until_answered(context.ask, operation, keyed=not dry_run, entropy=lambda size: key)
-    return {} if dry_run else {"position": {"epoch": reply.epoch, "index": reply.index}}
+    position = None if dry_run else {"epoch": reply.epoch, "index": reply.index}
+    return {"position": position, "with_alarms": with_alarms}
 
 
-async def _check_restores(context: AdminContext) -> None:
-    """Raise InvalidRequest while a node may join that would not apply a restore, or would take a dry run for a real one."""
-    if not RULES[context.core.metadata.semantics].restores:
+async def _check_restores(context: AdminContext, *, is_new: bool, with_alarms: bool) -> None:
+    """Raise InvalidRequest while a node may join that would not apply a restore, or would take a dry run for a real one.
+
+    is_new: whether the request really creates its document, which every release can do.
+    """
+
+    def is_supported() -> bool:
+        rules = RULES[context.core.metadata.semantics]
+        return rules.restores_alarms if with_alarms else is_new or rules.restores
+
+    if not is_supported():
         await context.system_document.catch_up()
-    if not RULES[context.core.metadata.semantics].restores:
-        why = "cannot restore this while nodes of an older release may join; run `moot node finish-upgrade` first"
+    if not is_supported():
+        what = "alarms" if with_alarms else "this"
+        why = f"cannot restore {what} while nodes of an older release may join; run `moot node finish-upgrade` first"
         raise InvalidRequest(why, requires="upgrade")
 
 
@@ -346,7 +360,8 @@ async def _fork_order(context: AdminContext, document: DocumentId, request: Row)
 async def erase_document(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.EraseDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
     document = _document_to_change(request)
-    purges = not request["history"] and RULES[context.core.metadata.semantics].purges
+    rules = RULES[context.core.metadata.semantics]
+    purges = not request["history"] and rules.purges
     erased = await _send(context, Kind.ERASE, document, principal, EraseOrder(request["reason"], request["history"]))
     last_ms, days = int(time.time() * 1000), context.archive_days
     if purges:  # the purge is the last entry that contains the key
@@ -356,7 +371,18 @@ async def erase_document(context: AdminContext, request: Row, principal: str) ->
     erased["archive_keeps"] = days == 0
     archiver = context.core.archiver
     erased["archive_keeps_versions"] = bool(days) and archiver is not None and archiver.uploads.keeps_versions
+    erased["keeps_claims"] = request["history"] and not rules.forgets_claims and await _may_have_claims(context, document)
     return erased
+
+
+async def _may_have_claims(context: AdminContext, document: DocumentId) -> bool:
+    """Return whether the latest code of a document accepts claims, or this node cannot tell."""
+    core = context.core
+    try:
+        code_hash = core.metadata.code_for(*document)
+        return accepts_claims(await context.code.run_long(lambda: core.programs.get(code_hash)))
+    except ClusterError:
+        return True
 
 
 def _document_to_change(request: Row) -> DocumentId:
