@@ -1,21 +1,23 @@
 """Recovers the values that a document upgrade dropped, using the document's history.
 
-The state before that upgrade is migrated directly to the current code, as if the code in between had never been deployed.
+The state before that upgrade is migrated directly to the current code, following the renames of the code in between.
 Renamed fields, rows and changed types therefore follow the usual upgrade rules. The result is a patch to the current state.
 
-Invariant: only dropped fields are written, and only where the document still has the value that the upgrade left.
+Invariant: only dropped or misplaced values are written, and only where the document still has the value that the upgrade left.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import itertools
+from collections.abc import Iterator, Set
 from typing import Any, Final, NamedTuple
 
 from cluster.documents.declaration.compatibility import find_lost_fields, plan_migration
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import order_of
-from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation, Program
+from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation, Program, Renames
 from cluster.documents.state import Record
+from cluster.documents.state.conversion import moved_fields
 from cluster.documents.state.operator_patch import OPERATIONS_MAX
 from cluster.documents.state.patches.patch import Patch, pointer, same
 from cluster.documents.state.values.record import record_type_of
@@ -24,6 +26,8 @@ from cluster.ids import Principal
 from cluster.replay.gaps import creates
 from cluster.replay.redacted_export import NO_SEED
 from cluster.replay.verify import Replay
+from cluster.shard.apply.upgrades import renames_in
+from cluster.shard.model.code.routes import RenamesOf, no_renames
 
 __all__ = ["RecoveredValues", "regained"]
 
@@ -45,19 +49,28 @@ class RecoveredValues(NamedTuple):
 
 
 class _LossyUpgrade(NamedTuple):
-    """An upgrade that dropped fields that exist again in the current code.
+    """An upgrade that dropped or misplaced the values of fields that exist in the current code.
 
     place: the offset of the upgrade command in the history.
+    fields: their names in the code `before`.
+    misfilled: the fields of the code `after` that may have received the value of another field.
+    reason: the reason of the repair that restores them.
     """
 
     place: int
     before: DocumentProgram
     after: DocumentProgram
-    fields: frozenset[str]
+    fields: Set[str]
+    misfilled: Set[str]
+    reason: str
 
 
-def regained(exported: dict[str, Any], present: Program, state: bytes, programs: dict[str, Program]) -> RecoveredValues:
+def regained(
+    exported: dict[str, Any], present: Program, state: bytes, programs: dict[str, Program], renames_of: RenamesOf = no_renames
+) -> RecoveredValues:
     """Return the patch that restores dropped values in a document with the code `present` and the given state.
+
+    The patch is for the latest upgrade that still has values to restore, so call this again until the patch is empty.
 
     programs: a cache of loaded code by hash, shared with other documents.
 
@@ -67,68 +80,104 @@ def regained(exported: dict[str, Any], present: Program, state: bytes, programs:
     replay = Replay(exported, programs)
     replay.begin()
 
-    upgrade = _newest_drop(exported, replay, present)
-    if upgrade is None:
-        if exported["whole"] or any(map(creates, exported["commands"])):
+    rows = exported["commands"]
+    upgrades = list(_lossy_upgrades(rows, replay, present, renames_of))
+    if not upgrades:
+        if exported["whole"] or any(map(creates, rows)):
             return RecoveredValues([])
         raise InvalidRequest("the document's retained history contains no upgrade that dropped one of its fields")
 
-    rows = exported["commands"]
-    at = "{epoch}.{index}".format(**rows[upgrade.place]["position"])
-    reason = REASON.format(at, ", ".join(sorted(upgrade.fields)))
-    if any(_is_done(row, reason) for row in rows[upgrade.place :]):
-        return RecoveredValues([], reason)
-
-    with replay.checked():
-        for row in rows[: upgrade.place]:
-            replay.step(row)
-    wanted = _taken_over(replay, upgrade.before, present)
-    replay.step(rows[upgrade.place])
-    replay.check()
-    left = _taken_over(replay, upgrade.after, present)
-
+    done = {reason for row in rows[upgrades[0].place :] if (reason := _finished_reason(row))}
+    upgrades = list(itertools.dropwhile(lambda upgrade: upgrade.reason in done, upgrades))
     now = present.load(replay.live.id, state).state()
     left_out: list[str] = []
-    patch = list(_changes(upgrade, present, (wanted, left, now), left_out))
-    return RecoveredValues(patch, reason, tuple(left_out))
+    superseded: set[str] = set()
+
+    for upgrade, (before, after) in reversed(list(zip(upgrades, _dumps(rows, replay, upgrades), strict=True))):
+        from_before = renames_of(upgrade.before.code_hash, present.code_hash)
+        from_after = renames_of(upgrade.after.code_hash, present.code_hash)
+        wanted = _taken_over(replay, before, upgrade.before, present, from_before)
+        left = _taken_over(replay, after, upgrade.after, present, from_after)
+        lost = _current_fields(upgrade.fields, upgrade.before, present, from_before)
+        if upgrade.reason not in done:
+            wrong = lost | _current_fields(upgrade.misfilled, upgrade.after, present, from_after)
+            changes = _changes(wrong, (wanted, left, now), left_out)
+            if patch := [change for change in changes if change["path"] not in superseded]:
+                return RecoveredValues(patch, upgrade.reason, tuple(left_out))
+        # An earlier upgrade can only have dropped older values of these fields.
+        superseded.update(change["path"] for change in _changes(lost, (wanted, left, left), []))
+    return RecoveredValues([], upgrades[-1].reason if upgrades else "", tuple(left_out))
 
 
-def _is_done(row: dict[str, Any], reason: str) -> bool:
-    """Return whether this command finished restoring the values, which may have been cleared deliberately since."""
+def _finished_reason(row: dict[str, Any]) -> str:
+    """Return the reason of a repair that finished restoring values, which may have been cleared deliberately since."""
     if row["kind"] != "repair" or row["code"] != Code.OK.name:
-        return False
+        return ""
     order = order_of(row["payload"].encode())
-    return order.reason == reason and len(order.patch) < OPERATIONS_MAX
+    return order.reason if len(order.patch) < OPERATIONS_MAX else ""
 
 
-def _newest_drop(exported: dict[str, Any], replay: Replay, present: DocumentProgram) -> _LossyUpgrade | None:
+def _upgrades(rows: list[dict[str, Any]], replay: Replay) -> list[tuple[int, str]]:
+    """Return the offset of each upgrade of the current document, with the code that it started from."""
     code = replay.live.code_hash.hex() if replay.live.program is not None else ""
-    found = None
-    for index, row in enumerate(exported["commands"]):
-        if row["kind"] in ("create", "fork", "import") and row["code"] == Code.OK.name:  # any earlier document was deleted
-            code, found = "", None
+    found: list[tuple[int, str]] = []
+    for index, row in enumerate(rows):
         if row["code"] != Code.OK.name or row["kind"] not in ("create", "upgrade", "thaw", "fork", "import"):
             continue
-
-        if row["kind"] == "upgrade" and code:
-            before, after = replay.program(code), replay.program(row["code_hash"])
-            assert isinstance(before, DocumentProgram), "only user documents are replayed"
-            assert isinstance(after, DocumentProgram), "only user documents are replayed"
-            ended = find_lost_fields(before.declaration, after.declaration).keys()
-            fields = frozenset(ended - plan_migration(before.declaration, present.declaration).dropped.keys())
-            found = _LossyUpgrade(index, before, after, fields) if fields else found
+        if row["kind"] in ("create", "fork", "import"):  # any earlier document was deleted
+            found.clear()
+        elif row["kind"] == "upgrade" and code:
+            found.append((index, code))
         code = row["code_hash"]
     return found
 
 
-def _taken_over(replay: Replay, before: DocumentProgram, present: DocumentProgram) -> dict[str, Any]:
-    """Return the replayed document's state after migrating it to the current code. Raises InvalidRequest."""
-    instance = replay.live.instance
-    assert instance is not None, "only an existing document is upgraded"
+def _lossy_upgrades(
+    rows: list[dict[str, Any]], replay: Replay, present: DocumentProgram, renames_of: RenamesOf
+) -> Iterator[_LossyUpgrade]:
+    """Yield the upgrades that lost values of fields that exist now, oldest first."""
+    for place, code in _upgrades(rows, replay):
+        row = rows[place]
+        before = replay.program(code)
+        after = replay.program(row["code_hash"])
+        assert isinstance(before, DocumentProgram), "only user documents are replayed"
+        assert isinstance(after, DocumentProgram), "only user documents are replayed"
+
+        logged = renames_in(row["payload"].encode())
+        # Before log version 8, a rollback undoes no renames.
+        missed = [] if logged else moved_fields(renames_of(before.code_hash, after.code_hash))
+        lost = {*find_lost_fields(before.declaration, after.declaration, logged), *(old for _, old in missed if old)}
+        renames = renames_of(before.code_hash, present.code_hash)
+        absent = plan_migration(before.declaration, present.declaration, renames=renames).dropped
+        if fields := lost - absent.keys():
+            reason = REASON.format("{epoch}.{index}".format(**row["position"]), ", ".join(sorted(fields)))
+            yield _LossyUpgrade(place, before, after, fields, {new for new, _ in missed}, reason)
+
+
+def _dumps(rows: list[dict[str, Any]], replay: Replay, upgrades: list[_LossyUpgrade]) -> Iterator[tuple[bytes, bytes]]:
+    """Replay the history, and yield the state before and after each upgrade. Raises ReplayDiffers."""
+
+    def dump_after(stretch: list[dict[str, Any]]) -> bytes:
+        with replay.checked():
+            for row in stretch:
+                replay.step(row)
+        assert replay.live.instance is not None, "only an existing document is upgraded"
+        return replay.live.instance.dump()
+
+    first = 0
+    for upgrade in upgrades:
+        yield dump_after(rows[first : upgrade.place]), dump_after([rows[upgrade.place]])
+        first = upgrade.place + 1
+
+
+def _taken_over(
+    replay: Replay, state: bytes, before: DocumentProgram, present: DocumentProgram, renames: Renames
+) -> dict[str, Any]:
+    """Return an old state after migrating it to the current code. Raises InvalidRequest."""
     if before.code_hash == present.code_hash:
-        return present.load(replay.live.id, instance.dump()).state()
+        return present.load(replay.live.id, state).state()
     invocation = Invocation(UPGRADE_CHANNEL, b"{}", Principal("upgrade", "moot"), 0, NO_SEED, replay.live.index + 1)
-    upgraded, outcome = present.upgrade(replay.live.id, instance.dump(), before, invocation)
+    upgraded, outcome = present.upgrade(replay.live.id, state, before, invocation, renames)
     if upgraded is None:
         raise InvalidRequest(f"cannot migrate the document's old state to the current code: {outcome.error}")
     return upgraded.state()
@@ -138,15 +187,23 @@ States = tuple[Any, Any, Any]
 """Three versions of a value: as it would be without the loss, as the upgrade left it, and as it is now."""
 
 
-def _changes(found: _LossyUpgrade, present: DocumentProgram, states: States, left_out: list[str]) -> Iterator[dict[str, Any]]:
-    sources = plan_migration(found.before.declaration, present.declaration).sources
-    members = {name.rpartition(".")[2] for name in found.fields if "." in name}
-    members |= _current_names(present, members)
-    for name, source in sources.items():
+def _current_fields(fields: Set[str], code: DocumentProgram, present: DocumentProgram, renames: Renames) -> set[str]:
+    """Return the current names of some fields of `code`. A record's field is written without its class, as `.cents`."""
+    sources = plan_migration(code.declaration, present.declaration, renames=renames).sources
+    successors = {old: new for new, old in moved_fields(renames)}
+    members = {successors.get(name, name).rpartition(".")[2] for name in fields if "." in name}
+    members |= _current_names(present, {name.rpartition(".")[2] for name in fields - successors.keys() if "." in name})
+    return {name for name, source in sources.items() if source in fields} | {f".{name}" for name in members}
+
+
+def _changes(fields: set[str], states: States, left_out: list[str]) -> Iterator[dict[str, Any]]:
+    """Yield the patch operations that restore `fields`, which are written as by `_current_fields`."""
+    members = {name[1:] for name in fields if name.startswith(".")}
+    for name in states[0]:
         if any(name not in state for state in states) or name.startswith("-"):
             continue
         values = states[0][name], states[1][name], states[2][name]
-        if source in found.fields:
+        if name in fields:
             yield from _replace_operations([name], values)
         elif members:
             yield from _inside([name], values, members, left_out)

@@ -48,6 +48,7 @@ from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal
 from cluster.replay.verify import STARTS_STATE, compare_outcome, concerns_memory, run_again
 from cluster.shard.apply.kinds import KINDS, Trait, copied_state, kinds_with
 from cluster.shard.apply.run import Run
+from cluster.shard.model.code.routes import RenamesOf, no_renames
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
 
@@ -174,7 +175,13 @@ Past = PastCommand  # releases 0.1 to 0.4
 Shadowed = ShadowResult  # releases 0.1 to 0.4
 
 
-def shadow(document: DocumentId, history: list[PastCommand], programs: Mapping[bytes, Program], after: Program) -> ShadowResult:
+def shadow(
+    document: DocumentId,
+    history: list[PastCommand],
+    programs: Mapping[bytes, Program],
+    after: Program,
+    renames_of: RenamesOf = no_renames,
+) -> ShadowResult:
     """Shadow-replay a whole history. `programs` is the old code by hash, and `after` is the new code.
 
     Raises InvalidRequest if the history does not start at the document's creation, or if code is missing. Raises
@@ -187,8 +194,8 @@ def shadow(document: DocumentId, history: list[PastCommand], programs: Mapping[b
     deployed = recent[-1].code_hash
     known: frozenset[Difference] = frozenset()
     if deployed in programs and any(past.code_hash != deployed for past in recent):
-        known = frozenset(_compare(document, recent, programs, programs[deployed], known).differences)
-    found = _compare(document, recent, programs, after, known)
+        known = frozenset(_compare(document, recent, programs, programs[deployed], known, renames_of).differences)
+    found = _compare(document, recent, programs, after, known, renames_of)
     found.differences = telling(found.differences, DIFFERENCES_MAX)
     return found
 
@@ -214,8 +221,9 @@ def _compare(
     programs: Mapping[bytes, Program],
     after: Program,
     known: frozenset[Difference],
+    renames_of: RenamesOf,
 ) -> ShadowResult:
-    run = _Run(document, programs, after, known)
+    run = _Run(document, programs, after, known, renames_of)
     for past in history:
         run.step(past)
     run.finish()
@@ -226,13 +234,19 @@ class _Run:
     """A shadow replay in progress, which runs one document under the old and the new code side by side."""
 
     def __init__(
-        self, document: DocumentId, programs: Mapping[bytes, Program], after: Program, known: frozenset[Difference]
+        self,
+        document: DocumentId,
+        programs: Mapping[bytes, Program],
+        after: Program,
+        known: frozenset[Difference],
+        renames_of: RenamesOf,
     ) -> None:
         self.found = ShadowResult(str(document), known)
         self._document = document
         self._programs = programs
         self._old = LiveDocument(document)
         self._after = after
+        self._renames_of = renames_of
         self._new = LiveDocument(document)
         self._apart = False
         """Whether the two sides have diverged because a command changed only one of them."""
@@ -343,7 +357,8 @@ class _Run:
         if code.code_hash == self._after.code_hash:
             return code.load(self._document, old.dump()), ""
         order = Invocation(UPGRADE_CHANNEL, b"{}", UPGRADER, last.now_ms, last.seed, last.index + 1, last.epoch)
-        upgraded, outcome = self._after.upgrade(self._document, old.dump(), code, order)
+        renames = self._renames_of(code.code_hash, self._after.code_hash)
+        upgraded, outcome = self._after.upgrade(self._document, old.dump(), code, order, renames)
         return upgraded, "" if upgraded is not None else outcome.error or f"{outcome.code.name} {outcome.answer.decode()}"
 
     def finish(self) -> None:

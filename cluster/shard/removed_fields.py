@@ -15,11 +15,13 @@ from cluster.documents.deploy.checks.filled_fields import fields_filled, strip_c
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.state import Record
+from cluster.documents.state.conversion import moved_fields
 from cluster.documents.state.values.record import record_type_of
 from cluster.errors import Unavailable
 from cluster.ids import DocumentId
 from cluster.shard.model.code.deployments import Deployment, Plan, Space
 from cluster.shard.model.code.program_cache import ProgramCache
+from cluster.shard.model.code.routes import route_back
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.space_scan import SpaceScan
@@ -63,6 +65,8 @@ class FieldValueScan(SpaceScan):
         """Add the fields that one pending upgrade may fill. Raises like `ProgramCache.get`, and can then be retried."""
         old, new = min(self._upgrades)
         filled = fields_filled(self._programs.get(old), self._programs.get(new))
+        if (route := route_back(self._timeline, "", old, new)) is not None:
+            filled |= {strip_class_name(name) for name, source in moved_fields(self._programs.renames(route)) if source}
         self.found |= {name for name in self._wanted if strip_class_name(name) in filled}
         self._upgrades.remove((old, new))
 

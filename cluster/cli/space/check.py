@@ -33,9 +33,11 @@ from cluster.replay.file import abort_of_row, limits_of
 from cluster.replay.redacted_export import NO_SEED
 from cluster.replay.shadow import DIFFERENCES_MAX, Difference, PastCommand, ShadowResult, shadow, telling
 from cluster.shard.apply.thaws import ThawOrder
+from cluster.shard.model.code.routes import RenamesOf, no_renames
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import TIME_PRINCIPAL
 from cluster.tools.admin.history import exported_history
+from cluster.tools.transfer.versions import Versions
 
 LISTED_MAX: Final = 100_000
 """The maximum number of keys to sample from."""
@@ -55,15 +57,16 @@ def compare_code(name: str, agreed: NegotiatedCode, sample: int, cluster: Cluste
     """Print the differences as text, and return them for --json. new: the code of the spaces that are deployed together."""
     bundle, judged = agreed.bundle, agreed.dry_run
 
+    program = BundleLoader().load(bundle)
     gapped: dict[str, str] = {}
 
-    async def ask() -> tuple[dict[str, Program] | None, list[dict[str, Any]]]:
+    async def ask() -> tuple[dict[str, Program] | None, list[dict[str, Any]], RenamesOf]:
         async with cluster.client() as client:
             programs = await _linked_code(client, name, {**new, name: bundle})
             try:
-                await client.admin("GetSpace", space=name)
+                versions = Versions(client.admin, await client.admin("GetSpace", space=name), program)
             except UnknownSpace:
-                return programs, []
+                return programs, [], no_renames
 
             keys: list[str] = []
             async for key, _ in client.list(name, page_size=1000):
@@ -71,21 +74,21 @@ def compare_code(name: str, agreed: NegotiatedCode, sample: int, cluster: Cluste
                 if len(keys) >= LISTED_MAX:
                     break
 
-        chosen = sorted(sorted(keys, key=lambda key: blake2b(key.encode(), digest_size=8).digest())[:sample])
-        histories = []
-        for document in [DocumentId(name, key) for key in chosen]:
-            try:
-                histories.append(await exported_history(cluster.routes, document))
-            except HistoryGap as gap:
-                gapped[str(document)] = gap.message
-        return programs, histories
+            chosen = sorted(sorted(keys, key=lambda key: blake2b(key.encode(), digest_size=8).digest())[:sample])
+            histories = []
+            for document in [DocumentId(name, key) for key in chosen]:
+                try:
+                    histories.append(await exported_history(cluster.routes, document))
+                except HistoryGap as gap:
+                    gapped[str(document)] = gap.message
+            await versions.fetch([program.code_hash, *(bytes.fromhex(code) for each in histories for code in each["bundles"])])
+        return programs, histories, versions.renames
 
-    programs, histories = run(ask())
-    program = BundleLoader().load(bundle)
+    programs, histories, renames_of = run(ask())
     viewers, warnings = chosen_viewers(program), [*judged.warnings, *agreed.warnings(), *_warnings(program)]
     links = None if programs is None else broken_links(name, programs)
     messages = None if programs is None else broken_messages(name, programs)
-    found, skipped = _shadow_histories(histories, bundle)
+    found, skipped = _shadow_histories(histories, bundle, renames_of)
     skipped |= gapped
     differs = bool(links or messages) or any(result.counts for result in found)
     dropped = list(judged.fields_dropped)
@@ -168,7 +171,9 @@ async def _linked_code(client: Client, name: str, new: Mapping[str, bytes]) -> d
     return programs
 
 
-def _shadow_histories(histories: list[dict[str, Any]], bundle: bytes) -> tuple[list[ShadowResult], dict[str, str]]:
+def _shadow_histories(
+    histories: list[dict[str, Any]], bundle: bytes, renames_of: RenamesOf
+) -> tuple[list[ShadowResult], dict[str, str]]:
     loader = BundleLoader()
     after = loader.load(bundle)
     programs: dict[bytes, Program] = {}
@@ -182,7 +187,7 @@ def _shadow_histories(histories: list[dict[str, Any]], bundle: bytes) -> tuple[l
                 if bytes.fromhex(code) not in programs:
                     programs[bytes.fromhex(code)] = loader.load(base64.b64decode(encoded))
             try:
-                found.append(shadow(document, _pasts(exported), programs, after))
+                found.append(shadow(document, _pasts(exported), programs, after, renames_of))
             except InvalidRequest as error:
                 skipped[str(document)] = error.message
             count()

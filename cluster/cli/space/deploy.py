@@ -279,9 +279,9 @@ def rollback(
     Each document reverts on its next use, provided that the earlier code can take over its state without an upgrade hook.
     Otherwise the document keeps running the withdrawn code until a later deployment.
 
-    Reverted documents lose the fields that exist only in the withdrawn code, including values that a hook migrated from older
-    fields. In a terminal, the command lists these fields and asks for confirmation. It also asks before the earlier code
-    shows a field to more viewers; without a terminal, it only warns.
+    A renamed field gets its old name back, with its value. Reverted documents lose the fields that exist only in withdrawn
+    code, including values that a hook migrated from older fields. The command first lists the fields that it drops or resets,
+    and those that the earlier code shows to more viewers. In a terminal, it then asks for confirmation.
 
     Exit codes: 0 success. 3 no node is reachable. 4 there is no earlier code, or you declined. 5 outcome
     unknown: check `moot space show NAME`.
@@ -292,34 +292,51 @@ def rollback(
     asks = not wants_json() and in_terminal()
     keep_fields = asks if drop_fields is None else not drop_fields
 
-    answer = cluster.ask("RollbackSpace", space=name, keep_fields=keep_fields, keep_audience=asks)
+    # A rollback that is held back reports its losses, so that they are printed before anything changes.
+    answer = cluster.ask("RollbackSpace", space=name, keep_fields=keep_fields or not wants_json(), keep_audience=asks)
     say_warnings(list(answer.warnings))
+    _say_losses(answer)
 
     if answer.held_back:
         loses = keep_fields and bool(answer.fields_dropped)
-        would = "more viewers may see these fields"
-        if loses:
-            would = f"documents would lose {', '.join(answer.fields_dropped)}, with all values"
-        if not asks or (loses and drop_fields is False) or not typer.confirm(f"{would}. Roll back?", err=True):
-            raise CommandFailed(
-                would,
-                state="nothing was changed",
-                next_step=f"moot space rollback {name} --drop-fields" if loses else "",
-                code=Exit.REFUSED,
-                reason="FIELDS_LOST" if loses else "NOT_AGREED",
-            )
+        if loses or (asks and answer.warnings):
+            _confirm_rollback(name, answer, loses=loses, asks=asks and not (loses and drop_fields is False))
         answer = cluster.ask("RollbackSpace", space=name)
 
     row = {**row_of(answer.space), "returns": answer.returns, "fields_dropped": list(answer.fields_dropped)}
-    if_json(row | {"warnings": list(answer.warnings)})
+    if_json(row | {"fields_reset": list(answer.fields_reset), "warnings": list(answer.warnings), "advice": answer.advice})
     say(styled(name, "bold") + f" runs {row['code_hash'][:12]} again (deployment {row['deployments']})")
     if answer.returns:
         say("documents that have the withdrawn code revert on their next use")
-        say_dropped(row["fields_dropped"])
-        say(f"to recover values that the withdrawn code dropped: moot space restore-fields {name}", "dim")
+        say(f"to recover dropped values, once the code has their fields: moot space restore-fields {name}", "dim")
     else:
         say(
             "documents that have the withdrawn code stay on it: going back would need a hook. Deploy a later version.", "yellow"
+        )
+
+
+def _say_losses(answer: Any) -> None:
+    """Print the fields that a rollback drops or resets."""
+    if answer.fields_dropped:
+        say(f"documents that revert lose {', '.join(answer.fields_dropped)}", "yellow")
+    if answer.fields_reset:
+        say(f"documents that revert do not get back the values of {', '.join(answer.fields_reset)}", "yellow")
+    if answer.advice:
+        say(answer.advice, "yellow")
+
+
+def _confirm_rollback(name: str, answer: Any, *, loses: bool, asks: bool) -> None:
+    """Raise CommandFailed unless the user is asked, and agrees to a rollback that was held back."""
+    would = "more viewers may see these fields"
+    if loses:
+        would = f"documents would lose {', '.join(answer.fields_dropped)}, with all values"
+    if not asks or not typer.confirm(f"{would}. Roll back?", err=True):
+        raise CommandFailed(
+            would,
+            state="nothing was changed",
+            next_step=f"moot space rollback {name} --drop-fields" if loses else "",
+            code=Exit.REFUSED,
+            reason="FIELDS_LOST" if loses else "NOT_AGREED",
         )
 
 

@@ -1,4 +1,4 @@
-"""`moot space restore-fields`: recovers the values of fields that a deployment dropped.
+"""`moot space restore-fields`: recovers the values of fields that a deployment or a rollback dropped.
 
 The values are taken from each document's history and written back by one logged command, like any repair.
 
@@ -20,7 +20,7 @@ from cluster.client import Client
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program
 from cluster.documents.state.operator_patch import OPERATIONS_MAX
-from cluster.errors import ClusterError, PositionMoved
+from cluster.errors import ClusterError, InvalidRequest, PositionMoved
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId
@@ -29,6 +29,7 @@ from cluster.tools.admin.history import best_export
 from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.transfer.restoring import AT_ONCE
+from cluster.tools.transfer.versions import Versions
 
 ATTEMPTS: Final = 10
 """The maximum number of attempts for a document that is modified concurrently."""
@@ -39,11 +40,11 @@ BEGINNING: Final = (1, 1)
 
 @changing("moot space show {name}")
 def restore_fields(cluster: Cluster, name: SpaceName, who: AsPrincipal = "") -> Exit:
-    """Recover the values of fields that a deployment dropped.
+    """Recover the values of fields that a deployment or a rollback dropped.
 
-    First deploy code that has these fields: either roll back, or declare `was="old name"` on the new fields. The command then
-    finds in each document's history the values from just before the fields were dropped, and writes them back as a repair. A
-    value that has been written since is not overwritten. You can repeat the command after an interruption.
+    First deploy code that has these fields: roll back, add them again, or declare `was="old name"` on the new fields. The
+    command then finds in each document's history the values from just before the fields were dropped, and writes them back as a
+    repair. A value that has been written since is not overwritten. You can repeat the command after an interruption.
 
     Exit codes: 0 success. 1 some documents were skipped (the reasons are printed). 3 no node is reachable. 4 no such space. 5
     outcome unknown: retry.
@@ -67,7 +68,9 @@ async def _restore_documents(name: str, who: str, cluster: Cluster) -> tuple[int
     changed: set[str] = set()
     routes = await gateways(cluster.routes)
     async with cluster.client(who) as client:
-        codes = in_use(standing_in(await call_with_retries(client, "GetSpace", space=name)))
+        shown = await call_with_retries(client, "GetSpace", space=name)
+        codes = in_use(standing_in(shown))
+        versions = Versions(client.admin, shown)
         loader = BundleLoader()
         programs: dict[str, Program] = {}
         for code in codes:
@@ -76,7 +79,7 @@ async def _restore_documents(name: str, who: str, cluster: Cluster) -> tuple[int
 
         async def restore(key: str) -> None:
             try:
-                count, why = await _restored_one(client, routes, DocumentId(name, key), programs, codes)
+                count, why = await _restored_one(client, routes, DocumentId(name, key), programs, codes, versions)
             except ClusterError as error:
                 count, why = 0, error.message
             if count:
@@ -97,20 +100,31 @@ async def _restored_one(
     document: DocumentId,
     programs: dict[str, Program],
     codes: Mapping[bytes, Any],
+    versions: Versions,
 ) -> tuple[int, str]:
     """Return the number of values restored to a document, and a description of any that were not. Raises ClusterError."""
     named = {"space": document.space, "key": document.key}
     written = 0
+    conflicts = 0
+    lists: dict[str, None] = {}
+    finished: set[str] = set()
 
-    for attempt in range(ATTEMPTS):
+    while True:  # each round undoes the losses of one upgrade
         record = await used_record(client, *document, codes)
         if record.code_hash not in codes:
-            return 0, "it has older code, because it is frozen or its upgrade failed"
+            return written, "it has older code, because it is frozen or its upgrade failed"
         if record.epoch == 1 and not record.upgraded_index:
             return 0, ""  # the document was never upgraded
 
         exported = (await best_export(routes, document, BEGINNING)).unwrap()
-        found = regained(exported, programs[record.code_hash.hex()], record.state, programs)
+        await versions.fetch([record.code_hash, *map(bytes.fromhex, exported["bundles"])])
+        try:
+            found = regained(exported, programs[record.code_hash.hex()], record.state, programs, versions.renames)
+        except InvalidRequest as error:
+            return written, error.message
+        lists |= dict.fromkeys(found.left_out)
+        if not found.patch or found.reason in finished:
+            return written, f"{', '.join(lists)} changed since, and keeps its elements" if lists else ""
 
         expected = {"epoch": record.epoch, "index": record.index}
         try:
@@ -122,8 +136,8 @@ async def _restored_one(
                 )
                 expected = {"epoch": answer.position.epoch, "index": answer.position.index}
                 written += len(operations)
-            return written, f"{', '.join(found.left_out)} changed since, and keeps its elements" if found.left_out else ""
+            finished.add(found.reason)
         except PositionMoved:
-            if attempt + 1 == ATTEMPTS:
+            conflicts += 1
+            if conflicts == ATTEMPTS:
                 raise
-    return written, ""

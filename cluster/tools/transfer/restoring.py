@@ -26,7 +26,7 @@ from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import RepairOrder, WholeState, check_order
 from cluster.documents.execution.upgrades import carry_over
-from cluster.documents.runtime import REPAIR_CHANNEL, Invocation
+from cluster.documents.runtime import REPAIR_CHANNEL, Invocation, Renames
 from cluster.documents.seeds import SEED_BYTES
 from cluster.documents.state.blob_store import files_of
 from cluster.documents.state.patches.patch import Patch
@@ -48,6 +48,7 @@ from cluster.ids import DocumentId, Position, Principal
 from cluster.shard.storage.files import PART_BYTES, part_count
 from cluster.tools.transfer.calls import Admin, Backoff, insist
 from cluster.tools.transfer.overdue_alarms import run_overdue
+from cluster.tools.transfer.versions import Versions
 
 AT_ONCE: Final = 8
 """The number of documents written concurrently. It is low to leave capacity for the cluster's clients."""
@@ -115,6 +116,7 @@ class Restorer:
     wall_s: Callable[[], float] = time.time
     _alarms_confirmed: bool = False
     _programs: dict[bytes, DocumentProgram] = field(default_factory=dict)
+    _versions: dict[tuple[str, bytes], Versions] = field(default_factory=dict)
 
     async def create(self, target: DocumentId, snapshot: Snapshot) -> Result:
         """Create a document with the state of a snapshot. Raises DocumentExists."""
@@ -194,7 +196,9 @@ class Restorer:
                 if not (isinstance(error, FileGone) or self._can_fall_back(error)):
                     raise
             # The leader decides about the alarms, so it must see them.
-            state, kept = carry_over(program, target, disarm(snapshot.state, keep_alarms=True), await self._program(snapshot))
+            state = disarm(snapshot.state, keep_alarms=True)
+            renames = await self._renames(target.space, snapshot.code_hash, current.code_hash)
+            state, kept = carry_over(program, target, state, await self._program(snapshot), renames)
             snapshot = snapshot._replace(code_hash=current.code_hash, state=state)
         snapshot = await self._end_expired_roles(target, snapshot)
         patch = _preview(program, current, snapshot, kept)
@@ -230,6 +234,13 @@ class Restorer:
         state = disarm(snapshot.state, keep_alarms=True)
         state, position = run_overdue(program, target, state, snapshot.position, int(self.wall_s() * 1000), self.entropy)
         return snapshot._replace(state=state, position=position)
+
+    async def _renames(self, space: str, before: bytes, after: bytes) -> Renames:
+        if (space, after) not in self._versions:  # new code may be deployed during a long run
+            self._versions[space, after] = Versions(self.admin, await insist(self.admin, "GetSpace", space=space))
+        versions = self._versions[space, after]
+        await versions.fetch([before, after])
+        return versions.renames(before, after)
 
     async def _program(self, snapshot: Snapshot) -> DocumentProgram:
         if snapshot.code_hash not in self._programs:

@@ -99,10 +99,11 @@ async def test_dropped_values_come_back_from_the_history_unless_there_are_newer_
         await client.read("notes", "a")
         await client.send("notes", "b", "add", {"text": "newest"})
         await client.admin("DeploySpace", space="notes", files=files(KEEPING))
-        assert await restored() == {"documents": 3, "left_out": {}}
+        assert await restored() == {"documents": 3, "left_out": changed}, "the rollback dropped `newer` from the list"
         assert await texts("a", "label", "headline") == ("a 2", ["a 1", "a 2"], ["a 1", "a 2"])
         label, rows, listed = await texts("b", "label", "headline")
         assert (label, rows[:2], rows[-1], listed) == ("newest", ["b 1", "b 2"], "newest", ["", "", "", "newest"])
+        assert rows[2] == "newer"
         assert (await restored())["documents"] == 0, "a repetition changes nothing"
 
 

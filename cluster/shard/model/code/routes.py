@@ -6,13 +6,21 @@ The codes form a tree. A deployment is a child of the code that it replaced, and
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from cluster.documents.declaration.renames import renames_along
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program, Renames
 from cluster.shard.model.code.deployments import Deployment, Space
+
+RenamesOf = Callable[[bytes, bytes], Renames]
+"""Returns the renames from the first code to the second."""
+
+
+def no_renames(before: bytes, after: bytes) -> Renames:
+    """A `RenamesOf` for callers that do not know the space's deployments."""
+    return {}
 
 
 class Route(NamedTuple):
@@ -27,6 +35,8 @@ class Route(NamedTuple):
 
     def renames(self, program: Callable[[bytes], Program]) -> Renames:
         """Return the renames for a state that takes this route. `program` looks up code by hash."""
+        if len(self.back) == 1 and len(self.forward) <= 2:
+            return {}  # the new code declares the renames of an ordinary upgrade
         programs = {code: program(code) for code in (*self.back, *self.forward)}
         declarations = {code: each.declaration for code, each in programs.items() if isinstance(each, DocumentProgram)}
         if len(declarations) < len(programs):
@@ -49,8 +59,15 @@ def route_between(codes: Sequence[bytes], before: bytes, after: bytes) -> Route:
     new = _ancestry(codes, after)
     if not old or not new:
         return Route((before,), (before, after))
-    shared = sum(1 for _ in itertools.takewhile(lambda pair: pair[0] == pair[1], zip(old, new, strict=False)))
-    return Route(tuple(reversed(old[shared - 1 :])), tuple(new[shared - 1 :]))
+    fork = _fork([old, new])
+    return Route(tuple(reversed(old[fork:])), tuple(new[fork:]))
+
+
+def codes_between(codes: Sequence[bytes], ends: Iterable[bytes]) -> list[bytes]:
+    """Return the codes on all routes between any two of `ends`."""
+    ancestries = [ancestry for end in dict.fromkeys(ends) if (ancestry := _ancestry(codes, end))]
+    fork = _fork(ancestries)
+    return list(dict.fromkeys(code for ancestry in ancestries for code in ancestry[fork:]))
 
 
 def route_back(space: Space, key: str, before: bytes, after: bytes) -> Route | None:
@@ -62,6 +79,12 @@ def route_back(space: Space, key: str, before: bytes, after: bytes) -> Route | N
         return None
     codes = codes_of(space.walked)
     return route_between(codes, before, after) if space.next_code(key, before) in _ancestry(codes, before) else None
+
+
+def _fork(ancestries: list[list[bytes]]) -> int:
+    """Return the index of the latest code that all ancestries share."""
+    shared = itertools.takewhile(lambda codes: len(set(codes)) == 1, zip(*ancestries, strict=False))
+    return len(list(shared)) - 1
 
 
 def _ancestry(codes: Sequence[bytes], code: bytes) -> list[bytes]:

@@ -1,0 +1,44 @@
+"""Fetches the versions of a space's code that a tool needs to follow renamed fields from one version to another."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from typing import Any
+
+from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.runtime import Program, Renames
+from cluster.shard.model.code.routes import codes_between, codes_of, route_between
+from cluster.tools.transfer.calls import Admin, insist
+
+
+class Versions:
+    """The deployed code of one space, fetched on demand.
+
+    shown: the response to GetSpace.
+    upcoming: code that counts as deployed after all others.
+    """
+
+    def __init__(self, admin: Admin, shown: Any, upcoming: Program | None = None) -> None:
+        self._admin = admin
+        self._codes = codes_of(shown.timeline)
+        self._programs: dict[bytes, Program] = {}
+        self._renames: dict[tuple[bytes, bytes], Renames] = {}
+        self._fetching = asyncio.Lock()
+        if upcoming is not None:
+            self._codes.append(upcoming.code_hash)
+            self._programs[upcoming.code_hash] = upcoming
+
+    async def fetch(self, codes: Iterable[bytes]) -> None:
+        """Load what `renames` needs for any two of these codes. Raises ClusterError."""
+        async with self._fetching:
+            for code in codes_between(self._codes, codes):
+                if code not in self._programs:
+                    answer = await insist(self._admin, "GetBundle", code_hash=code)
+                    self._programs[code] = BundleLoader().load(answer.bundle)
+
+    def renames(self, before: bytes, after: bytes) -> Renames:
+        """Return the renames from one fetched code to another. There are none if the space does not list both."""
+        if (before, after) not in self._renames:
+            self._renames[before, after] = route_between(self._codes, before, after).renames(self._programs.__getitem__)
+        return self._renames[before, after]

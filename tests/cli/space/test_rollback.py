@@ -1,0 +1,154 @@
+"""Tests of `moot space rollback` on a real node, and of the commands that must follow its renames."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from cluster.foundation.command_errors import Exit
+from tests.cli.operated_node import operated_node
+
+pytestmark = pytest.mark.slow
+
+CODE = """# moot: edition = "0.7"
+from moot import Command, Document, Record, Table, anyone, field, on
+
+class Item(Record):
+{members}
+class Notes(Document, version={version}, on_missing="create"):
+    gate = anyone
+    items: Table[Item] = field.public()
+{fields}
+    @on.message
+    def fill(self, ctx: Command, text: str) -> None:
+        if not self.items:
+            self.items.put(Item())
+        for item in self.items.values():
+{writes}"""
+
+
+def code(version, fields):
+    """Return a class that has the same fields as its record. Each is written as `name` or `name<was`."""
+    pairs = [each.partition("<")[::2] for each in fields.split()]
+    declared = "".join(f'    {name}: str = field.public(""{f", was={was!r}" if was else ""})\n' for name, was in pairs)
+    writes = "".join(f"            self.{name} = item.{name} = text + {name!r}\n" for name, _ in pairs)
+    return CODE.format(version=version, members=declared, fields=declared, writes=writes)
+
+
+class Space:
+    """A space with one document."""
+
+    def __init__(self, node, name):
+        self.node = node
+        self.name = name
+        self.version = 0
+
+    def write(self, fields):
+        (self.node.folder / "notes.py").write_text(code(self.version + 1, fields))
+
+    async def deploy(self, fields):
+        self.write(fields)
+        self.version += 1
+        await self.node.json(f"space deploy {self.name} notes.py --drop-fields")
+
+    async def fill(self, text, key="one"):
+        await self.node.member.send(self.name, key, "fill", {"text": text})
+
+    async def values(self):
+        view = dict((await self.node.member.read(self.name, "one")).value)
+        (item,) = view.pop("items").values()
+        assert item == view, "a record's fields are treated like the document's"
+        return view
+
+    async def roll_back(self):
+        return await self.node.json(f"space rollback {self.name}")
+
+    async def restored(self):
+        assert (await self.node.json(f"space restore-fields {self.name}"))["left_out"] == {}
+        return await self.values()
+
+
+async def check_announcement(space):
+    await space.deploy("a")
+    await space.deploy("b<a")
+    await space.fill("2")
+    refused = await space.node.moot(f"space rollback {space.name} --keep-fields")
+    assert refused.code == Exit.REFUSED
+    done = await space.node.moot(f"space rollback {space.name}")
+    assert done.code == Exit.DONE
+    announced = done.out[: done.out.index(" again ")]
+    assert "lose b, Item.b" in announced
+    assert "values of a, Item.a" in announced
+    assert "moot node finish-upgrade" in announced
+    assert await space.values() == {"a": ""}
+    assert await space.restored() == {"a": "2b"}
+
+
+async def check_missed_renames(space, versions, expected):
+    await space.deploy(versions[0])
+    await space.fill("1")
+    for fields in versions[1:]:
+        await space.deploy(fields)
+    await space.fill("2")
+    for _ in versions[1:]:
+        await space.roll_back()
+    assert await space.restored() == expected
+    assert (await space.node.json(f"space restore-fields {space.name}"))["documents"] == 0
+
+
+async def test_before_log_version_8_a_rollback_announces_what_restore_fields_recovers(tmp_path):
+    async with operated_node(tmp_path, upgraded=False) as node:
+        await check_announcement(Space(node, "announced"))
+        await check_missed_renames(Space(node, "twice"), ["a", "b<a", "c<b"], {"a": "2c"})
+        await check_missed_renames(Space(node, "swapped"), ["a b", "a<b b<a"], {"a": "2b", "b": "2a"})
+        await check_missed_renames(Space(node, "reused"), ["a b", "b<a"], {"a": "2b", "b": "1b"})
+
+
+async def check_dropped_fields_return(space):
+    await space.deploy("a")
+    await space.deploy("b<a x")
+    await space.deploy("c<b x y")
+    await space.fill("3")
+    assert (await space.roll_back())["fields_dropped"] == ["y", "Item.y"]
+    assert await space.values() == {"b": "3c", "x": "3x"}
+    assert set((await space.roll_back())["fields_dropped"]) == {"x", "y", "Item.x", "Item.y"}, "documents may have version 3"
+    assert await space.values() == {"a": "3c"}
+    await space.deploy("d<a x y")
+    assert await space.restored() == {"d": "3c", "x": "3x", "y": "3y"}
+
+
+async def check_tools_follow_renames(space):
+    await space.deploy("a")
+    await space.deploy("b<a")
+    await space.deploy("c<b")
+    await space.fill("3")
+    position = (await space.node.member.read(space.name, "one")).position
+    await space.fill("4")
+    await space.roll_back()
+    await space.roll_back()
+
+    space.write("x")  # the document still has version 3, but is about to fill `a`
+    assert (await space.node.moot(f"space deploy {space.name} notes.py --json")).json["error"]["reason"] == "FIELDS_LOST"
+    space.write("d<a")
+    checked = await space.node.moot(f"space deploy {space.name} notes.py --check")
+    assert re.search(r'state +d +.*"4c"', checked.out), checked.out
+
+    await space.node.json(f"doc repair {space.name}/one --back-to {position} --reason r")
+    assert await space.values() == {"a": "3c"}
+    assert (await space.node.json(f"doc replay {space.name}/one"))["chain"] == "verified"
+
+
+async def check_documents_outside_the_plan(space):
+    await space.deploy("a x")
+    for version, fields in ((2, "a"), (3, "a z")):
+        files = [{"path": "notes.py", "content": code(version, fields).encode()}]
+        await space.node.member.admin("DeploySpace", space=space.name, files=files, plan={"keys": ["canary"]})
+    assert set((await space.roll_back())["fields_dropped"]) == {"x", "z", "Item.x", "Item.z"}
+
+
+async def test_after_the_upgrade_is_finished_a_rollback_keeps_renamed_fields(tmp_path):
+    async with operated_node(tmp_path) as node:
+        await check_dropped_fields_return(Space(node, "dropped"))
+        await check_tools_follow_renames(Space(node, "tools"))
+        await check_documents_outside_the_plan(Space(node, "planned"))
