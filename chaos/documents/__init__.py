@@ -12,6 +12,7 @@ remains.wat, remains.js   what calls of WebAssembly and of programs leave behind
 leaky.py     a handler that reads what differs between nodes
 crate.py     large messages
 parcel.py    exported and imported
+fuse.py      alarms that fail
 belfry.py    cron alarms in a time zone
 party.py     expires or deletes itself
 team.py      invitations and verified claims

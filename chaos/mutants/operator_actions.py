@@ -10,6 +10,7 @@ import msgspec
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import only
 from chaos.plans import faults
+from chaos.sim.failed_commands import has_failed_commands
 from chaos.sim.purges import has_purges
 from cluster.documents.execution.copied_state import disarm
 from cluster.documents.runtime import Outcome
@@ -35,6 +36,15 @@ def repair_ignores_the_expected_position(patch: Patch) -> None:
         original.check(live, replace(run, payload=msgspec.json.encode({**order, "expect": None})))
 
     original = patch.kind(CommandKind.REPAIR, check=check)
+
+
+@mutant(
+    "only the leader checks that a failed command has not been repeated yet",
+    only(where=has_failed_commands),
+    checker="failed commands",
+)
+def repeat_not_checked_in_apply(patch: Patch) -> None:
+    patch.kind(CommandKind.REPEAT, check=lambda live, run: None)
 
 
 @mutant("a thawed document keeps the epoch in which it was frozen", only("thaws", faults=[faults.Divergence]), checker="thaws")

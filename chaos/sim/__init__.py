@@ -69,6 +69,7 @@ Clients and operators:
     operator_edits.py       repairs and forks documents
     erasures.py             erases documents or their history
     purges.py               purges erased keys and deletes spaces
+    failed_commands.py      lets alarms fail, and repeats or dismisses them
     local_time.py           takes cron alarms through daylight saving transitions
     endings.py              lets documents expire and delete themselves
     final_phase.py          what those phases share

@@ -80,6 +80,7 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
             ".doc.divergences": "divergences",
             ".doc.links": "links",
             ".doc.flows": "flows",
+            ".doc.failures": "failures",
             ".doc.answer": "answer",
         },
     ),

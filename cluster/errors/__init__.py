@@ -270,6 +270,10 @@ class UnknownDocument(RejectedError):
     """
 
 
+class UnknownFailure(RejectedError):
+    """The document has no failed command at this position: it has been repeated or dismissed, or never existed."""
+
+
 class UnknownBlob(RejectedError):
     """No blob with this hash appears in the caller's view, although it may exist elsewhere in the document."""
 
@@ -828,6 +832,7 @@ __all__ = [
     "UnknownBlob",
     "UnknownChannel",
     "UnknownDocument",
+    "UnknownFailure",
     "UnknownNode",
     "UnknownRoute",
     "UnknownShard",

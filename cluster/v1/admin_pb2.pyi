@@ -280,6 +280,10 @@ class _CommandKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_CommandKi
     """The idle period of a document with `delete_after` restarted. The payload states whether the document has viewers."""
     COMMAND_KIND_EXPIRE: _CommandKind.ValueType  # 20
     """The document was deleted because it had been idle for its `delete_after`."""
+    COMMAND_KIND_REPEAT: _CommandKind.ValueType  # 21
+    """An operator repeated a failed command. The payload contains its position, handler and arguments."""
+    COMMAND_KIND_DISMISS: _CommandKind.ValueType  # 22
+    """An operator dismissed a failed command. The payload contains its position."""
 
 class CommandKind(_CommandKind, metaclass=_CommandKindEnumTypeWrapper):
     """The kind of a command in a document's history."""
@@ -330,6 +334,10 @@ COMMAND_KIND_RENEW: CommandKind.ValueType  # 19
 """The idle period of a document with `delete_after` restarted. The payload states whether the document has viewers."""
 COMMAND_KIND_EXPIRE: CommandKind.ValueType  # 20
 """The document was deleted because it had been idle for its `delete_after`."""
+COMMAND_KIND_REPEAT: CommandKind.ValueType  # 21
+"""An operator repeated a failed command. The payload contains its position, handler and arguments."""
+COMMAND_KIND_DISMISS: CommandKind.ValueType  # 22
+"""An operator dismissed a failed command. The payload contains its position."""
 Global___CommandKind: _TypeAlias = CommandKind  # noqa: Y015
 
 class _Remedy:
@@ -524,6 +532,7 @@ class GetStatusResponse(_message.Message):
     SHARD_MAP_CONFLICTS_FIELD_NUMBER: _builtins.int
     ROUND_TRIPS_US_FIELD_NUMBER: _builtins.int
     BLOCKED_LINKS_FIELD_NUMBER: _builtins.int
+    FAILING_SPACES_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
     settings have the same ID.
@@ -711,6 +720,12 @@ class GetStatusResponse(_message.Message):
     def blocked_links(self) -> _containers.RepeatedCompositeFieldContainer[Global___BlockedLink]:
         """The links from or to the serving node that carry heartbeats but not data. Empty before release 0.8."""
 
+    @_builtins.property
+    def failing_spaces(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailingSpace]:
+        """Up to 100 spaces that have failed commands that nobody retries, in the shards that this node leads. Empty unless the caller
+        is an observer.
+        """
+
     def __init__(
         self,
         *,
@@ -763,10 +778,11 @@ class GetStatusResponse(_message.Message):
         shard_map_conflicts: _abc.Iterable[_builtins.str] | None = ...,
         round_trips_us: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         blocked_links: _abc.Iterable[Global___BlockedLink] | None = ...,
+        failing_spaces: _abc.Iterable[Global___FailingSpace] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "archive", b"archive", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "blocked_links", b"blocked_links", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "round_trips_us", b"round_trips_us", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_conflicts", b"shard_map_conflicts", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "blocked_links", b"blocked_links", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failing_spaces", b"failing_spaces", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "round_trips_us", b"round_trips_us", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_conflicts", b"shard_map_conflicts", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__data_directory_missing: _TypeAlias = _typing.Literal["data_directory_missing"]  # noqa: Y015
     _WhichOneofArgType__data_directory_missing: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing"]  # noqa: Y015
@@ -5832,6 +5848,208 @@ class RepairDocumentResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RepairDocumentResponse: _TypeAlias = RepairDocumentResponse  # noqa: Y015
+
+@_typing.final
+class ListFailuresRequest(_message.Message):
+    """Request message for `AdminService.ListFailures`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The space."""
+    key: _builtins.str
+    """The key of one document, or empty for all documents."""
+    page_token: _builtins.str
+    """The `next_page_token` of the previous page, or empty for the first page."""
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        key: _builtins.str = ...,
+        page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "page_token", b"page_token", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListFailuresRequest: _TypeAlias = ListFailuresRequest  # noqa: Y015
+
+@_typing.final
+class ListFailuresResponse(_message.Message):
+    """Response message for `AdminService.ListFailures`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FAILURES_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    next_page_token: _builtins.str
+    """The token for the next page, or empty after the last page."""
+    @_builtins.property
+    def failures(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListedFailure]:
+        """The failures of some documents, each document's oldest first. A page may be empty, and after a split it may repeat a document."""
+
+    def __init__(
+        self,
+        *,
+        failures: _abc.Iterable[Global___ListedFailure] | None = ...,
+        next_page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["failures", b"failures", "next_page_token", b"next_page_token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListFailuresResponse: _TypeAlias = ListFailuresResponse  # noqa: Y015
+
+@_typing.final
+class ListedFailure(_message.Message):
+    """A failed command that nobody retries, or a document's count of those that it has not kept."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEY_FIELD_NUMBER: _builtins.int
+    POSITION_FIELD_NUMBER: _builtins.int
+    TIME_MS_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    CHANNEL_FIELD_NUMBER: _builtins.int
+    PEER_FIELD_NUMBER: _builtins.int
+    ERROR_ID_FIELD_NUMBER: _builtins.int
+    DROPPED_FIELD_NUMBER: _builtins.int
+    key: _builtins.str
+    """The key of the document."""
+    time_ms: _builtins.int
+    """The time of that failure, in Unix milliseconds."""
+    kind: _builtins.str
+    """What failed: `alarm`, `answer`, `disconnect`, `link` or `message`."""
+    channel: _builtins.str
+    """The handler, which for a message is that of its target. Built-in channels start with a hyphen."""
+    peer: _builtins.str
+    """The source of the link, or the target of the message."""
+    error_id: _builtins.str
+    """The ID of the error, for `ListSpaceErrors`."""
+    dropped: _builtins.int
+    """If not 0, the number of failed commands that exceeded the document's limit or were erased with its history. They can only be
+    dismissed, and only `key`, `position` and `time_ms` are set, from the latest of them.
+    """
+    @_builtins.property
+    def position(self) -> _documents_pb2.Position:
+        """The position at which the command last failed."""
+
+    def __init__(
+        self,
+        *,
+        key: _builtins.str = ...,
+        position: _documents_pb2.Position | None = ...,
+        time_ms: _builtins.int = ...,
+        kind: _builtins.str = ...,
+        channel: _builtins.str = ...,
+        peer: _builtins.str = ...,
+        error_id: _builtins.str = ...,
+        dropped: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["channel", b"channel", "dropped", b"dropped", "error_id", b"error_id", "key", b"key", "kind", b"kind", "peer", b"peer", "position", b"position", "time_ms", b"time_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListedFailure: _TypeAlias = ListedFailure  # noqa: Y015
+
+@_typing.final
+class ResolveFailureRequest(_message.Message):
+    """Request message for `AdminService.ResolveFailure`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DOCUMENT_FIELD_NUMBER: _builtins.int
+    POSITION_FIELD_NUMBER: _builtins.int
+    DISMISS_FIELD_NUMBER: _builtins.int
+    dismiss: _builtins.bool
+    """Whether to forget the failure instead of repeating its command."""
+    @_builtins.property
+    def document(self) -> _documents_pb2.Document:
+        """The document."""
+
+    @_builtins.property
+    def position(self) -> _documents_pb2.Position:
+        """The position of the failure, from `ListFailures`."""
+
+    def __init__(
+        self,
+        *,
+        document: _documents_pb2.Document | None = ...,
+        position: _documents_pb2.Position | None = ...,
+        dismiss: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "position", b"position"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dismiss", b"dismiss", "document", b"document", "position", b"position"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResolveFailureRequest: _TypeAlias = ResolveFailureRequest  # noqa: Y015
+
+@_typing.final
+class ResolveFailureResponse(_message.Message):
+    """Response message for `AdminService.ResolveFailure`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POSITION_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def position(self) -> _documents_pb2.Position:
+        """The position of the repeat or dismissal."""
+
+    def __init__(
+        self,
+        *,
+        position: _documents_pb2.Position | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResolveFailureResponse: _TypeAlias = ResolveFailureResponse  # noqa: Y015
+
+@_typing.final
+class FailingSpace(_message.Message):
+    """A space that has failed commands that nobody retries."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    KEYS_FIELD_NUMBER: _builtins.int
+    KEPT_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The name of the space."""
+    kept: _builtins.bool
+    """Whether the documents keep the failures. Until the upgrade to release 0.8 is finished, only the node's memory does."""
+    @_builtins.property
+    def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The keys of up to five such documents. Empty unless the caller is an operator."""
+
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        keys: _abc.Iterable[_builtins.str] | None = ...,
+        kept: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kept", b"kept", "keys", b"keys", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FailingSpace: _TypeAlias = FailingSpace  # noqa: Y015
 
 @_typing.final
 class ListHaltedRequest(_message.Message):

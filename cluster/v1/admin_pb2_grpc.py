@@ -310,6 +310,16 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.EraseDocumentRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.EraseDocumentResponse.FromString,
                 _registered_method=True)
+        self.ListFailures = channel.unary_unary(
+                '/cluster.v1.AdminService/ListFailures',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.ListFailuresRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.ListFailuresResponse.FromString,
+                _registered_method=True)
+        self.ResolveFailure = channel.unary_unary(
+                '/cluster.v1.AdminService/ResolveFailure',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.ResolveFailureRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.ResolveFailureResponse.FromString,
+                _registered_method=True)
         self.ListHalted = channel.unary_unary(
                 '/cluster.v1.AdminService/ListHalted',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.ListHaltedRequest.SerializeToString,
@@ -856,6 +866,23 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListFailures(self, request, context):
+        """Lists the failed commands that nobody retries, such as alarms, of a space or a document. Returns INVALID_ARGUMENT (reason
+        INVALID_REQUEST) while the cluster may contain nodes of a release before 0.8.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ResolveFailure(self, request, context):
+        """Repeats or dismisses a failed command, as one command that the history records with the caller. A retry is safe: it returns
+        NOT_FOUND (reason UNKNOWN_FAILURE) once the failure has been repeated or dismissed. If the handler fails again, the call
+        returns that error, and the failure is listed at a new position.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListHalted(self, request, context):
         """Lists this node's replicas that have stopped applying their log, and the parked and frozen documents on this node. For the
         shards that this node leads, the response also lists the followers that are not accepting entries. Node-local.
@@ -1252,6 +1279,16 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.EraseDocument,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.EraseDocumentRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.EraseDocumentResponse.SerializeToString,
+            ),
+            'ListFailures': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListFailures,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.ListFailuresRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.ListFailuresResponse.SerializeToString,
+            ),
+            'ResolveFailure': grpc.unary_unary_rpc_method_handler(
+                    servicer.ResolveFailure,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.ResolveFailureRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.ResolveFailureResponse.SerializeToString,
             ),
             'ListHalted': grpc.unary_unary_rpc_method_handler(
                     servicer.ListHalted,
@@ -2815,6 +2852,60 @@ class AdminService:
             '/cluster.v1.AdminService/EraseDocument',
             cluster_dot_v1_dot_admin__pb2.EraseDocumentRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.EraseDocumentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListFailures(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/ListFailures',
+            cluster_dot_v1_dot_admin__pb2.ListFailuresRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.ListFailuresResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ResolveFailure(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/ResolveFailure',
+            cluster_dot_v1_dot_admin__pb2.ResolveFailureRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.ResolveFailureResponse.FromString,
             options,
             channel_credentials,
             insecure,

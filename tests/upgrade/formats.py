@@ -197,6 +197,11 @@ _SINCE_8: Mapping[str, str] = {
         ("ForkOrder.alarms", "WholeState.alarms", "RepairOrder.forgets_claims"),
         "0.8.0: left out until log semantics 8, which older releases refuse",
     ),
+    **dict.fromkeys(
+        ("DocumentCheckpoint.failed", "FailedCommands", "FailedCommand", "Dropped", "Call", "repeat order", "dismissal order"),
+        "0.8.0: only with log semantics 8, which older releases refuse",
+    ),
+    **dict.fromkeys(("*Kind.REPEAT", "*Kind.DISMISS", "*FindFailures*", "ListedFailure"), "0.8.0: likewise"),
     "PaddingItem": "0.8.0: sent only to a process that has sent receipts",
     "Refusal.SETTINGS_DIFFER": "0.8.0: sent only to a node that has stated its settings",
 }
@@ -569,6 +574,16 @@ def _heals() -> Iterator[Format]:
     yield _packed("divergence reports", STORE, "cluster.shard.messages.divergence:Divergence")
 
 
+def _repeats() -> Iterator[Format]:
+    """The commands that repeat and dismiss a failed command."""
+    try:
+        order = at("cluster.shard.apply.repeats:FailureOrder")
+    except AttributeError:
+        return  # releases before 0.8 keep no failures
+    yield _json("dismissal order", LOG, order)
+    yield _json("repeat order", LOG, at("cluster.shard.model.failed_commands:FailedCommand"))
+
+
 def _erasures() -> Iterator[Format]:
     """What an operator orders, and is answered."""
     try:
@@ -748,6 +763,7 @@ def formats() -> list[Format]:
         *_transfers(),
         *_items(),
         *_erasures(),
+        *_repeats(),
         *_heals(),
         *_renewals(),
         *_sums(),

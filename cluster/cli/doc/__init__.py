@@ -9,5 +9,6 @@ erase.py        `moot doc erase`
 divergences.py  `moot doc divergences`
 links.py        `moot doc links`
 flows.py        `moot doc flows`
+failures.py     `moot doc failures`
 answer.py       `moot doc answer`
 """

@@ -4,6 +4,7 @@ program.py        DocumentProgram: one deployed class with the settings of a spa
 instance.py       DocumentInstance: one in-memory document, which commits or rolls back each command
 command_gate.py   CommandGate: decides whether a principal may run a command
 triggers.py       resolves alarms, answers, connection changes and message results to handlers
+unattended.py     defines which failures nobody retries, and how each is repeated
 failures.py       builds the outcome of a command that did not succeed
 presence.py       DocumentPresence: validates presence values, and decides who sees them
 answers.py        redacts hidden tallies and Text values from stored results

@@ -15,10 +15,20 @@ import msgspec
 from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.declaration.declaration import Declaration
+from cluster.documents.execution import unattended
 from cluster.documents.handlers.alarms import PendingHandlers, handler_arguments
 from cluster.documents.handlers.connections import DocumentConnections, do_nothing
 from cluster.documents.handlers.outbox import DocumentOutbox, dead_letter, decode_conclusion, shows_fault
-from cluster.documents.runtime import ALARM_CHANNEL, ANSWER_CHANNEL, CONNECT_CHANNEL, SENT_CHANNEL, Code, Invocation, Outcome
+from cluster.documents.runtime import (
+    ALARM_CHANNEL,
+    ANSWER_CHANNEL,
+    CONNECT_CHANNEL,
+    SENT_CHANNEL,
+    Call,
+    Code,
+    Invocation,
+    Outcome,
+)
 
 if TYPE_CHECKING:
     pass
@@ -44,6 +54,9 @@ class Trigger:
     postpone: called instead of `consume` if the handler failed because undelivered messages fill the outbox.
     spare_bytes: how far the command may take the document beyond its size limit.
     hops: for the result of a sent message, the `hops` of that message.
+    kind: the kind of `Call` that is lost if the handler fails.
+    series: see `Outcome`.
+    lost: for the result of a sent message, that message if it is lost.
     """
 
     id: str
@@ -57,6 +70,9 @@ class Trigger:
     postpone: Callable[[], None] | None = None
     spare_bytes: int = 0
     hops: int = 0
+    kind: str = unattended.ANSWER
+    series: str = ""
+    lost: Call | None = None
 
     @property
     def returns_refusal(self) -> bool:
@@ -72,7 +88,10 @@ def for_alarm_or_answer(
         id, alarm = armed.alarm(invocation.payload, invocation.now_ms)
         run = msgspec.structs.replace(invocation, channel=alarm.handler, payload=handler_arguments(alarm))
         postpone = None if alarm.every else partial(armed.postpone, id, invocation.now_ms)
-        trigger = Trigger(id, partial(armed.ring, id, invocation.now_ms), postpone=postpone)
+        series = f"{unattended.ALARM} {id}" if alarm.every else ""
+        trigger = Trigger(
+            id, partial(armed.ring, id, invocation.now_ms), postpone=postpone, kind=unattended.ALARM, series=series
+        )
         return declaration.alarms.get(alarm.handler), run, trigger
 
     id, ask = armed.open_ask(invocation.payload, invocation.sender, invocation.now_ms)
@@ -99,7 +118,7 @@ def for_connection(
     if invocation.channel == CONNECT_CHANNEL:
         come = partial(connected.come, connection, invocation.sender)
         return declaration.connect, Trigger(connection, come, gated=True, kept_on_failure=False)
-    return declaration.disconnect, Trigger(connection, partial(connected.go, connection))
+    return declaration.disconnect, Trigger(connection, partial(connected.go, connection), kind=unattended.DISCONNECT)
 
 
 def for_conclusion(
@@ -114,6 +133,7 @@ def for_conclusion(
     unheard = None
     if not sent.then or shows_fault(conclusion):
         unheard = partial(dead_letter, to=sent.to, channel=sent.channel, conclusion=conclusion, invocation=invocation)
-    trigger = Trigger(id, partial(outbox.remove, id), refused=refused, unheard=unheard, hops=sent.hops)
+    lost = unattended.lost_message(id, sent, conclusion, invocation)
+    trigger = Trigger(id, partial(outbox.remove, id), refused=refused, unheard=unheard, hops=sent.hops, lost=lost)
     run = msgspec.structs.replace(invocation, channel=sent.then or SENT_CHANNEL, payload=canonical_json.encode(arguments))
     return declaration.answers.get(sent.then) if sent.then else _IGNORES_RESULT, run, trigger

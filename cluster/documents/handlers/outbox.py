@@ -92,6 +92,11 @@ class DeliveryResult(Struct, frozen=True):
     code: int
     answer: Raw = Raw(b"null")
 
+    @property
+    def is_withdrawal(self) -> bool:
+        """Whether the message was cancelled or timed out before it ran."""
+        return self.code == Code.REJECTED and canonical_json.decode(bytes(self.answer)) == TAKEN_BACK
+
 
 OVERSIZED: Final = b"[" * (canonical_json.SMALL_BYTES // 2) + b"]" * (canonical_json.SMALL_BYTES // 2)
 """The arguments that a leader logs in place of those that defaults would make too large.
@@ -268,9 +273,9 @@ def made_by(id: str) -> int:
 
 def shows_fault(conclusion: DeliveryResult) -> bool:
     """Whether a result indicates a problem that no handler can resolve, in the code, the deployment or the history."""
-    answer: object = canonical_json.decode(bytes(conclusion.answer))
     if conclusion.code == Code.REJECTED:
-        return answer != TAKEN_BACK
+        return not conclusion.is_withdrawal
+    answer: object = canonical_json.decode(bytes(conclusion.answer))
     return conclusion.code == LOST or (conclusion.code == ABSENT and answer == {"reason": UnknownSpace.reason})
 
 

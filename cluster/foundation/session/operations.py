@@ -41,10 +41,15 @@ class Kind(enum.IntEnum):
     UPLOAD = 22
     EXPORT = 23
     IMPORT = 24
+    REPEAT = 25
+    DISMISS = 26
 
 
 COMMAND_KINDS = frozenset(
-    (Kind.CREATE, Kind.SEND, Kind.DELETE, Kind.ANSWER, Kind.REPAIR, Kind.THAW, Kind.FORK, Kind.IMPORT, Kind.DELIVER, Kind.ERASE)
+    (
+        *(Kind.CREATE, Kind.SEND, Kind.DELETE, Kind.ANSWER, Kind.DELIVER),
+        *(Kind.REPAIR, Kind.THAW, Kind.FORK, Kind.IMPORT, Kind.ERASE, Kind.REPEAT, Kind.DISMISS),
+    )
 )
 """The operations that go through the log. All others are read-only."""
 

@@ -112,6 +112,40 @@ class FindHeldResponse(Struct, frozen=True):
     after: str | UnsetType = UNSET
 
 
+class FindFailuresRequest(Struct, frozen=True):
+    """A query for the failed commands of one document, or without `key`, for a page of those of a space.
+
+    end: the end of the shard's hash range in the caller's shard map.
+    after: the key after which the page starts.
+    """
+
+    shard_id: int = 0
+    space: str = ""
+    key: str = ""
+    end: int = 0
+    after: str = ""
+
+
+class ListedFailure(Struct, frozen=True):
+    """A failed command, or a document's count of those that it has not kept."""
+
+    key: str = ""
+    position: dict[str, int] = {}
+    time_ms: int = 0
+    kind: str = ""
+    channel: str = ""
+    peer: str = ""
+    error_id: str = ""
+    dropped: int = 0
+
+
+class FindFailuresResponse(Struct, frozen=True):
+    """A page of failed commands. after: where to continue, or empty if the shard has no more."""
+
+    failures: tuple[ListedFailure, ...] = ()
+    after: str = ""
+
+
 class FindPurgedRequest(Struct, frozen=True):
     """A query that asks whether a shard has any documents of a space, which may be deleted.
 
@@ -237,6 +271,7 @@ TRANSFER_LEADER: Final = LeaderMethod("TransferLeader", TransferLeaderRequest, T
 FIND_PENDING: Final = LeaderMethod("FindPending", FindPendingRequest, FindPendingResponse)
 FIND_HELD: Final = LeaderMethod("FindHeld", FindHeldRequest, FindHeldResponse)
 FIND_PURGED: Final = LeaderMethod("FindPurged", FindPurgedRequest, FindPurgedResponse)
+FIND_FAILURES: Final = LeaderMethod("FindFailures", FindFailuresRequest, FindFailuresResponse)
 FIND_MIDDLE: Final = LeaderMethod("FindMiddle", FindMiddleRequest, FindMiddleResponse)
 SET_MAINTENANCE: Final = LeaderMethod("SetMaintenance", SetMaintenanceRequest, SetMaintenanceResponse)
 EXPLAIN_PLACEMENT: Final = LeaderMethod("ExplainPlacement", ExplainPlacementRequest, ExplainPlacementResponse)

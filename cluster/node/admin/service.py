@@ -40,7 +40,7 @@ from cluster.node.admin.shards import (
     safety_copy,
     splits,
 )
-from cluster.node.admin.spaces import deletion, deployments, documents, held_alarms, searches, transfer
+from cluster.node.admin.spaces import deletion, deployments, documents, failures, held_alarms, searches, transfer
 
 
 async def _change_standing(context: AdminContext, request: Row) -> Row:
@@ -93,6 +93,7 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "ListHalted": faults.list_halted,
     "PoisonCommand": faults.poison_command,
     "ListSpaceErrors": faults.list_space_errors,
+    "ListFailures": failures.list_failures,
     "AddAuthority": access.add_authority,
     "RemoveAuthority": access.remove_authority,
     "CreateToken": access.create_token,
@@ -116,6 +117,7 @@ METHODS_WITH_PRINCIPAL: Final[dict[str, Callable[[AdminContext, Row, str], Await
     "ForkDocument": documents.fork_document,
     "RestoreDocument": documents.restore_document,
     "EraseDocument": documents.erase_document,
+    "ResolveFailure": failures.resolve_failure,
     "RecordRecovery": recovery.record_recovery,
     "GiveUpRetiredCopies": retired_copies.give_up_retired_copies,
     "GetBundle": access.get_bundle,
@@ -136,6 +138,7 @@ class AdminService:
         serve(leader_messages.TRANSFER_LEADER, partial(moves.transfer_leader_as_leader, context))
         serve(leader_messages.FIND_PENDING, partial(searches.find_pending_as_leader, context))
         serve(leader_messages.FIND_HELD, partial(searches.find_held_as_leader, context))
+        serve(leader_messages.FIND_FAILURES, partial(failures.find_failures_as_leader, context))
         serve(leader_messages.FIND_PURGED, partial(deletion.find_purged_as_leader, context))
         serve(leader_messages.FIND_MIDDLE, partial(splits.find_middle_as_leader, context))
         serve(leader_messages.SET_MAINTENANCE, partial(maintenance.set_maintenance_as_leader, context))

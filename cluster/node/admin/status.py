@@ -29,6 +29,7 @@ from cluster.node.admin.shards.incomplete import incomplete_replicas, index_buil
 from cluster.node.admin.shards.listing import shards_changing
 from cluster.node.admin.shards.replays import replaying_replicas
 from cluster.node.admin.shards.replication import is_awaiting_hosts
+from cluster.node.admin.spaces.failures import failing_spaces
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.replicas.lagging import LaggingFollower
 from cluster.node.membership.membership import NodeStatus
@@ -133,6 +134,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "alarms_held": core.metadata.current.held_alarms.unreleased,
         "secrets": _secrets_status(context),
         "recent_work": recent_work(context, principal),
+        "failing_spaces": await failing_spaces(context, sees_names=is_operator) if is_observer else [],
         "expiries": [{"what": what, "at_ms": round(at_s * 1000)} for what, at_s in context.expiries().items()],
     }
 

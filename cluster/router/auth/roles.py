@@ -87,6 +87,8 @@ NEEDS: Final = {
     "ForkDocument": RequiredRole.OWNER,
     "RestoreDocument": RequiredRole.OWNER,
     "EraseDocument": RequiredRole.OWNER,
+    "ListFailures": RequiredRole.OWNER,
+    "ResolveFailure": RequiredRole.OWNER,
     "ListHalted": RequiredRole.OBSERVER,
     "ListDivergences": RequiredRole.OBSERVER,
     "PoisonCommand": RequiredRole.OPERATOR,

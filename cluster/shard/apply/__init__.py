@@ -13,6 +13,7 @@ events.py        buffers emitted events until viewers are served
 deliveries.py    deduplicates messages between documents
 upgrades.py      upgrades a document to newer code
 repairs.py       applies an operator's patch to a document
+repeats.py       records failed commands that nobody retries, and repeats or dismisses them
 thaws.py         unfreezes a document with the state that an operator chose
 heals.py         raises a document's epoch after one of its replicas was outvoted
 endings.py       ends documents that delete themselves or expire

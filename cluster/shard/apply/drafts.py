@@ -16,12 +16,14 @@ from cluster.documents.runtime import (
     ADOPT_CHANNEL,
     ANSWER_CHANNEL,
     DELIVER_CHANNEL,
+    DISMISS_CHANNEL,
     ERASE_CHANNEL,
     FORK_CHANNEL,
     HTTP_CHANNEL,
     IMPORT_CHANNEL,
     MISSING_CHANNEL,
     REPAIR_CHANNEL,
+    REPEAT_CHANNEL,
     RESTORE_CHANNEL,
     THAW_CHANNEL,
 )
@@ -31,7 +33,7 @@ from cluster.errors import InvalidPayload, UnknownDocument
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Operation
 from cluster.ids import DocumentId, check_channel, check_key, check_space
-from cluster.shard.apply import erasures, forks, imports, repairs, thaws
+from cluster.shard.apply import erasures, forks, imports, repairs, repeats, thaws
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.metadata_cache import MetadataCache
@@ -160,9 +162,24 @@ def repair(leader: Leader, operation: Operation) -> Draft:
         check_repair(program, payload)
         return Draft(REPAIR_CHANNEL, payload, code_hash)
     if operation.dry_run:
-        repairs.check_target(leader.find(operation) or LiveDocument(target), order_of(operation.payload))
+        repairs.check_target(_document(leader, operation), order_of(operation.payload))
     payload = repairs.check_restore(target, operation.payload, program, leader.metadata.semantics, leader.now_ms)
     return Draft(REPAIR_CHANNEL, payload, code_hash)
+
+
+def repeat(leader: Leader, operation: Operation) -> Draft:
+    code_hash = leader.code_of(operation)
+    return Draft(REPEAT_CHANNEL, repeats.repeat_payload(_document(leader, operation), operation.payload), code_hash)
+
+
+def dismissal(leader: Leader, operation: Operation) -> Draft:
+    code_hash = leader.code_of(operation)
+    repeats.find(_document(leader, operation), operation.payload)  # which also proves that all replicas know this kind
+    return Draft(DISMISS_CHANNEL, operation.payload, code_hash)
+
+
+def _document(leader: Leader, operation: Operation) -> LiveDocument:
+    return leader.find(operation) or LiveDocument(DocumentId(operation.space, operation.key))
 
 
 def thaw(leader: Leader, operation: Operation) -> Draft:

@@ -21,7 +21,9 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import RULES, TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.model.lifetime import Lifetime
 
-_BACKGROUND: Final = frozenset((CommandKind.LINK, CommandKind.SENT, CommandKind.FORGET, CommandKind.UPGRADE, CommandKind.HEAL))
+_BACKGROUND: Final = frozenset(
+    (CommandKind.LINK, CommandKind.SENT, CommandKind.FORGET, CommandKind.UPGRADE, CommandKind.HEAL, CommandKind.DISMISS)
+)
 """The kinds that, like timers, reach a document even if it was abandoned."""
 
 

@@ -17,6 +17,7 @@ settings.py          the settings of spaces
 usage.py             metered usage, and the balances of spaces
 message_chains.py    detects unbounded chains of messages between documents
 failures.py          how failures of document code are recorded
+failed_commands.py   a document's record of the failed commands that nobody retries
 read_observer.py     how reads report failures in document code
 cluster_metadata.py  the replicated state of the system shard
 metadata_cache.py    a node's local copy of the cluster metadata

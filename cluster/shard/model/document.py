@@ -33,6 +33,7 @@ from cluster.ids import DocumentId, Position, Principal
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, LogCommand
+from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
 from cluster.shard.model.lifetime import Lifetime, first_due_ms
 from cluster.shard.storage.checkpoints import NOT_WAITING, PendingWork
 
@@ -82,6 +83,7 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     lifetime: set while the document exists, if its class declares `delete_after`. Omitted otherwise.
     ended_ms: the time of the last command, if this is the tombstone of a document that deleted itself or had a lifetime
     (`cluster.shard.apply.endings`). Omitted otherwise.
+    failed: the failed commands that nobody retries. Omitted if there are none, as always before log version 8.
     """
 
     format: int
@@ -109,6 +111,7 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     created_epoch: int = 0
     lifetime: Lifetime | None = None
     ended_ms: int = 0
+    failed: FailedCommands = NO_FAILURES
 
     @property
     def runs(self) -> bool:
@@ -146,7 +149,9 @@ def waiting_of(body: bytes) -> PendingWork:
 
     files = _sort_files(files_of(record.state))
     if record.frozen:
-        return PendingWork(files=files, repair=record.alive and record.frozen == FREEZE_AFTER_POISON)
+        return PendingWork(
+            files=files, repair=record.alive and record.frozen == FREEZE_AFTER_POISON, failed=bool(record.failed)
+        )
     if record.erased_ms:
         return PendingWork(erased_ms=record.erased_ms)
     if record.ended_ms and not record.parting:
@@ -154,9 +159,8 @@ def waiting_of(body: bytes) -> PendingWork:
 
     waits = waits_of(record.state)
     due_ms = first_due_ms(waits.due_ms, record.lifetime)
-    return PendingWork(
-        due_ms, waits.asked, waits.connected, waits.has_link_handlers, waits.sends or bool(record.parting), files
-    )
+    sends = waits.sends or bool(record.parting)
+    return PendingWork(due_ms, waits.asked, waits.connected, waits.has_link_handlers, sends, files, failed=bool(record.failed))
 
 
 def _sort_files(files: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
@@ -202,7 +206,7 @@ class LiveDocument:
 
     pack: the archive object that holds a cold document's state and sessions. Only the code that applies entries or checks for
     divergence sees cold documents (see `DocumentCache.find`).
-    last_row, healed, aborted_ms, imported, erased_ms, created_epoch, lifetime, ended_ms: see `DocumentCheckpoint`.
+    last_row, healed, aborted_ms, imported, erased_ms, created_epoch, lifetime, ended_ms, failed: see `DocumentCheckpoint`.
     heard: the deduplication table, or None until another document has sent a message.
 
     These fields are local to the node and are not part of the checkpoint:
@@ -238,6 +242,7 @@ class LiveDocument:
         "epoch_floor",
         "erased_ms",
         "events",
+        "failed",
         "first_unsaved",
         "frozen",
         "healed",
@@ -294,6 +299,7 @@ class LiveDocument:
         self.healed: tuple[int, int] | None = None
         self.aborted_ms: tuple[int, ...] = ()
         self.imported = b""
+        self.failed = NO_FAILURES
         self.chain = NO_CHAIN
 
         self.applied_through = 0
@@ -339,6 +345,7 @@ class LiveDocument:
         live.lifetime = record.lifetime
         live.ended_ms = record.ended_ms
         live.created_epoch = record.created_epoch
+        live.failed = record.failed
         live.take_sent(record)
         live.applied_through = live.replay_through = record.applied_through
 
@@ -415,7 +422,7 @@ class LiveDocument:
         files = () if blobs is None else _sort_files(blobs.files)
 
         if self.frozen:
-            return PendingWork(files=files, repair=self.awaits_repair)
+            return PendingWork(files=files, repair=self.awaits_repair, failed=bool(self.failed))
         if self.erased_ms:
             return PendingWork(erased_ms=self.erased_ms)
         if self.ended_ms and not self.parting:  # a purge would lose undelivered messages
@@ -425,9 +432,9 @@ class LiveDocument:
 
         has_link_handlers = instance.links is not None and instance.links.wakes
         due_ms, asked = (None, ()) if instance.pending is None else (instance.pending.due_ms, instance.pending.asked)
-        return PendingWork(
-            first_due_ms(due_ms, self.lifetime), asked, bool(instance.connections), has_link_handlers, self.sends, files
-        )
+        due_ms = first_due_ms(due_ms, self.lifetime)
+        connected = bool(instance.connections)
+        return PendingWork(due_ms, asked, connected, has_link_handlers, self.sends, files, failed=bool(self.failed))
 
     def open_asks(self, who: Principal) -> list[OpenAsk]:
         """Return the open asks that a principal may answer, oldest first."""
@@ -463,6 +470,7 @@ class LiveDocument:
         if self.instance is not None and self.instance.outbox is not None:
             self.parting += tuple(map(self._mark_if_cut, self.instance.outbox.all()))
         self.instance = self.program = None
+        self.failed = NO_FAILURES
         self.imported = b""
 
     def _mark_if_cut(self, item: Item) -> Item:
@@ -545,7 +553,8 @@ class LiveDocument:
         dedup_state = ((), 0) if self.heard is None else (self.heard.to_stored(), self.heard.forgets)
         shown = self.show()
 
-        ending = (self.lifetime, self.ended_ms) if self.lifetime is not None or self.ended_ms else ()
+        failed = (self.failed,) if self.failed else ()
+        ending = (self.lifetime, self.ended_ms, *failed) if self.lifetime is not None or self.ended_ms or failed else ()
         if self.created_epoch or ending:
             rare = (self.healed, self.aborted_ms, self.imported, self.erased_ms, self.created_epoch)
             return (*dedup_state, self.parting, shown or b"", "", None, *rare, *ending)
@@ -570,6 +579,7 @@ class LiveDocument:
             state
             + dedup_bytes
             + self.parting_bytes
+            + self.failed.size_bytes
             + 256 * (1 + len(self.sessions))
             + self.sessions.answers_bytes
             + DIGEST_BYTES * len(self.sessions.forgotten_keys or ())
@@ -581,7 +591,8 @@ class LiveDocument:
         if self.sliced_dump is not None:
             state += self.sliced_dump.memory_bytes
         dedup_bytes = self.heard.size_bytes if self.heard is not None else 0
-        return DOCUMENT_MEMORY_BYTES + self.sessions.memory_bytes + state + dedup_bytes + self.parting_bytes + self.ring_bytes
+        bookkeeping = self.sessions.memory_bytes + dedup_bytes + self.parting_bytes + self.failed.size_bytes
+        return DOCUMENT_MEMORY_BYTES + state + bookkeeping + self.ring_bytes
 
     def extend_chain(self, executed: ExecutedBatch) -> None:
         """Extend the hash chain with one entry's commands and their outcomes. This is idempotent."""

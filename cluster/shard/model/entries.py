@@ -180,6 +180,8 @@ class CommandKind(enum.IntEnum):
     PURGE = 21
     RENEW = 22
     EXPIRE = 23
+    REPEAT = 24
+    DISMISS = 25
 
     @property
     def public_name(self) -> str:

@@ -8,6 +8,7 @@ holds.py               holds documents while their replicas are compared
 slicing.py             spreads the encoding of a large checkpoint over many turns
 slice_budget.py        the rows and bytes that one slice of a task may read
 pending_work.py        scans incrementally for documents with pending work
+failing_documents.py   finds the documents that have failed commands
 space_scan.py          scans the documents of a space in slices
 snapshot.py            a replica's stored state as a whole: sending, receiving and installing snapshots
 changed_documents.py   the documents whose history a replica is missing after a snapshot

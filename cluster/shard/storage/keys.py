@@ -34,6 +34,7 @@ Integers are big-endian and unsigned, so keys sort numerically. A zero byte term
              shard:u32 generation:u32 0x0b space 0x00 ended_ms:u64 space 0x00 key
                                                             empty: the tombstone of an ended document awaits its purge
              shard:u32 generation:u32 0x0c ...              the indexes of aggregates (cluster/shard/indexes/store.py)
+             shard:u32 generation:u32 0x0d space 0x00 key   empty: the document has failed commands
 
 A shard ID with its highest bit set is not a real shard. Its keys hold a reserve replica that was set aside (`aside`).
 
@@ -274,6 +275,11 @@ def waits_sending(shard: ShardId, generation: int) -> bytes:
 def waits_repair(shard: ShardId, generation: int) -> bytes:
     """Return the WAITS prefix of documents that are frozen after aborts or an isolation. The `checkpoint_name` follows it."""
     return _SHARD_PAIR_KIND.pack(shard, generation, 9)
+
+
+def waits_failed(shard: ShardId, generation: int) -> bytes:
+    """Return the WAITS prefix of documents with failed commands. The `checkpoint_name` follows it."""
+    return _SHARD_PAIR_KIND.pack(shard, generation, 13)
 
 
 def waits_erased(shard: ShardId, generation: int) -> bytes:

@@ -524,4 +524,6 @@ def what_of(row: dict[str, Any]) -> str:
         sent = decode_conclusion(row["payload"].encode())
         ended = {ABSENT: "no such document", LOST: "unknown"}.get(sent.code) or Code(sent.code).name
         return f"sent at {sent.item[1]}: {ended}"
+    if kind in ("repeat", "dismiss"):
+        return "{} the failure at {}.{}".format(kind, *json.loads(row["payload"])["position"])
     return f"{kind}: {reason_of(row)}" if kind in BY_HAND else kind

@@ -29,6 +29,7 @@ class Unreached(Unavailable):
 NEXT_STEPS: Final = {
     "UNKNOWN_SPACE": "deploy it: moot space deploy NAME FILE; moot space list shows the deployed spaces",
     "UNKNOWN_SHARD": "moot shards list shows the existing shards",
+    "UNKNOWN_FAILURE": "moot doc failures SPACE/KEY lists the failed commands",
     "UNKNOWN_NODE": "moot nodes shows the existing nodes",
     "MEMBER_REQUIRED": "connect to one of these members: --address HOST:PORT",
     "INVALID_MOVE": "moot shards list shows the placement; moot shards show SHARD shows the changes in progress",

@@ -10,6 +10,7 @@ from cluster.ids import SYSTEM_SHARD
 from cluster.tools.status import divergences, incomplete_replicas, lost_code
 from cluster.tools.status.archive_findings import archive_findings
 from cluster.tools.status.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
+from cluster.tools.status.failed_commands import failure_warnings
 from cluster.tools.status.finding import Finding, finding
 from cluster.tools.status.halts import frozen_warnings
 from cluster.tools.status.latency_attribution import long_work, slow_answers, waiting_answers
@@ -120,6 +121,8 @@ def _stored_data(model: ClusterModel) -> Iterator[Finding]:
         yield finding("error" if row["current"] else "warning", "lost_code", lost_code.describe(row), lost_code.REMEDY)
     for texts in frozen_warnings(data.get("frozen", ())):
         yield finding("warning", "frozen", *texts)
+    for texts in failure_warnings(data.get("failing_spaces", ())):
+        yield finding("warning", "failed_commands", *texts)
 
 
 def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:

@@ -78,6 +78,7 @@ def test_roles_allow_what_the_manual_says_and_nothing_else() -> None:
     code = {"DeploySpace", "RollbackSpace", "RetryUpgrades", "GetBundle", "ListSpaceErrors", "ConfigureSpace", "GetUsage"}
     documents = {"ReadHistory", "InspectDocument", "RepairDocument", "ThawDocument", "ForkDocument", "EraseDocument"}
     documents |= {"ExportDocuments", "ExportLocalDocuments", "ExportFile", "ImportDocuments", "ImportFile", "RestoreDocument"}
+    documents |= {"ListFailures", "ResolveFailure"}
     assert {each for each in METHODS if allowed(OBSERVER, each)} == of_both | nodes | shards | {"ListSpaces", "ListAccess"}
     assert {each for each in METHODS if allowed(OWNER, each)} == of_both | code | documents
     assert {each for each in METHODS if allowed(OWNER, each, "chat")} == {"GetStatus", "ListNodes", "GetBundle"}

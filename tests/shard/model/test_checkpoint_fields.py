@@ -23,6 +23,7 @@ from cluster.shard.model.document import (
     waiting_of,
 )
 from cluster.shard.model.epochs import EPOCHS_SKIPPED, raise_epoch, reach
+from cluster.shard.model.failed_commands import Dropped, FailedCommands
 from cluster.shard.model.lifetime import Lifetime, first_due_ms
 from cluster.shard.storage.checkpoints import NOT_WAITING, PendingWork
 from tests.documents.conftest import Stage, handler_source
@@ -41,6 +42,7 @@ OPTIONAL = {
     "created_epoch": 2,
     "lifetime": Lifetime(7, 9),
     "ended_ms": 10,
+    "failed": FailedCommands(dropped=Dropped((1, 2), 3, 4)),
 }
 
 

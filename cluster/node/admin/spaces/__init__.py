@@ -3,6 +3,7 @@
 deployments.py  deploys and rolls back the code of spaces
 searches.py     searches documents for the handlers and fields that a deployment would remove
 documents.py    reads the history of a document, and inspects, repairs, thaws, forks or erases it
+failures.py     lists, repeats and dismisses the failed commands that nobody retries
 held_alarms.py  releases the alarms and asks of a restored cluster
 deletion.py     deletes spaces
 examples.py     decides whether a deployment replaces an example

@@ -269,13 +269,13 @@ async def checkpoint(context: AdminContext, request: Row) -> Row:
 
 async def repair_document(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.RepairDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
-    document = _document_to_change(request)
+    document = document_to_change(request)
     try:
         patch = msgspec.json.decode(request["patch"] or b"[]", type=list[Row])
     except UNDECODABLE as error:
         raise InvalidPatch(f"the patch is not a list of operations: {error}") from None
     order = RepairOrder(patch, request["reason"], _expected_position(request), request["thaw"])
-    return await _send(context, Kind.REPAIR, document, principal, order)
+    return await send_order(context, Kind.REPAIR, document, principal, order)
 
 
 async def thaw_document(context: AdminContext, request: Row, principal: str) -> Row:
@@ -284,20 +284,20 @@ async def thaw_document(context: AdminContext, request: Row, principal: str) -> 
     The command has no idempotency key, because keys are looked up in the document's session table, which can differ between the
     replicas of a frozen document. The epoch in the command ensures that it runs only once.
     """
-    document = _document_to_change(request)
+    document = document_to_change(request)
     order = ThawOrder(request["node_id"], request["reason"], request["epoch"], request["record"])
-    return await _send(context, Kind.THAW, document, principal, order, keyed=False)
+    return await send_order(context, Kind.THAW, document, principal, order, keyed=False)
 
 
 async def fork_document(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.ForkDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
-    document = _document_to_change(request)
-    return await _send(context, Kind.FORK, document, principal, await _fork_order(context, document, request))
+    document = document_to_change(request)
+    return await send_order(context, Kind.FORK, document, principal, await _fork_order(context, document, request))
 
 
 async def restore_document(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.RestoreDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
-    document, dry_run, key = _document_to_change(request), request["dry_run"], request["idempotency_key"]
+    document, dry_run, key = document_to_change(request), request["dry_run"], request["idempotency_key"]
     if len(key) != IDENTITY_BYTES:
         raise InvalidRequest(f"the idempotency key must be {IDENTITY_BYTES} bytes long")
     with_alarms = request.get("with_alarms", False)  # an older router omits it
@@ -359,10 +359,10 @@ async def _fork_order(context: AdminContext, document: DocumentId, request: Row)
 
 async def erase_document(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.EraseDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
-    document = _document_to_change(request)
+    document = document_to_change(request)
     rules = RULES[context.core.metadata.semantics]
     purges = not request["history"] and rules.purges
-    erased = await _send(context, Kind.ERASE, document, principal, EraseOrder(request["reason"], request["history"]))
+    erased = await send_order(context, Kind.ERASE, document, principal, EraseOrder(request["reason"], request["history"]))
     last_ms, days = int(time.time() * 1000), context.archive_days
     if purges:  # the purge is the last entry that contains the key
         last_ms = erased["key_clear_ms"] = last_ms + TOMBSTONES_KEPT_MS + int(ROUND_MS)
@@ -385,7 +385,7 @@ async def _may_have_claims(context: AdminContext, document: DocumentId) -> bool:
         return True
 
 
-def _document_to_change(request: Row) -> DocumentId:
+def document_to_change(request: Row) -> DocumentId:
     """Return the document that a request changes. Raises InvalidName for the system document, which only Moot may change."""
     document = named_document(request)
     check_space(document.space)
@@ -395,7 +395,10 @@ def _document_to_change(request: Row) -> DocumentId:
     return document
 
 
-async def _send(context: AdminContext, kind: Kind, to: DocumentId, principal: str, order: object, *, keyed: bool = True) -> Row:
+async def send_order(
+    context: AdminContext, kind: Kind, to: DocumentId, principal: str, order: object, *, keyed: bool = True
+) -> Row:
+    """Send an operator's command to a document, and return its position. Raises ClusterError."""
     operation = Operation(1, kind, to.space, to.key, principal, payload=msgspec.json.encode(order))
     reply = await send_until_answered(context.ask, operation, keyed=keyed)
     return {"position": {"epoch": reply.epoch, "index": reply.index}}

@@ -1,0 +1,43 @@
+"""Checks that a failed alarm is listed until an operator resolves it, and that a repeat runs it exactly once."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from chaos.checkers.violation import Violation
+from cluster.ids import DocumentId
+from cluster.shard.persistence import failing_documents
+
+if TYPE_CHECKING:
+    from chaos.sim.world import World
+
+NAME: Final = "failed commands"
+SPACE: Final = "fuse"
+_ALL: Final = 1_000
+
+Listed = dict[int, tuple[int, int]]
+"""The positions of a document's failed alarms, by their numbers."""
+
+
+def find_listed(world: World, key: str) -> Listed | None:
+    """Return the failures that a leader would list for a document, or None while its shard has no leader."""
+    for node in world.running():
+        replica = node.core.replicas.get(world.splits.shard_map.shard_of(SPACE, key))
+        if replica is not None and replica.serves:
+            cache = replica.cache
+            if SPACE not in failing_documents.spaces(cache, _ALL) or key not in failing_documents.keys(cache, SPACE, "", _ALL):
+                return {}
+            kept = failing_documents.record(cache, DocumentId(SPACE, key)).kept
+            if not kept:
+                raise Violation(NAME, f"{node.name} reports {key}, which has no failed commands")
+            return {msgspec.json.decode(each.call.arguments)["number"]: each.position for each in kept}
+    return None
+
+
+def check_accounted(key: str, rung: Sequence[int], repeated: Sequence[int]) -> None:
+    """Raise Violation unless exactly the repeated alarms have run, once each."""
+    if list(rung) != list(repeated):
+        raise Violation(NAME, f"the alarms {list(repeated)} of {key} were repeated, but {list(rung)} have run")

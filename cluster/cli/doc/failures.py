@@ -1,0 +1,161 @@
+"""`moot doc failures`: lists, repeats or dismisses the failed commands that nobody retries."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Annotated, Any, Final
+
+import typer
+
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
+from cluster.cli.output import changing, if_json, out, say, table
+from cluster.cli.space.commands import checked_space
+from cluster.cli.space.fork import call_with_retries
+from cluster.client import Client
+from cluster.errors import AnsweredError, ClusterError, DocumentDeleted, DocumentFrozen, UnknownFailure
+from cluster.foundation.command_errors import Exit, WrongUsage
+from cluster.foundation.humanize import counted, moment
+from cluster.tools.rpc.rows import Row
+from cluster.tools.transfer.restoring import AT_ONCE
+
+SHOWN_MAX: Final = 100
+_SETTLED: Final = ("repeated", "dismissed", "gone")
+
+
+@changing("moot doc failures {target}")
+def failures(
+    cluster: Cluster,
+    target: Annotated[str, typer.Argument(help="A space, or one document as SPACE/KEY.", metavar="SPACE[/KEY]")],
+    repeat: Annotated[bool, typer.Option("--repeat", help="Run the failed commands again.")] = False,
+    dismiss: Annotated[bool, typer.Option("--dismiss", help="Forget the failed commands without running them.")] = False,
+    at: Annotated[str, typer.Option("--at", help="Only the document's failure at this position.", metavar="EPOCH.INDEX")] = "",
+    who: AsPrincipal = "",
+) -> Exit:
+    """List, repeat or dismiss failed alarms and other commands that nobody retries.
+
+    A document keeps such a failure, and `moot status` warns of it, until you repeat or dismiss it. Both are recorded in the
+    history. A repeat runs the space's current code on the document's current state, so deploy a fix first, and dismiss what is
+    out of date. Each document's failures are repeated in order, and one that fails again stays listed.
+
+    Exit codes: 0 success. 1 some failures remain after --repeat or --dismiss. 2 invalid usage. 3 no node is reachable. 4 no
+    such space, or the cluster's upgrade is unfinished. 5 outcome unknown: retry, because no failure is repeated twice.
+
+    Example: moot doc failures duels --repeat
+    """
+    space, key = document_of(target) if "/" in target else (target, "")
+    checked_space(space)
+    if repeat and dismiss:
+        raise WrongUsage("--repeat and --dismiss exclude each other")
+    if at and not key:
+        raise WrongUsage("--at needs a document: SPACE/KEY")
+
+    async def work(client: Client) -> list[Row]:
+        rows = await _list(client, space, key)
+        if at:
+            rows = [row for row in rows if _position_text(row) == at]
+            if not rows:
+                raise UnknownFailure(f"{target} has no failed command at {at}")
+        if repeat or dismiss:
+            await _resolve_all(client, space, rows, dismiss=dismiss)
+        return rows
+
+    rows = cluster.call(work, who)
+    if_json({"space": space, "failures": rows})
+    _show(target, space, rows)
+    return Exit.NO if any(row["result"] not in (None, *_SETTLED) for row in rows) else Exit.DONE
+
+
+async def _list(client: Client, space: str, key: str) -> list[Row]:
+    """Return the failures by key and position. A split during the listing can report one twice."""
+    found: dict[tuple[str, int, int], Row] = {}
+    token = ""
+    while True:
+        page = await call_with_retries(client, "ListFailures", space=space, key=key, page_token=token)
+        found |= {(each.key, each.position.epoch, each.position.index): _row(each) for each in page.failures}
+        token = page.next_page_token
+        if not token:
+            return [found[place] for place in sorted(found)]
+
+
+def _row(listed: Any) -> Row:
+    return {
+        "key": listed.key,
+        "position": {"epoch": listed.position.epoch, "index": listed.position.index},
+        "time_ms": listed.time_ms,
+        **{name: getattr(listed, name) or None for name in ("kind", "channel", "peer", "error_id")},
+        "dropped": listed.dropped,
+        "result": None,
+        "error": None,
+    }
+
+
+async def _resolve_all(client: Client, space: str, rows: list[Row], *, dismiss: bool) -> None:
+    """Repeat or dismiss the failures, in order within each document, and add the results to their rows."""
+    by_key: dict[str, list[Row]] = {}
+    for row in rows:
+        by_key.setdefault(row["key"], []).append(row)
+    documents = iter(by_key.values())
+
+    async def work() -> None:
+        for document in documents:
+            for row in document:
+                row |= await _resolve(client, space, row, dismiss=dismiss)
+
+    workers = [asyncio.ensure_future(work()) for _ in range(AT_ONCE)]
+    try:
+        await asyncio.gather(*workers)
+    finally:
+        for worker in workers:
+            worker.cancel()
+
+
+async def _resolve(client: Client, space: str, row: Row, *, dismiss: bool) -> Row:
+    """Repeat or dismiss one failure, and return the result. Raises ClusterError if the cause is not specific to it."""
+    if row["dropped"] and not dismiss:
+        return {"result": "skipped", "error": "they can only be dismissed"}
+    document = {"space": space, "key": row["key"]}
+    try:
+        await client.admin("ResolveFailure", document=document, position=row["position"], dismiss=dismiss)
+    except (UnknownFailure, DocumentDeleted):
+        return {"result": "gone"}
+    except DocumentFrozen as error:
+        return {"result": "skipped", "error": error.message}
+    except AnsweredError as error:
+        return {"result": "failed", "error": _describe(error)}
+    return {"result": "dismissed" if dismiss else "repeated"}
+
+
+def _describe(error: ClusterError) -> str:
+    error_id = error.details.get("error_id")
+    return f"{error.message} (error {error_id})" if error_id else error.message
+
+
+def _position_text(row: Row) -> str:
+    return "{epoch}.{index}".format_map(row["position"])
+
+
+def _what(row: Row) -> str:
+    if row["dropped"]:
+        return f"{counted(row['dropped'], 'command')}, not kept"
+    words = (row["kind"], "" if row["channel"].startswith("-") else row["channel"], row["peer"] and f"({row['peer']})")
+    return " ".join(filter(None, words))
+
+
+def _show(target: str, space: str, rows: list[Row]) -> None:
+    if not rows:
+        say(f"{target} has no failed commands", "dim")
+        return
+    remaining = [row for row in rows if row["result"] not in _SETTLED]
+    if remaining:
+        grid = table("document", "position", "time (UTC)", "command", "error")
+        for row in remaining[:SHOWN_MAX]:
+            error = row["error"] or row["error_id"] or ""
+            grid.add(f"{space}/{row['key']}", _position_text(row), moment(row["time_ms"]), _what(row), error)
+        out.print(grid)
+    if len(remaining) > SHOWN_MAX:
+        say(f"and {len(remaining) - SHOWN_MAX} more: --json has them all", "dim")
+    for result in _SETTLED:
+        if count := sum(row["dropped"] or 1 for row in rows if row["result"] == result):
+            say(f"{counted(count, 'failed command')} {'already resolved' if result == 'gone' else result}")
+    if remaining:
+        say("fix the cause, then use --repeat, or --dismiss", "dim", hint=f"moot space errors {space}")

@@ -1,0 +1,89 @@
+"""A document's record of the failed commands that nobody retries. An operator repeats or dismisses them.
+
+The record is part of the checkpoint, but not of the state or the hash chain. It therefore works for code of every edition, and
+replay does not depend on it.
+
+Invariant: an entry is identified by the position at which it last failed, and no two entries share a position.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cluster.documents.runtime import Call
+
+KEPT_MAX: Final = 100
+KEPT_BYTES_MAX: Final = 256 * 1024
+"""The limits for one document. Every checkpoint includes the record, and a thaw must carry that checkpoint through the log."""
+
+
+class FailedCommand(Struct, frozen=True):
+    """A command that failed at a position of its document. As JSON, it is the payload of the command that repeats it.
+
+    series: see `Outcome`.
+    """
+
+    position: tuple[int, int]
+    time_ms: int
+    error_id: str
+    call: Call
+    series: str = ""
+
+
+class Dropped(Struct, frozen=True):
+    """The number of failed commands whose calls were not kept, with the position and time of the latest."""
+
+    position: tuple[int, int]
+    time_ms: int
+    count: int
+
+
+class FailedCommands(Struct, array_like=True, frozen=True):
+    """The failed commands of one document, oldest first. It is false if there are none."""
+
+    kept: tuple[FailedCommand, ...] = ()
+    dropped: Dropped | None = None
+
+    def __bool__(self) -> bool:
+        return bool(self.kept) or self.dropped is not None
+
+    @property
+    def size_bytes(self) -> int:
+        """The approximate size in a checkpoint."""
+        return sum(each.call.size_bytes for each in self.kept)
+
+    def find(self, position: tuple[int, int]) -> FailedCommand | Dropped | None:
+        """Return the entry at a position, or None if there is none."""
+        return next((each for each in (*self.kept, self.dropped) if each is not None and each.position == position), None)
+
+    def add(self, failed: FailedCommand) -> FailedCommands:
+        """Return the record with a new failure, which is only counted if it does not fit. The first failures explain most."""
+        if len(self.kept) < KEPT_MAX and self.size_bytes + failed.call.size_bytes <= KEPT_BYTES_MAX:
+            return replace(self, kept=(*self.kept, failed))
+        return replace(self, dropped=Dropped(failed.position, failed.time_ms, self._dropped_count + 1))
+
+    def without(self, position: tuple[int, int]) -> FailedCommands:
+        """Return the record without the entry at a position."""
+        dropped = None if self.dropped is None or self.dropped.position == position else self.dropped
+        return FailedCommands(tuple(each for each in self.kept if each.position != position), dropped)
+
+    def without_series(self, series: str) -> FailedCommands:
+        """Return the record without the failure of a series."""
+        return replace(self, kept=tuple(each for each in self.kept if each.series != series))
+
+    def without_calls(self) -> FailedCommands:
+        """Return a record that only counts the failures, and so holds none of the document's data."""
+        if not self.kept:
+            return self
+        latest = self.dropped if self.dropped is not None and self.dropped.position > self.kept[-1].position else self.kept[-1]
+        return FailedCommands((), Dropped(latest.position, latest.time_ms, self._dropped_count + len(self.kept)))
+
+    @property
+    def _dropped_count(self) -> int:
+        return 0 if self.dropped is None else self.dropped.count
+
+
+NO_FAILURES: Final = FailedCommands()

@@ -1,0 +1,54 @@
+"""Finds a shard's documents that have failed commands, without loading any document.
+
+An on-disk index lists them as of their checkpoints. For a document with unsaved changes, its state in memory decides. Every
+function raises StorageDamaged.
+"""
+
+from __future__ import annotations
+
+from cluster.ids import DocumentId
+from cluster.shard.model.document import decode_record
+from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
+from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.storage.keys import checkpoint_name, document_of
+
+
+def spaces(cache: DocumentCache, limit: int) -> list[str]:
+    """Return the first spaces that have such documents."""
+    found: list[str] = []
+    after = b""
+    while len(found) < limit and (document := _next_saved(cache, after)) is not None:
+        found.append(document.space)
+        after = checkpoint_name(DocumentId(document.space, "")) + b"\xff"  # no key contains this byte
+    return sorted({*found, *[each.space for each in _unsaved(cache)]})[:limit]
+
+
+def keys(cache: DocumentCache, space: str, after_key: str, limit: int) -> list[str]:
+    """Return the first keys of such documents in a space that follow `after_key`."""
+    found: list[str] = []
+    after = checkpoint_name(DocumentId(space, after_key))
+    while len(found) < limit and (document := _next_saved(cache, after)) is not None and document.space == space:
+        found.append(document.key)
+        after = checkpoint_name(document)
+    return sorted([*found, *[each.key for each in _unsaved(cache) if each.space == space and each.key > after_key]])[:limit]
+
+
+def record(cache: DocumentCache, document: DocumentId) -> FailedCommands:
+    """Return a document's failed commands."""
+    if (live := cache.peek(*document)) is not None:
+        return live.failed
+    body = cache.read_checkpoint(document)
+    return NO_FAILURES if body is None else decode_record(body).failed
+
+
+def _unsaved(cache: DocumentCache) -> list[DocumentId]:
+    return [live.id for live in cache.unsaved.values() if live.failed]
+
+
+def _next_saved(cache: DocumentCache, after: bytes) -> DocumentId | None:
+    """Return the next document in the index that has no unsaved changes."""
+    while names := cache.list_failing(after, 1):
+        after = names[0]
+        if (document := document_of(after)) not in cache.unsaved:
+            return document
+    return None

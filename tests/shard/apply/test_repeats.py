@@ -1,0 +1,253 @@
+"""Tests that the failures that nobody retries are kept, bounded and erased, and that each is repeated at most once."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import timedelta
+
+import msgspec
+import pytest
+
+from cluster.errors import HandlerFailed, InvalidRequest, UnknownFailure
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.ids import Principal
+from cluster.shard.model.document import waiting_of
+from cluster.shard.model.entries import RULES
+from cluster.shard.model.failed_commands import KEPT_BYTES_MAX, KEPT_MAX, FailedCommands
+from cluster.simulate import simulate
+from cluster.simulate.importing import load
+
+SOURCE = """from datetime import timedelta
+from moot import Command, Document, Maybe, Principal, Refused, anyone, field, link, on, read
+
+SECOND = timedelta(seconds=1)
+
+class Loud(Document, space="bell"):
+    gate = anyone
+    broken: bool = field.public(True)
+
+    @read.export
+    def volume(self) -> int:
+        return 1 if self.broken else 2
+
+class Bell(Loud, space="bell"):
+    calls: list[str] = field.public()
+    other: str = field.public("")
+
+    neighbor = link(Loud.volume, key=lambda self: self.other)
+
+    @on.link(neighbor)
+    def changed(self, ctx: Command) -> None:
+        self.note(ctx, f"link {ctx.cause}")
+
+    def note(self, ctx: Command, what: str) -> None:
+        self.calls.append(f"{what} by {ctx.sender.agent}")
+        assert not self.broken
+
+    @on.message
+    def mend(self, ctx: Command) -> None:
+        self.broken = False
+
+    @on.message
+    def start(self, ctx: Command, what: str, word: str = "tea", count: int = 1) -> None:
+        if what == "alarm":
+            for number in range(count):
+                ctx.after(SECOND, self.ring, word, id=f"a{number}")
+        elif what == "every":
+            ctx.every(SECOND, self.ring, word, id="e")
+        elif what == "ask":
+            ctx.ask(ctx.sender, "", self.answered, SECOND)
+        elif what == "send":
+            ctx.send(Bell.hear, "other", word)
+        elif what == "then":
+            ctx.send(Bell.hear, "other", word, then=self.heard)
+        elif what == "cancel":
+            ctx.cancel(ctx.send(Bell.hear, "other", word))
+        elif what == "flow":
+            ctx.start(self.nap)
+        elif what == "link":
+            self.other = "other"
+
+    @on.alarm
+    def ring(self, ctx: Command, word: str) -> None:
+        self.note(ctx, f"{ctx.cause} {word}")
+
+    @on.answer
+    def answered(self, ctx: Command, value: Maybe[str]) -> None:
+        self.note(ctx, value.get("timeout"))
+
+    @on.answer
+    def heard(self, ctx: Command, value: Maybe[int]) -> None:
+        self.note(ctx, f"heard {value.present}")
+
+    @on.message
+    def hear(self, ctx: Command, word: str) -> int:
+        self.note(ctx, word)
+        return 1
+
+    @on.delete
+    def may_delete(self, ctx: Command) -> bool:
+        return True
+
+    @on.disconnect
+    def left(self, ctx: Command) -> None:
+        self.note(ctx, "left")
+
+    async def nap(self, ctx: Command) -> None:
+        await ctx.sleep(SECOND)
+        self.note(ctx, "flow")
+"""
+ANN, ROOT = "ann@acme", "root@acme"
+SECOND = timedelta(seconds=1)
+
+
+def bell_class(folder, source=SOURCE):
+    folder.mkdir(exist_ok=True)
+    (folder / "bell.py").write_text(source)
+    return load(f"{folder / 'bell.py'}:Bell")
+
+
+@pytest.fixture(scope="module")
+def cls(tmp_path_factory):
+    return bell_class(tmp_path_factory.mktemp("bell"))
+
+
+@pytest.fixture
+def bell(cls):
+    return simulate(cls)
+
+
+def failed(bell):
+    return bell.node.document(bell.document).failed
+
+
+def start(bell, what, **more):
+    bell.visitor(ANN).start(what=what, **more)
+    bell.advance(SECOND)
+
+
+def order(bell, kind, entry):
+    position = bell.node.operator(kind, bell.document, ROOT, {"position": entry.position})
+    bell.settle()
+    return position
+
+
+def answer(bell):
+    bell.visitor(ANN).start(what="ask")
+    with pytest.raises(HandlerFailed):
+        bell.visitor(ANN).answer(bell.open_asks(Principal.parse(ANN))[0].id, "yes")
+
+
+def disconnect(bell):
+    bell.visitor(ANN).watch().close()
+    bell.advance(60 * SECOND)
+
+
+FAILURES = {
+    "alarm": (lambda bell: start(bell, "alarm"), "alarm", ["a0 tea by system:time"], []),
+    "timeout": (lambda bell: start(bell, "ask"), "answer", ["timeout by system:time"], []),
+    "answer": (answer, "answer", ["yes by ann"], []),
+    "result": (lambda bell: start(bell, "then"), "answer", ["heard False by document:bell/other"], []),
+    "disconnect": (disconnect, "disconnect", ["left by ann"], []),
+    "link": (lambda bell: start(bell, "link"), "link", ["link other by documents"], []),
+    "message": (lambda bell: start(bell, "send"), "message", [], ["tea by document:bell/one"]),
+}
+
+
+@pytest.mark.parametrize(("fail", "kind", "calls", "heard"), FAILURES.values(), ids=FAILURES)
+def test_a_failure_survives_a_restart_and_is_repeated_once_as_it_was_called(cls, fail, kind, calls, heard):
+    bell = simulate(cls, key="one")
+    other = bell.beside(cls, key="other")
+    fail(bell)
+    bell.restart()
+    (first,) = failed(bell).kept
+    assert (first.call.kind, bool(failed(other))) == (kind, False)
+
+    with suppress(HandlerFailed):  # a message fails only once it arrives
+        order(bell, Kind.REPEAT, first)
+    (second,) = failed(bell).kept
+    assert second.position > first.position
+    with pytest.raises(UnknownFailure):
+        order(bell, Kind.REPEAT, first)
+
+    bell.visitor(ANN).mend()
+    if heard:
+        other.visitor(ANN).mend()
+    order(bell, Kind.REPEAT, second)
+    assert (bell.state["calls"], other.state["calls"], bool(failed(bell))) == (calls, heard, False)
+    assert (bell.replay().equal, bell.replay().chain) == (True, "verified")
+    assert [row["sender"] for row in bell.history()["commands"] if row["kind"] == "repeat"] == [ROOT, ROOT]
+
+
+@pytest.mark.parametrize("what", ["flow", "cancel"])
+def test_what_is_retried_anyway_or_was_withdrawn_is_not_kept(cls, bell, what):
+    bell.beside(cls, key="other")
+    start(bell, what)
+    assert not failed(bell)
+
+
+def test_the_next_firing_of_a_repeating_alarm_replaces_its_failure(bell):
+    start(bell, "alarm")
+    start(bell, "every")
+    bell.advance(3 * SECOND)
+    assert [each.call.cause for each in failed(bell).kept] == ["a0", "e"]
+    bell.visitor(ANN).mend()
+    bell.advance(SECOND)
+    assert [each.call.cause for each in failed(bell).kept] == ["a0"]
+
+
+def test_the_retry_of_a_repeat_receives_the_first_response(bell):
+    start(bell, "alarm")
+    bell.visitor(ANN).mend()
+    payload = msgspec.json.encode({"position": failed(bell).kept[0].position})
+    first, again = (bell.node.exchange(Operation(1, Kind.REPEAT, *bell.document, ROOT, "", payload, bytes(16))) for _ in "12")
+    assert (first.failure, again.failure, again.index, len(bell.state["calls"])) == (None, None, first.index, 1)
+
+
+@pytest.mark.parametrize(
+    ("count", "word", "kept"), [(KEPT_MAX + 2, "tea", KEPT_MAX), (4, "x" * (KEPT_BYTES_MAX // 3), 2)], ids=["count", "bytes"]
+)
+def test_failures_beyond_the_limits_are_counted_until_they_are_dismissed(bell, count, word, kept):
+    start(bell, "alarm", count=count, word=word)
+    record = failed(bell)
+    assert ([each.call.cause for each in record.kept], record.dropped.count) == ([f"a{n}" for n in range(kept)], 2)
+    with pytest.raises(InvalidRequest, match="only be dismissed"):
+        order(bell, Kind.REPEAT, record.dropped)
+    order(bell, Kind.DISMISS, record.dropped)
+    order(bell, Kind.DISMISS, record.kept[0])
+    assert (failed(bell), bell.state["calls"]) == (FailedCommands(record.kept[1:]), [])
+    assert bell.replay().chain == "verified"
+
+
+@pytest.mark.parametrize("history", [False, True])
+def test_an_erasure_removes_the_arguments(bell, history):
+    start(bell, "alarm", word="ann's secret", count=2)
+    assert b"ann's secret" in bell.node.document(bell.document).record()
+    bell.node.operator(Kind.ERASE, bell.document, ROOT, {"reason": "on request", "history": history})
+    live = bell.node.document(bell.document)
+    assert b"ann's secret" not in live.record()
+    assert live.waiting.failed == waiting_of(live.record()).failed == history
+    assert not history or live.failed.dropped.count == 2
+
+
+def test_a_deletion_removes_the_failures(bell):
+    start(bell, "alarm")
+    bell.visitor(ANN).delete()
+    bell.visitor(ANN).create()
+    assert not failed(bell)
+
+
+def test_a_failure_stays_if_new_code_lacks_its_handler(bell, tmp_path):
+    start(bell, "alarm")
+    bell.deploy(bell_class(tmp_path, SOURCE.replace("ring", "chime")))
+    with pytest.raises(HandlerFailed):
+        order(bell, Kind.REPEAT, failed(bell).kept[0])
+    (entry,) = failed(bell).kept
+    assert "the handler ring no longer exists" in bell.traceback(entry.error_id)
+
+
+def test_log_version_7_keeps_nothing_in_the_checkpoint(bell, monkeypatch):
+    monkeypatch.setitem(RULES, 8, RULES[7])
+    start(bell, "alarm")
+    assert len(msgspec.msgpack.decode(bell.node.document(bell.document).record())) == 12, "as release 0.7 writes it"
+    assert [each.is_final for each in bell.node.failures] == [True]
