@@ -19,6 +19,7 @@ from cluster.shard.apply import imports, incarnations
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
+from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.system import balances as payments
 
@@ -39,12 +40,12 @@ def repair_ignores_the_expected_position(patch: Patch) -> None:
 
 
 @mutant(
-    "only the leader checks that a failed command has not been repeated yet",
+    "a failed alarm is reported only until its document is checkpointed",
     only(where=has_failed_commands),
     checker="failed commands",
 )
-def repeat_not_checked_in_apply(patch: Patch) -> None:
-    patch.kind(CommandKind.REPEAT, check=lambda live, run: None)
+def failures_not_indexed(patch: Patch) -> None:
+    patch.set(DocumentCache, "list_failing", lambda cache, after, limit: [])
 
 
 @mutant("a thawed document keeps the epoch in which it was frozen", only("thaws", faults=[faults.Divergence]), checker="thaws")

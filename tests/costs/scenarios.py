@@ -338,6 +338,15 @@ def list_page(world):
 # -- deletion ----------------------------------------------------------------------------------------------------------------
 
 
+def repeat_failure(world):
+    world.call("FinishUpgrade")
+    request(world, Kind.SEND, "subject", "tell", {"key": "absent"})
+    world.settle()
+    with world.measured():
+        (failure,) = world.call("ListFailures", space="items")["failures"]
+        world.call("ResolveFailure", document=SUBJECT, position=failure["position"])
+
+
 def erase(world):
     reconfigure(world, tombstones_kept_ms=3_000)
     query(world)

@@ -112,6 +112,7 @@ TABLE = [
     # Other admin methods
     Row("import", result(), scenarios.import_document, ("ImportDocuments",)),
     Row("importing a file", result(), scenarios.import_file, ("ImportFile",)),
+    Row("repeating a failed command", CONSTANT, scenarios.repeat_failure, ("ListFailures", "ResolveFailure")),
     Row("fork", CONSTANT, scenarios.fork, ("ForkDocument",)),
     Row("restoring a document", CONSTANT, scenarios.restore, ("RestoreDocument",)),
     Row("downloading code", CONSTANT, scenarios.get_bundle, ("GetBundle",)),

@@ -39,7 +39,7 @@ async def test_a_failed_alarm_is_a_warning_across_a_restart_until_it_is_resolved
     source = tmp_path / "game.py"
     source.write_text(CODE)
     async with LiveCluster(tmp_path / "cluster", nodes=1, shards=2) as live:
-        await live.deploy("duels", source)
+        await live.deploy("duels", source, format=7)
         await run_moot(live, "doc", "create", "duels/early")
         (warning,) = warnings((await moot_tells(live, "status", that=warnings)).json)
         assert "moot node finish-upgrade" in warning["next"]
@@ -52,7 +52,8 @@ async def test_a_failed_alarm_is_a_warning_across_a_restart_until_it_is_resolved
         await moot_tells(live, "doc", "failures", "duels", that=lambda found: len(found["failures"]) == len(KEYS))
         await live.ask(live.nodes[0], "Checkpoint")
         await live.kill(live.nodes[0])
-        await live.restart(live.nodes[0])
+        live.start_all()
+        await live.healthy()
         status = await moot_tells(live, "status", that=lambda status: status["healthy"] and warnings(status))
         (warning,) = warnings(status.json)
         assert (status.code, warning["severity"], "duels/m" in warning["text"]) == (Exit.DONE, "warning", True)

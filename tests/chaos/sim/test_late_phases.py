@@ -17,6 +17,7 @@ from chaos.sim.bounds import bounded
 from chaos.sim.buggify import tiny_appends
 from chaos.sim.convergence import converge
 from chaos.sim.days import MembershipScenario, draw_story
+from chaos.sim.failed_commands import FailedCommands
 from chaos.sim.operator import OperatorTask
 from chaos.sim.purges import INDEXED, Purges
 from chaos.sim.randomness import Streams
@@ -129,3 +130,9 @@ def test_an_overloaded_leader_stays_busy_although_a_site_had_disabled_pipelining
                 tiny_appends(node, replica, None)
         world.overload.come()
         assert world.marks["overloads_refused"]
+
+
+def test_failed_alarms_are_resolved_once_through_crashes_and_a_split() -> None:
+    with cluster(scenario(LEDGER)) as world:
+        FailedCommands(world).run()
+        assert (world.marks["failures_resolved"], world.marks["shards_divided"]) == (1, 1)

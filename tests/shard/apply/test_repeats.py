@@ -11,6 +11,7 @@ import pytest
 from cluster.errors import HandlerFailed, InvalidRequest, UnknownFailure
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import Principal
+from cluster.shard.apply import repeats
 from cluster.shard.model.document import waiting_of
 from cluster.shard.model.entries import RULES
 from cluster.shard.model.failed_commands import KEPT_BYTES_MAX, KEPT_MAX, FailedCommands
@@ -194,6 +195,19 @@ def test_the_next_firing_of_a_repeating_alarm_replaces_its_failure(bell):
     bell.visitor(ANN).mend()
     bell.advance(SECOND)
     assert [each.call.cause for each in failed(bell).kept] == ["a0"]
+
+
+@pytest.mark.parametrize("kind", [Kind.REPEAT, Kind.DISMISS, Kind.ERASE])
+def test_a_repeat_that_is_logged_behind_another_order_does_not_run(bell, kind, monkeypatch):
+    start(bell, "alarm")
+    bell.visitor(ANN).mend()
+    (entry,) = failed(bell).kept
+    monkeypatch.setattr(repeats, "repeat_payload", lambda live, order: msgspec.json.encode(entry))  # as a lagging leader does
+    payload = {"reason": "on request", "history": True} if kind is Kind.ERASE else {"position": entry.position}
+    bell.node.operator(kind, bell.document, ROOT, payload)
+    with pytest.raises(UnknownFailure):
+        order(bell, Kind.REPEAT, entry)
+    assert len(bell.state["calls"]) == (kind is Kind.REPEAT)
 
 
 def test_the_retry_of_a_repeat_receives_the_first_response(bell):
