@@ -18,11 +18,11 @@ from cluster.documents.local_time.cron import Cron
 from cluster.documents.runtime import Emission, ItemId
 from cluster.node.core.clients.partial_results import PartialResults
 from cluster.node.core.clients.tallies import _Sum
-from cluster.shard.apply.events import EventBuffer
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.indexes.store import IndexStore
 from cluster.shard.model.deduplication import DedupTable, Verdict
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.events import EventBuffer
 from cluster.shard.model.outbox_queries import Fence
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals.expiry import Expiry

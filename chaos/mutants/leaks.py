@@ -17,8 +17,8 @@ from chaos.sim.batch import PRIVACY, Suite
 from chaos.sim.scenario import Scenario
 from cluster.documents.runtime import Emission
 from cluster.documents.views.evaluator import Evaluator
-from cluster.shard.apply.events import EventBuffer
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.events import EventBuffer
 from cluster.shard.reads import fanout
 from cluster.shard.reads.viewers import ViewKey
 from cluster.shard.reads.watched import WatchedDocument

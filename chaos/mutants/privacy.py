@@ -27,8 +27,8 @@ from cluster.documents.views.evaluator import Evaluator
 from cluster.documents.views.interval import Interval
 from cluster.node.core.clients import aggregates as queries
 from cluster.router.grpc.typed.translator import Translator
-from cluster.shard.apply.events import EventBuffer
 from cluster.shard.model.entries import SUBSCRIBER
+from cluster.shard.model.events import EventBuffer
 from cluster.shard.reads import fanout
 from cluster.shard.reads.changes import Feed, PublicFeed
 from cluster.shard.reads.reader import Reader

@@ -9,7 +9,6 @@ drafts.py        builds commands from client operations on the leader
 answers.py       converts outcomes and session verdicts into responses
 incarnations.py  keeps a write from reaching another document with the same key, or a text edit another history
 aborts.py        the effect of a command that the log aborts or isolates
-events.py        buffers emitted events until viewers are served
 deliveries.py    deduplicates messages between documents
 upgrades.py      upgrades a document to newer code
 repairs.py       applies an operator's patch to a document

@@ -4,6 +4,7 @@ entries.py           the log format: commands, batched into entries
 causes.py            the entries of other shards on which an entry depends
 decoders.py          decoders that report malformed bytes as Moot errors
 document.py          a document in memory, and its checkpoint
+events.py            buffers the events that a document has emitted until its viewers are served
 code/                deployments and compiled programs
 epochs.py            raises document epochs after a recovery from quorum loss
 lifetime.py          a document's idle timeout, and the start of its idle period

@@ -40,7 +40,7 @@ from cluster.shard.storage.checkpoints import NOT_WAITING, PendingWork
 if TYPE_CHECKING:
     from cluster.documents.state.root import StateRoot
     from cluster.documents.state.sliced_dump import SlicedDump
-    from cluster.shard.apply.events import EventBuffer, Watchers
+    from cluster.shard.model.events import EventBuffer, Watchers
 
 RECORD_FORMAT = 1
 STUB_FORMAT = 2

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.documents.runtime import Emission
-from cluster.shard.apply import events
-from cluster.shard.apply.events import CALL_STEPS, EventBuffer
+from cluster.shard.model import events
+from cluster.shard.model.events import CALL_STEPS, EventBuffer
 
 
 class Room:

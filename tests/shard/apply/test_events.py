@@ -9,8 +9,8 @@ import pytest
 from cluster.documents.runtime import Emission, Invocation, Outcome
 from cluster.foundation.session.operations import EMITTED_OVERHEAD_BYTES, Delta
 from cluster.ids import Principal
-from cluster.shard.apply.events import EVENTS_BYTES_MAX, EVENTS_MAX, note_events
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.events import EVENTS_BYTES_MAX, EVENTS_MAX, note_events
 from tests.node.core.tally import TallyInstance
 from tests.shard.parts import STREAM, Parts, with_tally
 

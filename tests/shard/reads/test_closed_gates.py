@@ -9,8 +9,8 @@ import pytest
 
 from cluster.foundation.session.operations import Delta
 from cluster.ids import DocumentId, NodeId, Principal
-from cluster.shard.apply import events
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model import events
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.viewers import WatchGroupLimits

@@ -8,9 +8,9 @@ from cluster.documents.runtime import Emission
 from cluster.errors import InvalidArguments
 from cluster.foundation.session.operations import Delta, Reply
 from cluster.ids import NodeId, Principal, ShardId
-from cluster.shard.apply.events import note_events
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.events import note_events
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.viewers import WatchGroupLimits
 from tests.node.core.tally import TallyInstance
