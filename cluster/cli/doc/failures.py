@@ -9,8 +9,6 @@ import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
 from cluster.cli.output import changing, if_json, out, say, table
-from cluster.cli.space.commands import checked_space
-from cluster.cli.space.fork import call_with_retries
 from cluster.client import Client
 from cluster.errors import AnsweredError, ClusterError, DocumentDeleted, DocumentFrozen, UnknownFailure
 from cluster.foundation.command_errors import Exit, WrongUsage
@@ -25,7 +23,7 @@ _SETTLED: Final = ("repeated", "dismissed", "gone")
 @changing("moot doc failures {target}")
 def failures(
     cluster: Cluster,
-    target: Annotated[str, typer.Argument(help="A space, or one document as SPACE/KEY.", metavar="SPACE[/KEY]")],
+    target: Annotated[str, typer.Argument(help="A space, or one document as SPACE/KEY.", metavar="SPACE|SPACE/KEY")],
     repeat: Annotated[bool, typer.Option("--repeat", help="Run the failed commands again.")] = False,
     dismiss: Annotated[bool, typer.Option("--dismiss", help="Forget the failed commands without running them.")] = False,
     at: Annotated[str, typer.Option("--at", help="Only the document's failure at this position.", metavar="EPOCH.INDEX")] = "",
@@ -43,7 +41,6 @@ def failures(
     Example: moot doc failures duels --repeat
     """
     space, key = document_of(target) if "/" in target else (target, "")
-    checked_space(space)
     if repeat and dismiss:
         raise WrongUsage("--repeat and --dismiss exclude each other")
     if at and not key:
@@ -70,7 +67,7 @@ async def _list(client: Client, space: str, key: str) -> list[Row]:
     found: dict[tuple[str, int, int], Row] = {}
     token = ""
     while True:
-        page = await call_with_retries(client, "ListFailures", space=space, key=key, page_token=token)
+        page: Any = await client.admin("ListFailures", space=space, key=key, page_token=token)
         found |= {(each.key, each.position.epoch, each.position.index): _row(each) for each in page.failures}
         token = page.next_page_token
         if not token:

@@ -10,12 +10,11 @@ archive_findings.py     the findings about the archive
 incomplete_replicas.py  the incomplete copies of the shards
 replication.py          the progress of shards toward the replication factor
 finding.py              the format of a finding
-halts.py                the remedy for each kind of halted replica
+halts.py                the remedies for halted replicas, frozen documents and failed commands
 blocked_shards.py       the remedy if no voter of a shard can rebuild the others
 latency_attribution.py  attributes high latency to documents, principals and spaces
 bottlenecks.py          other causes of latency: disks, the network, failing code, workers and clients
 runaway_documents.py    documents that are in a loop of messages, are backing off, or have stalled asks
-failed_commands.py      spaces with failed commands that nobody retries
 divergences.py          merges the nodes' reports of documents whose replicas diverged
 load.py                 the current load on the nodes: `moot top`
 releases.py             the Moot and Python versions that the nodes run

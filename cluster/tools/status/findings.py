@@ -10,9 +10,8 @@ from cluster.ids import SYSTEM_SHARD
 from cluster.tools.status import divergences, incomplete_replicas, lost_code
 from cluster.tools.status.archive_findings import archive_findings
 from cluster.tools.status.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
-from cluster.tools.status.failed_commands import failure_warnings
 from cluster.tools.status.finding import Finding, finding
-from cluster.tools.status.halts import frozen_warnings
+from cluster.tools.status.halts import failure_warnings, frozen_warnings
 from cluster.tools.status.latency_attribution import long_work, slow_answers, waiting_answers
 from cluster.tools.status.model import ClusterModel
 from cluster.tools.status.outages import clock_offset, out_of_files, outages

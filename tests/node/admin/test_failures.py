@@ -13,7 +13,7 @@ from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommand
 from cluster.shard.persistence import failing_documents
 from cluster.shard.storage.keys import checkpoint_name
 from cluster.tools.dashboard.poller import parts_of
-from cluster.tools.status.failed_commands import failure_warnings
+from cluster.tools.status.halts import failure_warnings
 
 FAILED = NO_FAILURES.add(FailedCommand((1, 2), 3, "e", Call("alarm", "ring", "time@moot", "a")))
 

@@ -636,10 +636,6 @@ class DocumentFlows:
 
     # Failed segments
 
-    def awaits(self, cause: str) -> bool:
-        """Whether a flow awaits this ask, alarm or message."""
-        return cause in self._waits
-
     def keep(self, cause: str, run: Invocation, refused: str) -> bool:
         """Retain the input of a segment that failed and was rolled back, and schedule a retry.
 
