@@ -138,6 +138,7 @@ MARKS: dict[str, str] = {
     "sums_run": "a document received coalesced increments of a tally",
     "shards_divided": "a shard was split",
     "documents_rolled_back": "a document was rolled back to its previous code",
+    "renames_rolled_back": "a version that renames fields was rolled back",
     "documents_offloaded": "idle documents were offloaded to the archive",
     "documents_reloaded": "a cold document was loaded from the archive",
     "moments_compared": "a document restored to an earlier point in time matched its observed state",

@@ -59,6 +59,7 @@ from chaos.sim.placement import PlacementScenario, draw_placement
 from chaos.sim.power_cuts import CUT_OFF
 from chaos.sim.random_documents import RandomDocumentWorkload
 from chaos.sim.randomness import Streams
+from chaos.sim.renames import RENAMES
 from chaos.sim.rollouts import Rollout, draw_rollouts
 from chaos.sim.store import ArchivePlan, draw_archive
 from chaos.sim.transfers import TRANSFERS
@@ -227,6 +228,7 @@ class Scenario:
     thaws: whether an operator thaws frozen documents.
     erasures: whether an operator erases documents. This also shortens log retention.
     uploads: whether clients upload large files (`chaos.sim.uploading`).
+    renames: whether an operator renames fields and rolls that back (`chaos.sim.renames`).
     transfers: whether an operator exports a space and imports it (`chaos.sim.transfers`).
     placement: events for the placement controller.
     story: a membership scenario, in which machines join, leave or die.
@@ -284,6 +286,7 @@ class Scenario:
     routers: int = 0
     work_counted: bool = False
     transfers: bool = False
+    renames: bool = False
     flooded: bool = False
     broken_lanes: bool = False
     path_faults: bool = False
@@ -434,6 +437,7 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
         remains = WasmWorkload(streams.named("remains"), clients).draw_remains()
         scenario = replace(scenario, work=tuple(sorted((*scenario.work, *flows, *remains), key=lambda each: each.at_ms)))
         scenario = replace(scenario, transfers=streams.named("exports/whether").random() < TRANSFERS)
+        scenario = replace(scenario, renames=streams.named("renames/whether").random() < RENAMES)
     if theme is not Theme.LEASES:
         used = {(work.space, work.key) for work in scenario.work} | set(uploading.ALBUMS if scenario.uploads else ())
         if operator_edits:  # the operator expects an exact position, which an upgrade would advance

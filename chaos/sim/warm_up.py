@@ -10,7 +10,7 @@ from chaos.checkers import erasures
 from chaos.checkers.violation import Violation
 from chaos.plans import journal
 from chaos.plans.operations import RANDOM_SPACE, WASM_SPACES
-from chaos.sim import counted_work, overload, random_documents, transfers, uploading, wasm_residue
+from chaos.sim import counted_work, overload, random_documents, renames, transfers, uploading, wasm_residue
 from chaos.sim.disasters import traffic
 from chaos.sim.older_code import as_of_0_2
 from chaos.sim.privacy import spaces as privacy_spaces
@@ -22,6 +22,7 @@ OPTIONAL_SPACES = (
     *("club", "hands", "notes", "lobby", "mirror", "echo", "purse", "article", "score"),
     *("till", "work", "dear", "errand", "kiosk", "album", ACCOUNTS),
     *transfers.SPACES,
+    renames.SPACE,
 )
 """Deployed only if the scenario uses them. A focused run treats all spaces that way."""
 WARM_UP_MS = 30_000.0
@@ -77,6 +78,7 @@ def _spaces(world: World) -> dict[str, bytes]:
     asked |= {uploading.SPACE} if world.scenario.uploads else set()
     asked |= {counted_work.SPACE} if world.scenario.work_counted else set()
     asked |= set(transfers.SPACES) if world.scenario.transfers else set()
+    asked |= {renames.SPACE} if world.scenario.renames else set()
     asked |= {overload.SPACE} if world.scenario.overload else set()
     asked |= {erasures.SPACE} if world.scenario.erasures else set()
     asked |= SPACES.keys() - OPTIONAL_SPACES if world.scenario.focus is None else set()
