@@ -9,7 +9,7 @@ from datetime import timedelta
 
 import pytest
 
-from cluster.errors import InvalidRequest
+from cluster.errors import InvalidBundle, InvalidRequest
 from tests.seeds import share
 from tests.simulate.conftest import Define
 
@@ -80,6 +80,22 @@ def test_documents_keep_a_renamed_field_whose_type_cannot_go_back(define: Define
     ann.fill()
     assert not board.rollback().returns
     assert ann.view() == {"b": "b"}
+    with pytest.raises(InvalidBundle, match="write version=3"):
+        board.deploy(define(flat(2, "a", "x")).Board)
+    with pytest.raises(InvalidBundle, match=r"on.upgrade\(since=2\)"):
+        board.deploy(define(flat(3, "b<a")).Board)
+
+
+def test_withdrawn_code_can_be_deployed_again(define: Define) -> None:
+    board = define(flat(1, "a")).Board.simulate()
+    renamed = define(flat(2, "b<a")).Board
+    ann = board.visitor("ann@acme")
+    ann.fill()
+    for _ in range(2):
+        board.deploy(renamed)
+        assert ann.view() == {"b": "a"}
+        board.rollback()
+        assert ann.view() == {"a": "a"}
 
 
 def test_a_rollback_warns_if_the_old_name_has_more_viewers(define: Define) -> None:

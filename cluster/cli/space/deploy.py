@@ -318,9 +318,9 @@ def rollback(
 def _say_losses(answer: Any) -> None:
     """Print the fields that a rollback drops or resets."""
     if answer.fields_dropped:
-        say(f"documents that revert lose {', '.join(answer.fields_dropped)}", "yellow")
+        say(f"documents lose {', '.join(answer.fields_dropped)}", "yellow")
     if answer.fields_reset:
-        say(f"documents that revert do not get back the values of {', '.join(answer.fields_reset)}", "yellow")
+        say(f"documents do not get back the values of {', '.join(answer.fields_reset)}", "yellow")
     if answer.advice:
         say(answer.advice, "yellow")
 

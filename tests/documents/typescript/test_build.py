@@ -300,6 +300,21 @@ def test_documents_and_their_records_are_upgraded_in_place(installed: Path) -> N
     assert note.replay().equal
 
 
+def test_a_rollback_undoes_renames(installed: Path) -> None:
+    made = project(installed, "renamed", OLD)
+    note = load(made).simulate()
+    renamed = OLD.replace("stars", "points").replace("int.default(1)", 'int.default(1).was("stars")')
+    renamed = renamed.replace("cents: int", 'price: int.was("cents")').replace("cents: 250", "price: 250")
+    (made / "renamed.ts").write_text(renamed.replace("{ gate:", "{ version: 2, gate:"))
+    note.deploy(load(made))
+    ann = note.visitor("ann@acme")
+    ann.star()
+    ann.order(number=0)
+    assert note.rollback().fields_dropped == ()
+    assert ann.view() == {"stars": 2}
+    assert {order["cents"] for order in note.state["orders"].values()} == {250}
+
+
 SEATED = """import { document, int, list, type Policy, principal, record, str, table } from "moot-client/document";
 const SEATS = 2;
 const Role = record("Role", { who: principal, name: str });

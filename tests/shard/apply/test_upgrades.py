@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from itertools import product, takewhile
+from unittest.mock import Mock
 
 import pytest
 
-from cluster.errors import CodeMissing
+from cluster.errors import ApplyHalted, CodeMissing
 from cluster.foundation.session.table import Answer
 from cluster.shard.apply.upgrades import QUORUM_WAIT_MS, Upgrades, spelt_otherwise
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.code import deployments, unlisted_code
 from cluster.shard.model.code.compilations import Compilations
 from cluster.shard.model.code.deployments import Deployment, Space
+from cluster.shard.model.code.routes import Route
+from cluster.shard.model.entries import SEMANTICS
 from cluster.shard.system.program import bundle_hash
 from tests.shard.parts import TALLY, with_tally
 
@@ -139,3 +142,17 @@ def test_after_a_failed_upgrade_unlisted_code_goes_directly_to_the_latest(monkey
         leader = Leader(b"tally 1 b", SECOND, THIRD)
         leader.live.upgrade_failed = failed
         leader.check_proposes(leader.codes[-1:] if failed else leader.codes)
+
+
+@pytest.mark.parametrize("error", [CodeMissing, ApplyHalted])
+def test_a_rollback_waits_for_the_versions_whose_renames_it_undoes(monkeypatch: pytest.MonkeyPatch, error) -> None:
+    leader = Leader(b"tally 0", FIRST)
+    metadata = ClusterMetadata(3, None, (leader.space.rolled_back("", 2, returns=True),), protocol=SEMANTICS)
+    leader.parts.metadata.absorb(metadata)
+    with monkeypatch.context() as patch:
+        patch.setattr(Route, "renames", Mock(side_effect=error("unavailable")))
+        if error is CodeMissing:
+            leader.check_waits()
+        else:
+            leader.check_proposes([])
+    leader.check_proposes(leader.codes[:1])

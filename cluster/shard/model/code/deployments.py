@@ -148,6 +148,12 @@ class Space(Struct, frozen=True, array_like=True):
         end = len(walked) if key is None else self._newest(key) + 1
         return [deployment.code_hash for deployment in walked[here + 1 : end] if not deployment.withdrawn]
 
+    def predecessors(self, code_hash: bytes) -> list[bytes]:
+        """Return the code that would upgrade directly to `code_hash` if that were deployed to all documents."""
+        after = self.with_deployment(Deployment(code_hash, self.version_max + 1, "", 0, Plan()))
+        codes = dict.fromkeys(each.code_hash for each in self.walked)
+        return [each for each in codes if after.next_code("", each) == code_hash]
+
     def lists(self, code_hash: bytes) -> bool:
         """Whether the timeline has a deployment of this code."""
         return any(deployment.code_hash == code_hash for deployment in reversed(self.walked))

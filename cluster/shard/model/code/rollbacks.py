@@ -5,8 +5,9 @@ Invariant: the prediction covers every listed code whose documents the rollback 
 
 from __future__ import annotations
 
+import functools
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -17,7 +18,7 @@ from cluster.documents.runtime import Program, Renames
 from cluster.documents.state.conversion import moved_fields
 from cluster.errors import InvalidRequest
 from cluster.shard.model.code.deployments import Deployment, Space
-from cluster.shard.model.code.routes import codes_of, route_between
+from cluster.shard.model.code.routes import RenamesOf, codes_of, route_between
 
 _KEEPS: Final = "after `moot node finish-upgrade`, a rollback undoes renames, and would keep the values of {}"
 _REVERTS: Final = "after `moot node finish-upgrade`, a rollback undoes renames, and documents could revert"
@@ -58,37 +59,34 @@ def predict_rollback(space: Space, program: Callable[[bytes], Program], *, undoe
     target = rollback_target(space).code_hash
     codes = codes_of(space.walked)
 
+    @functools.cache
     def renames_of(before: bytes, after: bytes) -> Renames:
         return route_between(codes, before, after).renames(program)
 
-    latest = renames_of(space.code_hash, target)
-    if not goes_back(program(space.code_hash), program(target), latest if undoes_renames else {}):
-        would_return = goes_back(program(space.code_hash), program(target), latest)
-        return RollbackEffects(False, advice=_REVERTS if would_return else "")
+    def logged_for(before: bytes, after: bytes) -> Renames:
+        return renames_of(before, after) if undoes_renames else {}
 
-    withdrawn = [(code, target) for code in _withdrawn_codes(space)]
+    def reverts(code: bytes, renames: RenamesOf) -> bool:
+        return goes_back(program(code), program(target), renames(code, target))
+
+    returns = reverts(space.code_hash, logged_for)
+    reverting = [code for code in _withdrawn_codes(space) if reverts(code, logged_for)] if returns else []
+    upgrades = [*((code, target) for code in reverting), *_skipped_upgrades(space)]
+    missed = [] if undoes_renames else [each for code in reverting for each in moved_fields(renames_of(code, target))]
+    renamed = _distinct(old for _, old in missed if old)
+
     dropped: list[str] = []
-    reset: list[str] = []
     warnings: list[str] = []
-    renamed: list[str] = []
-    for before, after in [*withdrawn, *_skipped_upgrades(space)]:
-        old = program(before)
-        new = program(after)
-        renames = renames_of(before, after)
-        logged = renames if undoes_renames else {}
-        if (before, after) in withdrawn:
-            if not goes_back(old, new, logged):
-                continue  # these documents keep their code and their values
-            reset += fields_reset(old, new, logged)
-        dropped += fields_dropped(old, new, logged)
-        warnings += audiences_grown(old, new, logged)
-        if not undoes_renames:
-            moved = moved_fields(renames)
-            renamed += [source for _, source in moved if source]
-            reset += [name for name, _ in moved]
+    for before, after in upgrades:
+        dropped += fields_dropped(program(before), program(after), logged_for(before, after))
+        warnings += audiences_grown(program(before), program(after), logged_for(before, after))
+    reset = [name for code in reverting for name in fields_reset(program(code), program(target), logged_for(code, target))]
+    reset += [new for new, _ in missed]
 
-    advice = _KEEPS.format(", ".join(_distinct(renamed))) if renamed else ""
-    return RollbackEffects(True, _distinct(dropped + renamed), _distinct(reset), _distinct(warnings), advice)
+    advice = _KEEPS.format(", ".join(renamed)) if renamed else ""
+    if not returns and reverts(space.code_hash, renames_of):
+        advice = _REVERTS
+    return RollbackEffects(returns, _distinct([*dropped, *renamed]), _distinct(reset), _distinct(warnings), advice)
 
 
 def _withdrawn_codes(space: Space) -> list[bytes]:
@@ -106,5 +104,5 @@ def _skipped_upgrades(space: Space) -> Iterator[tuple[bytes, bytes]]:
     return itertools.pairwise(reversed(before_rollback.served_codes))
 
 
-def _distinct(names: list[str]) -> tuple[str, ...]:
+def _distinct(names: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(names))
