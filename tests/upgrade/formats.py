@@ -349,6 +349,7 @@ INTERNAL: Mapping[str, str] = {
     "cluster.shard.model.causes:_EntryCauses": "the end of an entry",
     "cluster.shard.model.document:ExecutedBatch": "work inside one process",
     "cluster.shard.model.document:CheckpointHead": "the beginning of a record",
+    "cluster.shard.apply.upgrades:_RenamesOnly": "a part of an upgrade order",
     "cluster.shard.model.entries:_EntryTime": "the beginning of an entry",
     "cluster.shard.model.entries:_RowHead": "the beginning of a history row",
     "cluster.shard.accounting.traces": "what a node notes of traces, inside one process",

@@ -37,7 +37,7 @@ from cluster.shard.model.code.routes import RenamesOf, no_renames
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import TIME_PRINCIPAL
 from cluster.tools.admin.history import exported_history
-from cluster.tools.transfer.versions import Versions
+from cluster.tools.admin.versions import Versions
 
 LISTED_MAX: Final = 100_000
 """The maximum number of keys to sample from."""
@@ -172,7 +172,7 @@ async def _linked_code(client: Client, name: str, new: Mapping[str, bytes]) -> d
 
 
 def _shadow_histories(
-    histories: list[dict[str, Any]], bundle: bytes, renames_of: RenamesOf
+    histories: list[dict[str, Any]], bundle: bytes, renames_of: RenamesOf = no_renames
 ) -> tuple[list[ShadowResult], dict[str, str]]:
     loader = BundleLoader()
     after = loader.load(bundle)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, run
@@ -26,10 +27,10 @@ from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId
 from cluster.replay.dropped_values import regained
 from cluster.tools.admin.history import best_export
+from cluster.tools.admin.versions import Versions
 from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.transfer.restoring import AT_ONCE
-from cluster.tools.transfer.versions import Versions
 
 ATTEMPTS: Final = 10
 """The maximum number of attempts for a document that is modified concurrently."""
@@ -70,7 +71,7 @@ async def _restore_documents(name: str, who: str, cluster: Cluster) -> tuple[int
     async with cluster.client(who) as client:
         shown = await call_with_retries(client, "GetSpace", space=name)
         codes = in_use(standing_in(shown))
-        versions = Versions(client.admin, shown)
+        versions = Versions(partial(call_with_retries, client), shown)
         loader = BundleLoader()
         programs: dict[str, Program] = {}
         for code in codes:

@@ -8,6 +8,7 @@ isolation.py          isolates a command that has halted a shard: `moot shards i
 restore_code.py       the procedure behind `moot space restore-code`
 replication.py        the procedure behind `moot shards replicate`
 history.py            exports a document's history and code for replay
+versions.py           fetches the versions of a space's code, to follow renamed fields
 links.py              diagnoses a document's links and explains missing values
 support.py            collects the support bundle for a bug report
 """

@@ -9,7 +9,6 @@ deployments.py     exports the code of a space, and deploys it again
 settings.py        exports the settings of a space, and applies them again
 restoring.py       writes whole states into documents, for forks and restores
 overdue_alarms.py  ends the expired roles of a state before it is restored
-versions.py        fetches the versions of a space's code, to follow renamed fields
 batches.py         sends documents to the cluster in batches
 text_input.py      detects the encoding of an input file
 rows.py            the rows of a user's own data, and the matching of their columns

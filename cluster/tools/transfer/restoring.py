@@ -46,9 +46,9 @@ from cluster.errors import (
 from cluster.foundation.session.identity import IDENTITY_BYTES
 from cluster.ids import DocumentId, Position, Principal
 from cluster.shard.storage.files import PART_BYTES, part_count
+from cluster.tools.admin.versions import Versions
 from cluster.tools.transfer.calls import Admin, Backoff, insist
 from cluster.tools.transfer.overdue_alarms import run_overdue
-from cluster.tools.transfer.versions import Versions
 
 AT_ONCE: Final = 8
 """The number of documents written concurrently. It is low to leave capacity for the cluster's clients."""
@@ -237,7 +237,8 @@ class Restorer:
 
     async def _renames(self, space: str, before: bytes, after: bytes) -> Renames:
         if (space, after) not in self._versions:  # new code may be deployed during a long run
-            self._versions[space, after] = Versions(self.admin, await insist(self.admin, "GetSpace", space=space))
+            admin = partial(insist, self.admin)
+            self._versions[space, after] = Versions(admin, await admin("GetSpace", space=space))
         versions = self._versions[space, after]
         await versions.fetch([before, after])
         return versions.renames(before, after)

@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program, Renames
 from cluster.shard.model.code.routes import codes_between, codes_of, route_between
-from cluster.tools.transfer.calls import Admin, insist
 
 
 class Versions:
     """The deployed code of one space, fetched on demand.
 
+    admin: calls a method of the admin service.
     shown: the response to GetSpace.
     upcoming: code that counts as deployed after all others.
     """
 
-    def __init__(self, admin: Admin, shown: Any, upcoming: Program | None = None) -> None:
+    def __init__(self, admin: Callable[..., Awaitable[Any]], shown: Any, upcoming: Program | None = None) -> None:
         self._admin = admin
         self._codes = codes_of(shown.timeline)
         self._programs: dict[bytes, Program] = {}
@@ -34,7 +34,7 @@ class Versions:
         async with self._fetching:
             for code in codes_between(self._codes, codes):
                 if code not in self._programs:
-                    answer = await insist(self._admin, "GetBundle", code_hash=code)
+                    answer = await self._admin("GetBundle", code_hash=code)
                     self._programs[code] = BundleLoader().load(answer.bundle)
 
     def renames(self, before: bytes, after: bytes) -> Renames:
