@@ -14,6 +14,7 @@ files.py          large files, stored in chunks
 format.py         the layout version and the identity of the data directory
 memory.py         an in-memory engine with crash and fault injection, for simulation and tests
 rocks.py          the durable engine, built on RocksDB
+info_log.py       keeping keys out of RocksDB's text log, with the options in base_options/
 live_copy.py      copying an open RocksDB directory without flushing it
 erased_ranges.py  the key ranges of deleted files that still await compaction
 reserve.py        the disk reserve: a ballast file for when the disk is full
@@ -24,6 +25,6 @@ wal/              the protection of RocksDB's write-ahead logs
 Invariant: a corrupt, misplaced or missing value raises StorageDamaged. It is never returned, skipped or mistaken for the end of
 the data.
 
-Only `rocks`, `live_copy`, `erased`, `reserve`, `reserve_log` and `wal` access files. Documents and commands are opaque to this
-package.
+Only `rocks`, `info_log`, `live_copy`, `erased_ranges`, `reserve`, `reserve_log` and `wal` access files. Documents and commands
+are opaque to this package.
 """

@@ -61,7 +61,6 @@ HISTORY_COUNT_BYTES = 4
 META_FORMAT = b"\x00format"
 META_IDENTITY = b"\x00identity"
 META_INDEXES = b"\x00indexes"
-WAITS_PREFIX_BYTES = 9
 WAITS_END = b"\xff" * 8
 
 SHARD_HARD_STATE = 1

@@ -32,8 +32,7 @@ _PUT, _DELETION, _RANGE_DELETION = b"\x05", b"\x04", b"\x0e"
 
 def family_numbers(directory: Path) -> dict[Family, bytes]:
     """Return the ID of each column family in RocksDB's records, omitting families that are not in the manifest."""
-    manifest = directory / (directory / "CURRENT").read_text("ascii").strip()
-    added = b"".join(payloads(manifest.read_bytes()))
+    added = b"".join(payloads(_read_manifest(directory)))
     numbers = {}
     for family in Family:
         name = family.value.encode()
@@ -41,6 +40,18 @@ def family_numbers(directory: Path) -> dict[Family, bytes]:
         if found is not None:
             numbers[family] = found[1]
     return numbers
+
+
+def _read_manifest(directory: Path) -> bytes:
+    """Read the current manifest, which a background compaction may replace at any time."""
+    current = directory / "CURRENT"
+    while True:
+        name = current.read_text("ascii")
+        try:
+            return (directory / name.strip()).read_bytes()
+        except FileNotFoundError:
+            if current.read_text("ascii") == name:
+                raise
 
 
 class ReserveLog:
