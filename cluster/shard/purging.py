@@ -222,6 +222,12 @@ class Sweeper:
                 break
         self._scrub(Family.LOG, keys.log_entry(replica.id, 0), keys.log_entry(replica.id, through + 1))
 
+    def drop_replayed(self) -> Job:
+        """Truncate the log that a restore has written, and compact the shard. Both may have data that the replay has erased."""
+        yield from self.truncate_log()
+        for family, prefix in keys.shard_prefixes(self._replica.id):
+            self._scrub(family, prefix, keys.after_prefix(prefix))
+
     @property
     def _is_overtaken(self) -> bool:
         """Whether more history is arriving, after which the sweep must start over."""

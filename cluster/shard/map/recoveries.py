@@ -15,6 +15,8 @@ IDS_SKIPPED = 1_000_000
 """The lost majority may have used more replica IDs, so a recovered replica's ID is the next multiple of this."""
 RECOVERIES_KEPT_MAX = 100
 """The maximum number of recoveries kept. The oldest are dropped first, except for the last one of the system shard."""
+RESTORED_BY = "moot backup restore"
+"""The author of the record with which a restored cluster begins."""
 
 
 class RecoveredShard(Struct, frozen=True, array_like=True, gc=False):
@@ -52,6 +54,11 @@ class Recovery(Struct, frozen=True, array_like=True):
 def recovered_replica(highest: ReplicaId) -> ReplicaId:
     """Return the replica ID that a shard's last recovery assigned, or 0, given the highest ID that the shard has used."""
     return ReplicaId(highest // IDS_SKIPPED * IDS_SKIPPED)
+
+
+def restored_ends(recoveries: Iterable[Recovery]) -> dict[ShardId, LogIndex]:
+    """Return, by shard, the last entry that a restore has copied from an archive."""
+    return {row.shard: row.last_index for each in recoveries if each.by == RESTORED_BY for row in each.shards}
 
 
 def recorded_system_fork(recoveries: Iterable[Recovery]) -> LogIndex:

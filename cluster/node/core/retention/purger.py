@@ -14,6 +14,7 @@ from typing import Final, Literal
 from cluster.errors import StorageDamaged
 from cluster.ids import SYSTEM_SHARD, ShardId, Term
 from cluster.node.core.context import CoreContext
+from cluster.shard.map.recoveries import restored_ends
 from cluster.shard.purging import PAUSE_MS, Job, Proposer, Scrub, Sweeper
 from cluster.shard.replica import ShardReplica
 
@@ -22,7 +23,7 @@ ROUND_MS: Final = 600_000.0
 
 SLICE_MS: Final = 2.0
 
-_Kind = Literal["spaces", "tombstones", "sweep", "log"]
+_Kind = Literal["spaces", "tombstones", "sweep", "log", "replayed"]
 
 
 @dataclass(slots=True)
@@ -49,6 +50,12 @@ class Purger:
         self._checked: dict[ShardId, Term] = {}
         """The term in which each shard's leader last started to purge the spaces in `_deleted`."""
         self._running: dict[tuple[ShardId, _Kind], _RunningJob] = {}
+        self._replaying = {
+            shard: end
+            for shard, end in restored_ends(context.metadata.current.recoveries).items()
+            if shard in context.replicas and context.replicas[shard].log.snapshot.index < end
+        }
+        """The shards whose logs still have entries from a restore, each with the last such entry."""
         self.scrub: Scrub = lambda family, start, end: None
         self.busy = False  # purging is never urgent
         self.deadline_ms = math.inf
@@ -82,8 +89,14 @@ class Purger:
             self._checked[replica.id] = term
             self._start(replica, "spaces", self._proposer(replica).purge_spaces(self._deleted))
         if replica.cache.purged.unswept and not replica.stored.expects_history and (replica.id, "sweep") not in self._running:
-            sweeper = Sweeper(replica, self._context.turn, lambda: self._now_ms, self.scrub)
+            sweeper = self._sweeper(replica)
             self._start(replica, "sweep", sweeper.sweep(lambda: self._start(replica, "log", sweeper.truncate_log())))
+        if replica.id in self._replaying and replica.applied > self._replaying[replica.id]:
+            del self._replaying[replica.id]
+            self._start(replica, "replayed", self._sweeper(replica).drop_replayed())
+
+    def _sweeper(self, replica: ShardReplica) -> Sweeper:
+        return Sweeper(replica, self._context.turn, lambda: self._now_ms, self.scrub)
 
     def _proposer(self, replica: ShardReplica) -> Proposer:
         turn, clocks = self._context.turn, self._context.clocks

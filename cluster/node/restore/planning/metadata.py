@@ -27,7 +27,7 @@ from cluster.shard.files.state import Files
 from cluster.shard.map.hashing import Interval
 from cluster.shard.map.map import MapState
 from cluster.shard.map.nodes import PlacementSettings, RegisteredNode
-from cluster.shard.map.recoveries import Recovery
+from cluster.shard.map.recoveries import RESTORED_BY, Recovery
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, IsolatedCommand
 from cluster.shard.model.code.program_cache import ProgramCache
@@ -50,7 +50,6 @@ from cluster.shard.system.recoveries import Recover, Row, decide
 REPLICA = ReplicaId(1)
 """The only replica of each shard. Replica ids can restart, because no old node can communicate with the restored cluster."""
 MEMORY_BYTES = 1 << 30
-_RESTORED_BY = "moot backup restore"
 _RESTORED_FROM = "restored from the archive of cluster "
 """The author of a restore's record, and its reason up to the cluster ID. Later restores recognize the record by them."""
 
@@ -179,7 +178,7 @@ def restored_metadata(
     origins = (*now.origins, cluster) if has_files else now.origins
 
     after = decide(
-        Recover(_RESTORED_BY, _RESTORED_FROM + cluster, (), rows),
+        Recover(RESTORED_BY, _RESTORED_FROM + cluster, (), rows),
         replace(now, nodes=(), shard_map=shard_map),
         now_ms,
     )
@@ -196,7 +195,7 @@ def restored_metadata(
 
 def restored_from(record: Recovery) -> str:
     """Return the ID of the cluster whose archive a recorded restore read, or "" for the record of a recovery."""
-    return record.reason.removeprefix(_RESTORED_FROM) if record.by == _RESTORED_BY else ""
+    return record.reason.removeprefix(_RESTORED_FROM) if record.by == RESTORED_BY else ""
 
 
 def restored_isolations(
