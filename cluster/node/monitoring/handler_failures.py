@@ -20,6 +20,8 @@ KEPT_MAX: Final = 1000
 FAILURE_BYTES_MIN: Final = 4096
 """The size that a smaller failure counts as, so that the limit on bytes also limits the number."""
 KEPT_BYTES_MAX: Final = KEPT_MAX * FAILURE_BYTES_MIN
+KEPT_MS: Final = 30 * 86_400_000
+"""A failure may quote erased data, so it must expire before the date that the erasure prints."""
 LOGGED_EVERY_MS: Final = 1000.0
 """Rate-limits the log, because code can fail on every message."""
 _log = logging.getLogger(__name__)
@@ -64,6 +66,16 @@ class HandlerFailures:
             log_event("code_failed", **fields, before=self._unlogged),
         )
         self._logged_ms, self._unlogged = self._clock(), 0
+
+    def expire(self, wall_ms: int) -> None:
+        """Drop the failures that are older than KEPT_MS."""
+        failures = list(self._kept.values())
+        self._kept.clear()
+        self._serials_by_space.clear()
+        self._bytes_by_space.clear()
+        for failure in failures:
+            if wall_ms - failure.time_ms < KEPT_MS:
+                self._keep(failure)
 
     def _keep(self, failure: HandlerFailure) -> None:
         space, serial, sizes = failure.document.space, next(self._serials), self._bytes_by_space

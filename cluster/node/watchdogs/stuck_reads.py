@@ -105,6 +105,11 @@ class StuckReads:
         """See quarantine.Host."""
         self._page[0] = 0
 
+    def wipe_page(self) -> None:
+        """Remove the keys that earlier reads have left in the page. Call it between reads."""
+        self._page[:] = bytes(mmap.PAGESIZE)
+        self._named = None
+
     def report(self, read: Read, runaway: Runaway, pause_ms: float) -> None:
         """See quarantine.Host."""
         log_interrupted(read, runaway, pause_ms)

@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 from cluster.ids import DocumentId
-from cluster.node.monitoring.handler_failures import KEPT_BYTES_MAX, KEPT_MAX, LOGGED_EVERY_MS, HandlerFailures
+from cluster.node.monitoring.handler_failures import KEPT_BYTES_MAX, KEPT_MAX, KEPT_MS, LOGGED_EVERY_MS, HandlerFailures
 from cluster.shard.model.failures import HandlerFailure
 from cluster.simulate import simulate
 from tests.node.parcel import Parcel
@@ -37,6 +37,16 @@ def test_a_huge_message_is_truncated_in_the_middle():
 def note(failures, space, count, text="ValueError"):
     for number in range(count):
         failures.note(HandlerFailure("e", DocumentId(space, "a"), 0, number, "buy", "ann@acme", 0, text))
+
+
+def test_old_failures_expire_and_free_their_share():
+    failures = HandlerFailures(lambda: 0.0)
+    note(failures, "old", KEPT_MAX - 1)
+    failures.note(HandlerFailure("new", DocumentId("shop", "a"), 0, 1, "buy", "ann@acme", 1, "ValueError"))
+    failures.expire(KEPT_MS)
+    assert [each.error_id for each in failures.recent] == ["new"]
+    note(failures, "shop", KEPT_MAX - 1)
+    assert len(failures.recent) == KEPT_MAX
 
 
 def test_a_noisy_space_displaces_only_what_exceeds_the_share_of_another():

@@ -46,6 +46,19 @@ def test_the_read_is_refused_in_its_document_and_code_for_a_pause_that_doubles(s
     assert "quarantined for 7200 s" in caplog.text
 
 
+def test_a_wiped_page_has_no_key_and_still_records_the_next_read(start, tmp_path):
+    reads = start()
+    reads.begin(("code", "room/a-long-key-that-ends-with-zoe", "view best"))
+    reads.begin(BEST)
+    reads.end()
+    assert b"zoe" in (tmp_path / "reading.page").read_bytes()
+    reads.wipe_page()
+    assert not any((tmp_path / "reading.page").read_bytes())
+    reads.begin(BEST)
+    start()
+    assert is_refused(BEST)
+
+
 def test_after_a_second_document_it_is_refused_in_all(start):
     start().begin(BEST)
     start().begin(("code", "room/b", "view best"))

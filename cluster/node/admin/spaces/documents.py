@@ -58,7 +58,8 @@ from cluster.shard.system.program import OPERATOR
 
 DISKS_CLEAR_DAYS: Final = 33
 """The time until erased data is gone from disk. Logs are truncated within two days (`cluster.node.core.retention.log_age`),
-RocksDB rewrites files with deleted values within 30 more, and it checks for them once a day (`Node._flush_daily`).
+and RocksDB rewrites files with deleted values after 30 more. The last day is for three flushes (`Node._expire_traces`): one
+writes the deletion to a file, one finds that this file has expired, and one replaces the manifest.
 """
 PAGE_BYTES_MAX: Final = FRAME_BYTES_MAX
 """The size above which a page of history could reach neither a client nor a peer."""
