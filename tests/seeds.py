@@ -65,6 +65,12 @@ def share(cases: Collection[T], most: int) -> list[Any]:
     return [*sample(cases, most), *map(extended, others)]
 
 
+def named_seeds(variable: str) -> list[int]:
+    """The seeds that an environment variable names, such as `7,100-199`."""
+    ranges = [part.split("-") for part in os.environ.get(variable, "").split(",") if part]
+    return [seed for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
+
+
 def stride(in_tiers: int) -> int:
     """The divisor of a number of random examples: `in_tiers`, or 1 in `make fuzz`."""
     return in_tiers if fuzz_seed() is None else 1

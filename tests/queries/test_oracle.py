@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import closing, nullcontext
 from random import Random
 
@@ -14,7 +13,7 @@ from tests.queries.episodes import draw_episodes, erase_all
 from tests.queries.model import Model
 from tests.queries.notes import KEYS
 from tests.queries.sites import Site
-from tests.seeds import first_seed, share
+from tests.seeds import first_seed, named_seeds, share
 
 pytestmark = pytest.mark.slow
 
@@ -27,9 +26,7 @@ RARE_HISTORY_SCANS = Bound("node.core.retention.history", "EVERY_MS", 5_000)
 
 def chosen_seeds():
     """The seeds in `QUERY_SEEDS`, such as `7,100-199`, or else those of the tiers."""
-    ranges = [part.split("-") for part in os.environ.get("QUERY_SEEDS", "").split(",") if part]
-    named = [seed for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
-    return named or share(range(first_seed(), first_seed() + SEEDS_IN_FULL), SEEDS_IN_CI)
+    return named_seeds("QUERY_SEEDS") or share(range(first_seed(), first_seed() + SEEDS_IN_FULL), SEEDS_IN_CI)
 
 
 def step_sizes(seed, random):
