@@ -55,7 +55,9 @@ def test_an_overwritten_value_expires_from_an_idle_family(tmp_path):
         engine.scrub_now(Family.RECORDS, b"a", b"z")
         engine._families[Family.RECORDS].set_options({"ttl": "1"})
         store(engine, Family.RECORDS, b"key", b"overwritten")
-        time.sleep(2)  # RocksDB reads the real clock, in whole seconds
+        expired_s = int(time.time()) + 2  # RocksDB reads the real clock, in whole seconds
+        while time.time() < expired_s:
+            time.sleep(0.05)
         engine.room(0)
         check_present(tmp_path, "*.sst", [word])
         engine.begin_flush()
