@@ -8,6 +8,7 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 from random import Random
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -37,6 +38,7 @@ TTL_DAYS = 30
 """RocksDB measures this period with the real clock, so a run forces the rewrite that ends it, without restarting a node."""
 POLL_MS = 150
 """Replaces polling intervals of seconds and minutes, because the nodes run only briefly between two jumps of their clocks."""
+IN_MEMORY = Path("/dev/shm")
 MANUAL = Path(__file__).parents[2] / "docs" / "limits.md"
 
 EXCEPTIONS = {
@@ -58,6 +60,13 @@ IN_THE_STATE = ("key", "dictionary key", "field", "indexed", "member")
 def test_the_exceptions_are_those_of_the_manual():
     section = MANUAL.read_text().partition("### What remains after the printed date")[2].partition("\n#")[0]
     assert re.findall(r"^\| (.+?) \|", section, re.MULTILINE) == ["Where", *EXCEPTIONS]
+
+
+@pytest.fixture
+def folder():
+    """A temporary folder, in memory where possible, because RocksDB and the archive sync thousands of times in a run."""
+    with TemporaryDirectory(dir=IN_MEMORY if IN_MEMORY.is_dir() else None) as name:
+        yield Path(name)
 
 
 def is_excepted(subject, word):
@@ -137,7 +146,7 @@ def check_restored(world, subjects):
 @pytest.mark.parametrize(
     "seed", named_seeds("ERASURE_SEEDS") or share(range(first_seed(), first_seed() + SEEDS_IN_FULL), SEEDS_IN_CI)
 )
-def test_no_file_keeps_an_erased_word_beyond_the_printed_date(seed, tmp_path, monkeypatch):
+def test_no_file_keeps_an_erased_word_beyond_the_printed_date(seed, folder, monkeypatch):
     print(f"ERASURE_SEEDS={seed} .venv/bin/pytest tests/erasure")
     random = Random(seed)
     monkeypatch.setattr(purger, "ROUND_MS", POLL_MS)
@@ -151,10 +160,10 @@ def test_no_file_keeps_an_erased_word_beyond_the_printed_date(seed, tmp_path, mo
         "shards": random.randint(1, 2),
         "compaction": random.choice((SHORT_LOGS, CompactionConfig())),
     }
-    archives = tmp_path / "archives"
+    archives = folder / "archives"
     archives.mkdir()
 
-    with closing(StoredWorld(tmp_path / "original", archives, random.randbytes(16), seed=seed, **options)) as world:
+    with closing(StoredWorld(folder / "original", archives, random.randbytes(16), seed=seed, **options)) as world:
         client = world.bootstrap()
         world.tell_system("require", {"protocol": PROTOCOL_VERSION_MAX})
         for space in ("patients", "visitors"):
@@ -171,7 +180,7 @@ def test_no_file_keeps_an_erased_word_beyond_the_printed_date(seed, tmp_path, mo
         shuffle_and_run(random, world, erasures, random.sample(BRIEF_EVENTS, 2))
 
         at_ms, gone = random.choice([(math.inf, subjects), (planted_ms, [erased, edited])])  # an earlier time has the space
-        with closing(world.restored(tmp_path / "restored", at_ms)) as restored:
+        with closing(world.restored(folder / "restored", at_ms)) as restored:
             check_restored(restored, gone)
             check_printed_dates(restored, kept, gone)
         check_printed_dates(world, kept, subjects)
