@@ -30,10 +30,10 @@ def find_listed(world: World, key: str) -> Listed | None:
             cache = replica.cache
             if SPACE not in failing_documents.spaces(cache, _ALL) or key not in failing_documents.keys(cache, SPACE, "", _ALL):
                 return {}
-            kept = failing_documents.record(cache, DocumentId(SPACE, key)).kept
-            if not kept:
+            failed = failing_documents.record(cache, DocumentId(SPACE, key))
+            if not failed:
                 raise Violation(NAME, f"{node.name} reports {key}, which has no failed commands")
-            return {msgspec.json.decode(each.call.arguments)["number"]: each.position for each in kept}
+            return {msgspec.json.decode(each.call.arguments)["number"]: each.position for each in failed.kept}
     return None
 
 

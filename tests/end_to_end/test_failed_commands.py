@@ -60,6 +60,7 @@ async def test_a_failed_alarm_is_a_warning_across_a_restart_until_it_is_resolved
         assert "moot doc failures duels --repeat" in warning["next"]
         assert "alarm time_up" in (await moot_prints(live, "doc", "failures", "duels/m00")).out
 
+        assert (await run_moot(live, "doc", "failures", "duels/typo")).json["error"]["reason"] == "UNKNOWN_DOCUMENT"
         again = await run_moot(live, "doc", "failures", "duels/m00", "--repeat")
         assert (again.code, again.json["failures"][0]["result"]) == (Exit.NO, "failed")
         assert (await run_moot(live, "doc", "failures", "duels/m00", "--dismiss", "--at", "1.2")).code == Exit.REFUSED

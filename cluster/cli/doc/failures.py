@@ -10,7 +10,7 @@ import typer
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
 from cluster.cli.output import changing, if_json, out, say, table
 from cluster.client import Client
-from cluster.errors import AnsweredError, ClusterError, DocumentDeleted, DocumentFrozen, UnknownFailure
+from cluster.errors import AnsweredError, ClusterError, DocumentDeleted, RejectedError, UnknownFailure
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted, moment
 from cluster.tools.rpc.rows import Row
@@ -36,7 +36,7 @@ def failures(
     out of date. Each document's failures are repeated in order, and one that fails again stays listed.
 
     Exit codes: 0 success. 1 some failures remain after --repeat or --dismiss. 2 invalid usage. 3 no node is reachable. 4 no
-    such space, or the cluster's upgrade is unfinished. 5 outcome unknown: retry, because no failure is repeated twice.
+    such space or document, or the cluster's upgrade is unfinished. 5 outcome unknown: retry, which is safe.
 
     Example: moot doc failures duels --repeat
     """
@@ -107,7 +107,7 @@ async def _resolve_all(client: Client, space: str, rows: list[Row], *, dismiss: 
 
 
 async def _resolve(client: Client, space: str, row: Row, *, dismiss: bool) -> Row:
-    """Repeat or dismiss one failure, and return the result. Raises ClusterError if the cause is not specific to it."""
+    """Repeat or dismiss one failure, and return the result. Raises ClusterError if the outcome is unknown."""
     if row["dropped"] and not dismiss:
         return {"result": "skipped", "error": "they can only be dismissed"}
     document = {"space": space, "key": row["key"]}
@@ -115,7 +115,7 @@ async def _resolve(client: Client, space: str, row: Row, *, dismiss: bool) -> Ro
         await client.admin("ResolveFailure", document=document, position=row["position"], dismiss=dismiss)
     except (UnknownFailure, DocumentDeleted):
         return {"result": "gone"}
-    except DocumentFrozen as error:
+    except RejectedError as error:
         return {"result": "skipped", "error": error.message}
     except AnsweredError as error:
         return {"result": "failed", "error": _describe(error)}
@@ -147,7 +147,8 @@ def _show(target: str, space: str, rows: list[Row]) -> None:
         grid = table("document", "position", "time (UTC)", "command", "error")
         for row in remaining[:SHOWN_MAX]:
             error = row["error"] or row["error_id"] or ""
-            grid.add(f"{space}/{row['key']}", _position_text(row), moment(row["time_ms"]), _what(row), error)
+            position = "(new)" if row["result"] == "failed" else _position_text(row)
+            grid.add(f"{space}/{row['key']}", position, moment(row["time_ms"]), _what(row), error)
         out.print(grid)
     if len(remaining) > SHOWN_MAX:
         say(f"and {len(remaining) - SHOWN_MAX} more: --json has them all", "dim")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from cluster.ids import DocumentId
 from cluster.shard.model.document import decode_record
-from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
+from cluster.shard.model.failed_commands import FailedCommands
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.storage.keys import checkpoint_name, document_of
 
@@ -33,12 +33,12 @@ def keys(cache: DocumentCache, space: str, after_key: str, limit: int) -> list[s
     return sorted([*found, *[each.key for each in _unsaved(cache) if each.space == space and each.key > after_key]])[:limit]
 
 
-def record(cache: DocumentCache, document: DocumentId) -> FailedCommands:
-    """Return a document's failed commands."""
+def record(cache: DocumentCache, document: DocumentId) -> FailedCommands | None:
+    """Return a document's failed commands, or None if it was never created."""
     if (live := cache.peek(*document)) is not None:
-        return live.failed
+        return live.failed if live.epoch else None
     body = cache.read_checkpoint(document)
-    return NO_FAILURES if body is None else decode_record(body).failed
+    return None if body is None else decode_record(body).failed
 
 
 def _unsaved(cache: DocumentCache) -> list[DocumentId]:

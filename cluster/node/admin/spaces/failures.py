@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.errors import InvalidRequest, StorageDamaged, Unavailable
+from cluster.errors import InvalidRequest, StorageDamaged, Unavailable, UnknownDocument
 from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId, check_key
 from cluster.node.admin.context import AdminContext, Row, in_pieces, serving_replica
@@ -89,7 +89,7 @@ def _page(found: FindFailuresResponse, token: str) -> Row:
 
 
 async def find_failures_as_leader(context: AdminContext, request: FindFailuresRequest) -> FindFailuresResponse:
-    """Serve FindFailures. Raises NotLeader, Unavailable, StaleRoute or StorageDamaged."""
+    """Serve FindFailures. Raises NotLeader, Unavailable, StaleRoute, UnknownDocument or StorageDamaged."""
     keys = [request.key]
     if not request.key:
         keys = failing_documents.keys(_cache_for(context.core, request), request.space, request.after, DOCUMENTS_PER_PAGE)
@@ -97,7 +97,11 @@ async def find_failures_as_leader(context: AdminContext, request: FindFailuresRe
     for key in keys:
         cache = _cache_for(context.core, request)
         cache.check_owned(request.space, key)
-        failures += _listed(key, failing_documents.record(cache, DocumentId(request.space, key)))
+        document = DocumentId(request.space, key)
+        if (failed := failing_documents.record(cache, document)) is not None:
+            failures += _listed(key, failed)
+        elif request.key:
+            raise UnknownDocument(f"{document} was never created")
         await asyncio.sleep(0)  # a checkpoint may be large
     return FindFailuresResponse(tuple(failures), keys[-1] if len(keys) == DOCUMENTS_PER_PAGE else "")
 
