@@ -14,7 +14,7 @@ from cluster.shard.persistence import failing_documents
 if TYPE_CHECKING:
     from chaos.sim.world import World
 
-NAME: Final = "failed commands"
+CHECKER: Final = "failed commands"
 SPACE: Final = "fuse"
 _ALL: Final = 1_000
 
@@ -32,7 +32,7 @@ def find_listed(world: World, key: str) -> Listed | None:
                 return {}
             failed = failing_documents.record(cache, DocumentId(SPACE, key))
             if not failed:
-                raise Violation(NAME, f"{node.name} reports {key}, which has no failed commands")
+                raise Violation(CHECKER, f"{node.name} reports {key}, which has no failed commands")
             return {msgspec.json.decode(each.call.arguments)["number"]: each.position for each in failed.kept}
     return None
 
@@ -40,4 +40,4 @@ def find_listed(world: World, key: str) -> Listed | None:
 def check_accounted(key: str, rung: Sequence[int], repeated: Sequence[int]) -> None:
     """Raise Violation unless exactly the repeated alarms have run, once each."""
     if list(rung) != list(repeated):
-        raise Violation(NAME, f"the alarms {list(repeated)} of {key} were repeated, but {list(rung)} have run")
+        raise Violation(CHECKER, f"the alarms {list(repeated)} of {key} were repeated, but {list(rung)} have run")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from chaos import documents
-from chaos.checkers.failed_commands import NAME, SPACE, check_accounted, find_listed
+from chaos.checkers.failed_commands import CHECKER, SPACE, check_accounted, find_listed
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.final_phase import FinalPhase
@@ -33,14 +33,14 @@ CRASHES: Final = 0.4
 
 def has_failed_commands(scenario: Scenario) -> bool:
     """Whether a run ends with this phase."""
-    return allows_extra_phase(scenario) and Streams(scenario.seed).named(f"{NAME}/whether").random() < SHARE
+    return allows_extra_phase(scenario) and Streams(scenario.seed).named(f"{CHECKER}/whether").random() < SHARE
 
 
 class FailedCommands(FinalPhase):
     """Simulated operators that race each other to resolve the failed alarms of a few documents."""
 
     def __init__(self, world: World) -> None:
-        super().__init__(world, NAME, SPACE)
+        super().__init__(world, CHECKER, SPACE)
         self._positions: dict[str, dict[int, tuple[int, int]]] = {}
 
     def run(self) -> None:
@@ -103,4 +103,4 @@ class FailedCommands(FinalPhase):
         reasons = ["" if each.failure is None else each.failure.reason for each in replies]
         ran = [each for each in reasons if each != UnknownFailure.reason]
         if ran != [reason] and OutcomeUnknown.reason not in ran:
-            raise Violation(NAME, f"racing orders to {kind.name} {position} of {key} ended with {reasons}")
+            raise Violation(CHECKER, f"racing orders to {kind.name} {position} of {key} ended with {reasons}")
