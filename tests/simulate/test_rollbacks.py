@@ -110,17 +110,21 @@ FLOW = f"""{HEAD}from datetime import timedelta
 class Seat(Record):
     taken: str = field.public("")
 
+class Hall(Record):
+    seats: Table[Seat] = field.public()
+
 class Board(Document, version=1):
     gate = anyone
-    seats: Table[Seat] = field.public()
+    halls: Table[Hall] = field.public()
 
     @on.message
     def book(self, ctx: Command) -> None:
         ctx.start(self.wait)
 
     async def wait(self, ctx: Command) -> None:
-        self.seats.put(Seat())
-        seat = next(iter(self.seats.values()))
+        self.halls.put(Hall())
+        next(iter(self.halls.values())).seats.put(Seat())
+        seat = next(iter(next(iter(self.halls.values())).seats.values()))
         await ctx.sleep(timedelta(hours=1))
         seat.taken = "ann"
 """
@@ -128,13 +132,16 @@ class Board(Document, version=1):
 
 def test_a_suspended_flow_keeps_its_row_in_a_renamed_table(define: Define) -> None:
     board = define(FLOW).Board.simulate()
-    renamed = FLOW.replace("version=1", "version=2").replace("seats", "chairs").replace("public()", 'public(was="seats")')
+    renamed = FLOW.replace("version=1", "version=2")
+    for old, new, row in (("seats", "chairs", "Seat"), ("halls", "rooms", "Hall")):
+        renamed = renamed.replace(old, new).replace(f"[{row}] = field.public()", f"[{row}] = field.public(was={old!r})")
     board.deploy(define(renamed).Board)
     ann = board.visitor("ann@acme")
     ann.book()
     board.rollback()
     board.advance(timedelta(hours=2))
-    assert list(ann.view()["seats"].values()) == [{"taken": "ann"}]
+    (hall,) = ann.view()["halls"].values()
+    assert list(hall["seats"].values()) == [{"taken": "ann"}]
 
 
 # Generated versions. Each field has an identity, which a rename keeps, and every write stores that identity as the value.

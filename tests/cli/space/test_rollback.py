@@ -32,7 +32,7 @@ def code(version, fields):
     """Return a class that has the same fields as its record. Each is written as `name` or `name<was`."""
     pairs = [each.partition("<")[::2] for each in fields.split()]
     declared = "".join(f'    {name}: str = field.public(""{f", was={was!r}" if was else ""})\n' for name, was in pairs)
-    writes = "".join(f"            self.{name} = item.{name} = text + {name!r}\n" for name, _ in pairs)
+    writes = "".join(f"            self.{name} = item.{name} = text and text + {name!r}\n" for name, _ in pairs)
     return CODE.format(version=version, members=declared, fields=declared, writes=writes)
 
 
@@ -118,6 +118,28 @@ async def check_dropped_fields_return(space):
     assert await space.restored() == {"d": "3c", "x": "3x", "y": "3y"}
 
 
+async def check_only_the_latest_value_returns(space):
+    await space.deploy("a")
+    for text in "12":
+        await space.deploy("a x")
+        await space.fill(text)
+        await space.roll_back()
+        assert await space.values() == {"a": f"{text}a"}
+    await space.deploy("a x")
+    assert await space.restored() == {"a": "2a", "x": "2x"}
+    await space.fill("")
+    assert await space.restored() == {"a": "", "x": ""}
+
+
+async def check_a_namesake_is_another_field(space):
+    for fields in ("a", "x", "a<x"):
+        await space.deploy(fields)
+    await space.fill("3")
+    await space.roll_back()
+    assert (await space.roll_back())["fields_reset"] == ["a", "Item.a"]
+    assert await space.values() == {"a": ""}
+
+
 async def check_tools_follow_renames(space):
     await space.deploy("a")
     await space.deploy("b<a")
@@ -150,5 +172,7 @@ async def check_documents_outside_the_plan(space):
 async def test_after_the_upgrade_is_finished_a_rollback_keeps_renamed_fields(tmp_path):
     async with operated_node(tmp_path) as node:
         await check_dropped_fields_return(Space(node, "dropped"))
+        await check_only_the_latest_value_returns(Space(node, "latest"))
+        await check_a_namesake_is_another_field(Space(node, "namesake"))
         await check_tools_follow_renames(Space(node, "tools"))
         await check_documents_outside_the_plan(Space(node, "planned"))
