@@ -54,9 +54,10 @@ class Disk(RocksEngine):
     def tidy(self, now_ms):
         """Do what the node's disk watchdog asks for every second, and wait for it."""
         self.room(now_ms)
-        self.scrub(now_ms)
-        if self._reclaimer is not None:
-            self._reclaimer.join()
+        for _ in range(2):  # the hourly compaction takes precedence over a scrub
+            self.scrub(now_ms)
+            if self._reclaimer is not None:
+                self._reclaimer.join()
 
     def expire_tables(self):
         """Do what RocksDB's `ttl` does after 30 days of the real clock: merge every table file into the last level."""

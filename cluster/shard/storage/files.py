@@ -173,6 +173,8 @@ class FileStore:
         """Delete a file if it is stored here. Returns its size, or 0 if that is unknown."""
         try:
             file = self.find(hash)
+            if file is None:  # the deletion itself would store the hash, and no scrub would follow
+                return 0
         except StorageDamaged:
             file = None
             self.has_orphans = True

@@ -60,6 +60,12 @@ class Disk:
         return [number for number in range(10) if self.engine.get(Family.BUNDLES, keys.file_part(receipt(number), 0))]
 
 
+def test_erasing_an_absent_file_does_not_store_its_hash():
+    batch = Batch()
+    assert Disk().store.erase(batch, hash_of(9)) == 0
+    assert batch.operations == []
+
+
 @pytest.mark.parametrize("steps", range(8))
 def test_files_that_arrive_during_a_search_stay(steps):
     disk = Disk()
