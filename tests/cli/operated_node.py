@@ -3,21 +3,30 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 
 from cluster.client import Client, connect
 from tests.cli.terminal import Finished, called, patience
 from tests.node.membership.founding import a_cluster
 
+CLOCK = """from moot import Command, Document, anyone, on
+
+class Clock(Document, on_missing="create"):
+    gate = anyone
+
+    @on.message
+    def now(self, ctx: Command) -> str:
+        return ctx.now.isoformat()
+"""
+
 
 @dataclass(frozen=True)
 class OperatedNode:
-    """A cluster of one node.
+    """A cluster of one node and one shard.
 
     member, stranger: clients of ann@acme and eve@rival.
     """
@@ -39,10 +48,17 @@ class OperatedNode:
         return done.json
 
     async def moment(self) -> str:
-        """Return a time for `--at` that separates the commands so far from all later ones, whose times are in milliseconds."""
-        moment_s = time.time() + 0.002
-        await asyncio.sleep(0.005)
-        return datetime.fromtimestamp(moment_s, UTC).isoformat()
+        """Return a time for `--at` that separates the commands so far from all later ones, by the shard's own clock."""
+        if not (source := self.folder / "clock.py").exists():
+            source.write_text(CLOCK)
+            await self.json("space deploy clock clock.py")
+        now = await self._now()
+        while await self._now() == now:
+            pass
+        return (now + timedelta(microseconds=500)).isoformat()
+
+    async def _now(self) -> datetime:
+        return datetime.fromisoformat((await self.member.send("clock", "main", "now")).value)
 
 
 @asynccontextmanager

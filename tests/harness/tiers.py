@@ -20,6 +20,7 @@ SLOW_DIRECTORIES = (
     "tests/end_to_end",
     "tests/foreign",
     "tests/manual",
+    "tests/operations",
     "tests/production",
     "tests/documents/typescript",
 )

@@ -1,0 +1,227 @@
+"""Generated versions of a document class, which rename, add and remove the fields of the document and of its records.
+
+A `Field` keeps its identity across versions, whatever its name. That identity, and not `was=`, tells the model where a value
+belongs.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from random import Random
+
+NAMES = {
+    "Sheet": ("alpha", "beta", "gamma", "delta"),
+    "Item": ("red", "green", "blue", "gray"),
+    "container": ("items", "rows", "entries"),
+}
+"""The names for each kind of field. They are few, so that versions reuse them."""
+ROWS = ("x", "y")
+CONTAINERS = {
+    "dict": ("dict[str, Item]", [], "self.{}[row] = Item(row)", "self.{}[row]"),
+    "table": ("Table[Item]", ['key="key"'], "self.{}.put(Item(row))", "self.{}[row]"),
+    "list": ("list[Item]", [], "self.{}.append(Item(row))", "self.{}[ROWS.index(row)]"),
+}
+"""For each container of records: its type, its options, and the code that adds and finds a record."""
+
+SOURCE = """# moot: edition = "0.7"
+from moot import Command, Document, Principal, Record, Refused, Table, field, on, read
+
+ROWS = {rows}
+
+class Item(Record):
+    key: str
+{record_fields}
+
+class Sheet(Document, version={number}, on_missing="create"):
+{document_fields}
+
+    @read.gate
+    def enter(self, who: Principal) -> bool:
+        return who.authority == "acme"
+
+    @on.construct
+    def begin(self, ctx: Command, refuse: bool = False) -> None:
+        if refuse:
+            raise Refused("unwanted", "the caller asked for a refusal")
+        for row in ROWS:
+            {add_row}
+
+    @on.delete
+    def may_delete(self, ctx: Command) -> bool:
+        return True
+
+    @on.message
+    def put(self, ctx: Command, name: str, row: str, value: str) -> None:
+{assignments}
+        raise Refused("unknown", "no such field")
+"""
+
+
+@dataclass(eq=False)
+class Field:
+    """A field of the document or of its records.
+
+    kind: a key of `NAMES`.
+    names: every name that it has had in any version.
+    recovered_in: the version that last brought it back under a new name, if any.
+    """
+
+    kind: str
+    names: set[str] = field(default_factory=set)
+    recovered_in: Version | None = None
+
+    @property
+    def slots(self) -> list[Slot]:
+        """The places of its values in one document."""
+        return [(self, row) for row in {"Sheet": ("",), "Item": ROWS, "container": ()}[self.kind]]
+
+
+Slot = tuple[Field, str]
+"""The place of a value: a field, and the key of its record or the empty string."""
+
+
+@dataclass(eq=False)
+class Version:
+    """One version of the class.
+
+    was: the `was=` option of the fields that have one.
+    """
+
+    number: int
+    parent: Version | None
+    container: str
+    names: dict[Field, str]
+    was: dict[Field, str]
+
+    @property
+    def slots(self) -> list[Slot]:
+        return [slot for each in self.names for slot in each.slots]
+
+    def of_kind(self, kind: str) -> list[Field]:
+        return [each for each in self.names if each.kind == kind]
+
+    def removed_as(self, name: str) -> Field | None:
+        """Return the last field that had a name in an ancestor, unless it was renamed instead of removed."""
+        if self.parent is None:
+            return None
+        for each, earlier in self.parent.names.items():
+            if earlier == name:
+                return None if each in self.names else each
+        return self.parent.removed_as(name)
+
+    def values_in(self, view) -> dict[Slot, str]:
+        """Return the values in a view of a document that runs this version."""
+        assert set(view) == {name for each, name in self.names.items() if each.kind != "Item"}, f"{view} is not of {self}"
+        rows = view[self.names[self.of_kind("container")[0]]]
+        owners = {"": view} | {row["key"]: row for row in (rows if self.container == "list" else rows.values())}
+        assert set(owners) == {"", *ROWS}, f"{view} has lost records"
+        return {(each, row): owners[row][self.names[each]] for each, row in self.slots}
+
+    def source(self) -> str:
+        annotation, options, add_row, find_row = CONTAINERS[self.container]
+        (container,) = self.of_kind("container")
+        rows = self.names[container]
+        owners = {"Sheet": "self", "Item": find_row.format(rows)}
+        texts = [self._declaration(each, "str", "field.public", ['""']) for each in self.of_kind("Sheet")]
+        return SOURCE.format(
+            rows=ROWS,
+            number=self.number,
+            record_fields="\n".join(self._declaration(each, "str", "field.public", ['""']) for each in self.of_kind("Item")),
+            document_fields="\n".join([*texts, self._declaration(container, annotation, "field.public", options)]),
+            add_row=add_row.format(rows),
+            assignments="\n".join(
+                f'        if name == "{name}":\n            {owners[each.kind]}.{name} = value\n            return'
+                for each, name in self.names.items()
+                if each is not container
+            ),
+        )
+
+    def _declaration(self, declared: Field, annotation: str, function: str, options: list[str]) -> str:
+        was = [f'was="{self.was[declared]}"'] if declared in self.was else []
+        return f"    {self.names[declared]}: {annotation} = {function}({', '.join([*options, *was])})"
+
+    def __str__(self) -> str:
+        fields = [f"{name}(was {self.was[each]})" if each in self.was else name for each, name in self.names.items()]
+        return f"v{self.number} {{{', '.join(fields)}}}"
+
+
+class Author:
+    """Writes the versions of one class."""
+
+    def __init__(self, random: Random) -> None:
+        self._random = random
+        names = {Field(kind, {name}): name for kind, pool in NAMES.items() for name in pool[: len(pool) // 2]}
+        self.versions = [Version(1, None, random.choice(list(CONTAINERS)), names, {})]
+
+    def successor(self, parent: Version) -> Version:
+        """Return a new version that differs from `parent` by a few edits, none of which needs a hook."""
+        random = self._random
+        kept_was = {each: was for each, was in parent.was.items() if random.random() < 0.5}
+        version = Version(len(self.versions) + 1, parent, parent.container, dict(parent.names), kept_was)
+        for kind in random.sample(list(NAMES), random.randint(1, len(NAMES))):
+            for edit in random.choices(
+                [self._rename, self._swap, self._remove, self._add], [3, 1, 2, 2], k=random.randint(1, 2)
+            ):
+                edit(version, kind)
+
+        for each, name in version.names.items():
+            if parent.names.get(each, name) != name:
+                version.was[each] = parent.names[each]
+        return self._keep(version) if _is_expressible(version) else self.successor(parent)
+
+    def recovery(self, parent: Version) -> Version | None:
+        """Return a new version that declares a field that `parent` has removed, under a new name and with `was=`."""
+        used = parent.names.values()
+        for removed, was in parent.parent.names.items() if parent.parent else ():
+            free = [name for name in NAMES[removed.kind] if name != was and name not in used]
+            if removed not in parent.names and was not in used and free:
+                names = parent.names | {removed: self._random.choice(free)}
+                removed.recovered_in = Version(len(self.versions) + 1, parent, parent.container, names, {removed: was})
+                return self._keep(removed.recovered_in)
+        return None
+
+    def _keep(self, version: Version) -> Version:
+        for each, name in version.names.items():
+            each.names.add(name)
+        self.versions.append(version)
+        return version
+
+    def _rename(self, version: Version, kind: str) -> None:
+        inherited = [each for each in version.of_kind(kind) if each in version.parent.names]
+        free = [name for name in NAMES[kind] if name not in version.names.values()]
+        if inherited and free:
+            version.names[self._random.choice(inherited)] = self._random.choice(free)
+
+    def _swap(self, version: Version, kind: str) -> None:
+        inherited = [each for each in version.of_kind(kind) if each in version.parent.names]
+        if len(inherited) > 1:
+            one, other = self._random.sample(inherited, 2)
+            version.names |= {one: version.names[other], other: version.names[one]}
+
+    def _remove(self, version: Version, kind: str) -> None:
+        if len(fields := version.of_kind(kind)) > 1:
+            removed = self._random.choice(fields)
+            del version.names[removed]
+            version.was.pop(removed, None)
+
+    def _add(self, version: Version, kind: str) -> None:
+        """Add a field. If the last field with its name was removed, it is that field again, as `restore-fields` assumes."""
+        used = {*version.names.values(), *version.parent.names.values()}
+        free = [name for name in NAMES[kind] if name not in used]
+        if kind == "container" or not free:
+            return
+        name = self._random.choice(free)
+        added = version.parent.removed_as(name) or Field(kind)
+        if added not in version.names and added not in version.parent.names:
+            version.names[added] = name
+
+
+def _is_expressible(version: Version) -> bool:
+    """Whether `was=` can say where each field comes from. Repeating an option of the parent says nothing new."""
+    parent = version.parent
+    said = {(parent.names[each], was) for each, was in parent.was.items()}
+    for each, was in version.was.items():
+        is_renamed = version.names[each] != parent.names[each]
+        if is_renamed and (version.names[each], was) in said:
+            return False
+    return True
