@@ -21,6 +21,7 @@ Raft and apply:
     replicas.py              replicas have identical checkpoints at the same position
     erasures.py              erased data leaves no trace
     claims.py                only invited users join, and a token takes effect exactly once
+    restored_roles.py        a restore revives no expired role, and forgets the accepted claims
     guests.py                guests are admitted only where allowed, and adopted exactly once
     scopes.py                the rows of a scoped index reach only its current agents
     webhooks.py              verified deliveries run once, and others never

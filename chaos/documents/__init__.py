@@ -16,6 +16,7 @@ fuse.py      alarms that fail
 belfry.py    cron alarms in a time zone
 party.py     expires or deletes itself
 team.py      invitations and verified claims
+leads.py     roles that end with their tokens
 quiz.py      guests and their adoption
 helpdesk.py  a scoped index
 payee.py     a signed webhook

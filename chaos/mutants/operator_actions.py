@@ -12,16 +12,18 @@ from chaos.mutants.reach import only
 from chaos.plans import faults
 from chaos.sim.failed_commands import has_failed_commands
 from chaos.sim.purges import has_purges
+from chaos.sim.restored_roles import has_restored_roles
 from cluster.documents.execution.copied_state import disarm
 from cluster.documents.runtime import Outcome
 from cluster.foundation.session.table import SessionTable
-from cluster.shard.apply import imports, incarnations
+from cluster.shard.apply import imports, incarnations, repairs
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.system import balances as payments
+from cluster.tools.transfer import restoring
 
 MUTANTS, mutant = collector()
 
@@ -98,3 +100,13 @@ def limits_not_logged(patch: Patch) -> None:
 )
 def pin_ignored(patch: Patch) -> None:
     patch.set(incarnations, "has_ended", lambda live, epoch: not live.alive)
+
+
+@mutant("a restore leaves the overdue alarms of roles to the cluster", only(where=has_restored_roles), checker="restored roles")
+def expired_roles_restored(patch: Patch) -> None:
+    patch.set(restoring, "run_overdue", lambda program, document, state, at, now_ms, entropy: (state, at))
+
+
+@mutant("a restore keeps the accepted claims", only(where=has_restored_roles), checker="restored roles")
+def restore_keeps_claims(patch: Patch) -> None:
+    patch.set(repairs, "accepts_claims", lambda program: False)

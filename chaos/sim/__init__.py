@@ -75,6 +75,8 @@ Clients and operators:
     final_phase.py          what those phases share
     uploading.py            clients that upload large files
     claims.py               users who join a team with verified claims
+    restored_roles.py       restores and forks of a document whose roles expire
+    admin_calls.py          the admin methods that the operator's tools call
     guests.py               guests who play and are adopted
     scopes.py               a team that dismisses the agents who watch its scoped index
     webhooks.py             a provider that redelivers webhooks

@@ -80,6 +80,7 @@ MARKS: dict[str, str] = {
     "feeds_told": "a feed delivered a document's change to a client",
     "erasures": "a document or its history was erased",
     "users_identified": "users presented verified claims while nodes crashed",
+    "roles_restored": "a document with expired roles was restored and forked while nodes crashed",
     "guests_adopted": "guests were admitted, locked out and adopted while nodes crashed",
     "scopes_revoked": "agents lost access to a scoped index during crashes and partitions",
     "webhooks_redelivered": "webhooks were refused, accepted and redelivered while nodes crashed",

@@ -64,6 +64,6 @@ class FinalPhase:
             raise Violation(self._name, f"{what} did not succeed: {replies}")
         return replies[0]
 
-    def _await(self, pending: Callable[[], list[str]]) -> None:
-        if not self._world.run_until(self._world.now_ms + WITHIN_MS, lambda: not pending(), 500.0):
+    def _await(self, pending: Callable[[], list[str]], every_ms: float = 500.0) -> None:
+        if not self._world.run_until(self._world.now_ms + WITHIN_MS, lambda: not pending(), every_ms):
             raise Violation(self._name, f"after {WITHIN_MS:.0f} ms, {pending()[0]}")

@@ -10,33 +10,24 @@ from __future__ import annotations
 
 import asyncio
 import io
-from collections.abc import Callable
 from contextlib import suppress
-from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from chaos.checkers.observer import Observer
 from chaos.checkers.transfers import check_export, check_numbers
 from chaos.checkers.violation import Violation
-from chaos.sim.clients import UnaryCall
-from cluster.errors import ClusterError, DocumentExists, StorageError, Unavailable
-from cluster.foundation.session.operations import Kind, Operation, Reply
+from chaos.sim.admin_calls import AdminCalls
+from cluster.errors import DocumentExists
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
-from cluster.node.admin.context import AdminContext
-from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL
-from cluster.node.core.node_core import NodeCore
-from cluster.node.system_document import Ask, SystemDocumentClient
-from cluster.router.grpc.admin import from_dict, to_dict
-from cluster.shard.archive.objects import ObjectReader
 from cluster.shard.model.entries import RULES
 from cluster.tools.transfer.calls import Problem, Report
 from cluster.tools.transfer.export_file import verify
 from cluster.tools.transfer.exporting import export_space
 from cluster.tools.transfer.importing import import_export
 from cluster.tools.transfer.restoring import Restorer, Result, Snapshot, current_snapshot
-from cluster.v1 import admin_pb2
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -50,38 +41,6 @@ MISSING: Final = "missing"
 OPERATOR: Final = "mover@sim"
 
 
-async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, method: str, **fields: Any) -> Any:
-    """Run an admin method that transfers use, on a node core that has no admin service."""
-
-    async def run_long(work: Callable[[], Any]) -> Any:
-        return work()
-
-    async def read_archive(question: Callable[[Any], Any]) -> Any:
-        return question(archive)
-
-    async def ask_batch(operations: list[Operation], timeout_ms: float) -> list[Reply]:
-        replies = await asyncio.gather(*[ask(each, timeout_ms) for each in operations])
-        return [msgspec.structs.replace(reply, id=each.id) for each, reply in zip(operations, replies, strict=True)]
-
-    parts = SimpleNamespace(
-        core=core,
-        ask=ask,
-        ask_batch=ask_batch,
-        cluster_id=core.context.cluster_id.hex(),
-        versions=dict,
-        map_conflicts=list,
-        code=SimpleNamespace(run_long=run_long),
-        system_document=SystemDocumentClient(core, ask),
-        read_archive=None if archive is None else read_archive,
-        security=None,
-    )
-    context, request = cast(AdminContext, parts), to_dict(getattr(admin_pb2, f"{method}Request")(**fields))
-    call = (
-        METHODS[method](context, request) if method in METHODS else METHODS_WITH_PRINCIPAL[method](context, request, OPERATOR)
-    )
-    return from_dict(getattr(admin_pb2, f"{method}Response"), await call)
-
-
 class Transfers(Observer):
     """A simulated operator that moves the documents of one space to another, if the scenario enables it."""
 
@@ -89,14 +48,14 @@ class Transfers(Observer):
         super().__init__(world)
         self.needed = world.scenario.transfers
         self._source = world.streams.named("transfers")
-        self._loop = world.new_loop()
-        self._loop.handled = (ClusterError,)
+        self._calls = AdminCalls(world, self._source)
+        self._admin = self._calls.admin
 
     def begin(self) -> None:
-        self._loop.begin(self._transfer())
+        self._calls.loop.begin(self._transfer())
 
     def unfinished(self) -> list[str]:
-        return ["a space is still being transferred"] if self._loop.busy else []
+        return ["a space is still being transferred"] if self._calls.loop.busy else []
 
     async def _transfer(self) -> None:
         source, target = SPACES
@@ -149,7 +108,7 @@ class Transfers(Observer):
 
     async def _send(self, operation: Operation) -> None:
         while True:
-            failure = (await self._ask(operation, 0.0)).failure
+            failure = (await self._calls.ask(operation, 0.0)).failure
             if failure is None or failure.reason == DocumentExists.reason:
                 return
             await asyncio.sleep(0.05)
@@ -167,20 +126,3 @@ class Transfers(Observer):
         text, refused = io.StringIO(export), list[Problem]()
         await import_export(self._admin, space, text, verify(text), Report(refused.append), entropy=self._source.randbytes)
         return refused
-
-    async def _admin(self, method: str, **fields: Any) -> Any:
-        """Call a random node."""
-        node = self.world.nodes[self._source.choice(self.world.names)]
-        if node not in self.world.running() or node.disk.rotten:
-            raise Unavailable(f"{node.name} does not answer")
-        try:
-            return await call_admin(node.core, self._ask, self.world.archiving.store, method, **fields)
-        except StorageError as error:
-            raise Unavailable(f"the disk of {node.name} has failed") from error
-
-    async def _ask(self, operation: Operation, timeout_ms: float) -> Reply:
-        answer: asyncio.Future[Reply] = self._loop.create_future()
-        UnaryCall(
-            self.world, self._source, operation, lambda reply: None if answer.done() else answer.set_result(reply)
-        ).start()
-        return await answer

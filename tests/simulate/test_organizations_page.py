@@ -67,6 +67,27 @@ def test_an_invitation_admits_nobody_else(org, who, email):
         org.visitor(who).identify(email=email, groups=["leads"])
 
 
+@pytest.mark.parametrize("changed", [False, True])
+def test_a_promotion_takes_effect_at_once_and_a_removal_holds(org, ticket, changed):
+    email = "cleo@new.example" if changed else "cleo@acme.example"
+    cleo = org.visitor(CLEO)
+    cleo.identify(email=email)
+    org.visitor(ADMIN).invite(email=email, agent=True)
+    assert texts(ticket, CLEO)
+
+    org.visitor(ADMIN).remove(who=CLEO)
+    with pytest.raises(PermissionDenied):
+        cleo.identify(email=email)
+
+
+def test_only_the_ascii_letters_of_an_invitation_are_folded(org):
+    org.visitor(ADMIN).invite(email="Éva@Example.com")
+    org.visitor(ADMIN).invite(email="\N{KELVIN SIGN}im@example.com")
+    org.visitor("eva@acme").identify(email="Éva@example.com")
+    with pytest.raises(PermissionDenied):
+        org.visitor("kim@acme").identify(email="kim@example.com")
+
+
 def test_a_role_lasts_as_long_as_the_newest_token(org):
     for _ in range(2):
         org.visitor(ANN).identify(groups=["leads"], expires=org.now + 3 * MINUTE)

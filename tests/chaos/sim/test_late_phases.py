@@ -21,6 +21,7 @@ from chaos.sim.failed_commands import FailedCommands
 from chaos.sim.operator import OperatorTask
 from chaos.sim.purges import INDEXED, Purges
 from chaos.sim.randomness import Streams
+from chaos.sim.restored_roles import RestoredRoles
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, resized
 from chaos.sim.steering import steer_pages
@@ -136,3 +137,9 @@ def test_failed_alarms_are_resolved_once_through_crashes_and_a_split() -> None:
     with cluster(scenario(LEDGER)) as world:
         FailedCommands(world).run()
         assert (world.marks["failures_resolved"], world.marks["shards_divided"]) == (1, 1)
+
+
+def test_a_restore_revives_no_role_through_crashes() -> None:
+    with cluster(scenario(LEDGER)) as world:
+        RestoredRoles(world).run()
+        assert world.marks["roles_restored"] == 1

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from chaos.sim.transfers import call_admin
+from chaos.sim.admin_calls import call_admin
 from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, FREEZE_AFTER_POISON

@@ -17,6 +17,7 @@ from chaos.live.processes import LiveCluster, until
 from cluster.client import connect
 from cluster.client.failures import error_of_rpc
 from cluster.documents.deploy.bundle import from_source
+from cluster.documents.execution.copied_state import alarms_in
 from cluster.errors import FileGone, InvalidRequest
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.http2.status import RpcError, StatusCode
@@ -85,6 +86,7 @@ STARS = """
     def star(self, ctx: Command) -> None:
         self.stars += 1
 """
+RESET = "ctx.cancel(self.ring); ctx.after(timedelta(days=1), self.ring)"
 FILM = bytes(range(256)) * 2_500
 
 PATHS = {
@@ -184,6 +186,30 @@ async def test_every_type_is_restored_by_every_command(tmp_path, language):
     else:
         code = project(with_packages(tmp_path), "matrix", source(language, 1))
     await check_every_path(tmp_path, code, build, lambda client: fill(client, 1))
+
+
+async def test_every_command_reports_alarms_and_restores_them_on_request(tmp_path):
+    async def alarms_of(target):
+        return alarms_in((await current_snapshot(here.client.admin, DocumentId.parse(target))).state)
+
+    (tmp_path / "book.py").write_text(BOOK.replace("ctx.after(timedelta(days=1), self.ring)", RESET))
+    async with site(tmp_path) as here, site(tmp_path, "past") as past:
+        await here.moot("space deploy s book.py")
+        await here.client.admin("FinishUpgrade")
+        index = (await here.client.send("s", "a", "wipe")).position.index
+        good, time = await alarms_of("s/a"), await now()
+        await here.moot("space export s s.jsonl")
+        await past.moot("space import s s.jsonl")
+        for words, target in PATHS.items():
+            words = words.format(index=index, time=time, past=past.live.local.data_path(past.live.nodes[0]))
+            await here.client.send("s", "a", "wipe")
+            result = (await here.moot(words.replace("--to s/fork", "--to s/bare").replace(" copy ", " bare "))).json
+            rows = result["documents"] if "space restore" in words else [result]
+            assert sum(row["alarms_left"] for row in rows) == 1, words
+            await here.moot(f"{words} --with-alarms")
+            assert await alarms_of(target) == good, words
+        for words in ("fork s/a --output file", "fork s/a --to s/b --as ann@acme", "repair s/a --patch [] --reason r"):
+            await here.moot(f"doc {words} --with-alarms", Exit.USAGE)
 
 
 SIZES = {

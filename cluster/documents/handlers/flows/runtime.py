@@ -662,9 +662,10 @@ class DocumentFlows:
         self._waits.put(retry, id)
         return True
 
-    def awaits(self, id: str) -> bool:
-        """Return whether a flow awaits this alarm, ask or message."""
-        return id in self._waits
+    @property
+    def awaited(self) -> Container[str]:
+        """The IDs of the alarms, asks and messages that flows await."""
+        return self._waits
 
     def take_over(self, moved: Callable[[list[Any]], list[Any]], now_ms: int) -> None:
         """Migrate the flows to upgraded code, and schedule an immediate retry of failed segments.
