@@ -6,12 +6,13 @@ import asyncio
 import random
 from collections.abc import Callable
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
 from chaos.sim.clients import UnaryCall
 from cluster.errors import ClusterError, StorageError, Unavailable
+from cluster.foundation.access import NODE_AUTHORITY
 from cluster.foundation.session.operations import Operation, Reply
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL
@@ -19,11 +20,13 @@ from cluster.node.core.node_core import NodeCore
 from cluster.node.system_document import Ask, SystemDocumentClient
 from cluster.router.grpc.admin import from_dict, to_dict
 from cluster.shard.archive.objects import ObjectReader
-from cluster.shard.system.program import OPERATOR
 from cluster.v1 import admin_pb2
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
+
+CALLER: Final = f"tools@{NODE_AUTHORITY}"
+"""A principal that has every role, also in a secure cluster."""
 
 
 async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, method: str, **fields: Any) -> Any:
@@ -52,11 +55,7 @@ async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, met
         security=None,
     )
     context, request = cast(AdminContext, parts), to_dict(getattr(admin_pb2, f"{method}Request")(**fields))
-    call = (
-        METHODS[method](context, request)
-        if method in METHODS
-        else METHODS_WITH_PRINCIPAL[method](context, request, str(OPERATOR))
-    )
+    call = METHODS[method](context, request) if method in METHODS else METHODS_WITH_PRINCIPAL[method](context, request, CALLER)
     return from_dict(getattr(admin_pb2, f"{method}Response"), await call)
 
 
