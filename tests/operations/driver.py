@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 from itertools import count
 from random import Random
 
@@ -150,7 +151,8 @@ class Driver:
 
     # -- recovery
 
-    async def restore_fields(self) -> None:
+    async def restore_fields(self, declared: Collection[Field] = ()) -> None:
+        """Run `restore-fields`. `declared` has the fields whose `was=` names a removed field, and so lets it be recovered."""
         # The model learns that a value was dropped when it reads the document.
         for document in self._documents:
             await self._see(document)
@@ -158,8 +160,7 @@ class Driver:
         print(f"moot space restore-fields: {done.out.strip()}")
         left_out = done.json["left_out"]
         assert self._version.container == "list" or not left_out, "only a list that has changed may be skipped"
-        # Only the `was=` of the current code connects a new name to a field that was removed before.
-        untraceable = [each for each in self._version.names if each.recovered_in not in (None, self._version)]
+        untraceable = [each for each in self._version.names if each.is_recovered and each not in declared]
         for document in self._documents:
             in_lists = self._version.of_kind("Item") if document.key in left_out else []
             document.restore_fields(self._version, [*untraceable, *in_lists])
@@ -168,7 +169,7 @@ class Driver:
     async def recover_renamed(self) -> None:
         if version := self._author.recovery(self._version):
             await self._deploy(version)
-            await self.restore_fields()
+            await self.restore_fields(version.was)
 
     async def repair(self) -> None:
         document = self._pick()

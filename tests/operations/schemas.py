@@ -63,12 +63,12 @@ class Field:
 
     kind: a key of `NAMES`.
     names: every name that it has had in any version.
-    recovered_in: the version that last brought it back under a new name, if any.
+    is_recovered: whether a version has brought it back under a new name after its removal.
     """
 
     kind: str
     names: set[str] = field(default_factory=set)
-    recovered_in: Version | None = None
+    is_recovered: bool = False
 
     @property
     def slots(self) -> list[Slot]:
@@ -172,12 +172,13 @@ class Author:
     def recovery(self, parent: Version) -> Version | None:
         """Return a new version that declares a field that `parent` has removed, under a new name and with `was=`."""
         used = parent.names.values()
+        declared = {each for version in self.versions if version.number >= parent.number for each in version.names}
         for removed, was in parent.parent.names.items() if parent.parent else ():
             free = [name for name in NAMES[removed.kind] if name != was and name not in used]
-            if removed not in parent.names and was not in used and free:
+            if removed not in declared and was not in used and free:
                 names = parent.names | {removed: self._random.choice(free)}
-                removed.recovered_in = Version(len(self.versions) + 1, parent, parent.container, names, {removed: was})
-                return self._keep(removed.recovered_in)
+                removed.is_recovered = True
+                return self._keep(Version(len(self.versions) + 1, parent, parent.container, names, {removed: was}))
         return None
 
     def _keep(self, version: Version) -> Version:
