@@ -216,7 +216,7 @@ class Driver:
 
     async def _check_history(self, document: Document) -> None:
         name, state = f"{SPACE}/{document.key}", self._random.choice(document.states)
-        assert (await self._moot(f"doc replay {name}"))["chain"] == "verified"
+        assert (await self._moot(f"doc replay {name}"))["chain"] == "verified", "a replay repeats every write"
         shown = await self._moot(f"doc show {name} --epoch {state.position.epoch} --at {state.position.index}")
         assert state.version.values_in(shown["value"]) == state.values, "a replay shows what the clients saw"
 

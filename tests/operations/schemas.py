@@ -42,7 +42,7 @@ class Sheet(Document, version={number}, on_missing="create"):
     @on.construct
     def begin(self, ctx: Command, refuse: bool = False) -> None:
         if refuse:
-            raise Refused("unwanted", "the caller asked for a refusal")
+            raise Refused("the caller asked for a refusal")
         for row in ROWS:
             {add_row}
 
@@ -53,7 +53,7 @@ class Sheet(Document, version={number}, on_missing="create"):
     @on.message
     def put(self, ctx: Command, name: str, row: str, value: str) -> None:
 {assignments}
-        raise Refused("unknown", "no such field")
+        raise Refused("no such field")
 """
 
 

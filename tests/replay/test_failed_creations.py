@@ -29,7 +29,7 @@ class Room(Document, on_missing="create"):
     @on.construct
     def begin(self, ctx: Command, divisor: int = 1) -> None:
         if divisor < 0:
-            raise Refused("negative", "the divisor is negative")
+            raise Refused("the divisor is negative")
         self.count = 0 // divisor
 
     @on.delete
@@ -78,6 +78,7 @@ async def check_commands(node, key):
     await node.json(f"doc log {name} --export history.json")
     verdict = await node.json(f"doc replay {name}")
     assert verdict["equal"]
+    assert await node.json("doc replay history.json") == verdict
     return verdict
 
 
