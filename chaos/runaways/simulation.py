@@ -40,8 +40,8 @@ from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.foundation.session.operations import CREDIT_BYTES_MAX, Delta, Kind, Operation, Reply
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.shard.apply import runner
-from cluster.shard.model.entries import ENTRY_STEPS_MAX
-from cluster.shard.system.program import JOIN_CHANNEL, OPERATOR
+from cluster.shard.model.entries import ENTRY_STEPS_MAX, SEMANTICS
+from cluster.shard.system.program import JOIN_CHANNEL, OPERATOR, REQUIRE_CHANNEL
 
 BUDGET_MS: Final = 1_500.0
 """The simulated duration of a full budget, which is about that of a real one."""
@@ -115,6 +115,8 @@ def _triggered(cell: Cell, nodes: int, bug_steps: int = 0) -> Iterator[_Neighbou
         clients.deploy()
         if cell.trigger.secure:
             clients.make_secure()
+        if cell.trigger.upgraded:
+            clients.finish_upgrade()
         neighbours = _Neighbours(cluster, clients)
         asyncio.run(play(clients, cell.trigger.recipe, cell.runs))
         yield neighbours
@@ -154,6 +156,10 @@ class _Clients:
         for number, name in enumerate(self._cluster.nodes, 1):
             node = {"node": name, "directory": f"{number:032}", "key": f"{number:064}", "host": name, **address}
             self.complete([self._system(Kind.SEND, JOIN_CHANNEL, **node)])
+
+    def finish_upgrade(self) -> None:
+        """Move the cluster to the latest log version."""
+        self.complete([self._system(Kind.SEND, REQUIRE_CHANNEL, protocol=SEMANTICS)])
 
     async def call(self, requests: list[Request]) -> list[Any]:
         if not requests:

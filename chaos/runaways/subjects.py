@@ -139,6 +139,28 @@ ALARMS: Final = Subject(
     ),
 )
 
+FAILED_ALARM: Final = Subject(
+    Python("""
+        @on.message
+        def after(self, ctx: Command) -> None:
+            ctx.after(SOON, self.ring)
+
+        @on.alarm
+        def ring(self, ctx: Command) -> None:
+            if not self.armed:
+                raise ValueError("not yet")
+            burn()
+    """),
+    JavaScript(
+        {"messages": {"after": {}}, "alarms": {"ring": {}}},
+        {
+            "message after": 'times(1, () => ({ do: "after", ms: SOON, call: "ring" }))',
+            "alarm ring": '{ if (!get("armed")) throw new Error("not yet"); burn(); }',
+        },
+    ),
+)
+"""An alarm that fails at once, and has the bug when an operator repeats it."""
+
 ASKS: Final = Subject(
     Python("""
         asks: list[str] = field.public()

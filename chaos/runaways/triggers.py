@@ -31,6 +31,7 @@ class Trigger:
     fits: whether a run uses most of its limit and succeeds, instead of exhausting it.
     delay_ms: how much later than a few seconds the runs may begin.
     secure: whether the code runs only in a secure cluster.
+    upgraded: whether it runs only at the latest log version.
     """
 
     subject: Subject
@@ -40,6 +41,7 @@ class Trigger:
     fits: bool = False
     delay_ms: int = 0
     secure: bool = False
+    upgraded: bool = False
 
 
 _ARM: Final = once(Kind.SEND, "arm")
@@ -75,6 +77,12 @@ _COMMANDS: Final = {
     "alarms-of-documents": Trigger(subjects.ALARMS, (per_document(Kind.SEND, "after", count=1),)),
     "repeating-alarms": Trigger(subjects.ALARMS, (counted("every"),)),
     "cron-of-documents": Trigger(subjects.ALARMS, (per_document(Kind.SEND, "cron", count=1),), delay_ms=60_000),
+    "repeated-failures": Trigger(
+        subjects.FAILED_ALARM,
+        (per_document(Kind.SEND, "after"), pause, pause, pause, _ARM_ALL, per_document(Kind.REPEAT, position=[1, 3])),
+        "command:REPEAT operation:REPEAT",
+        upgraded=True,
+    ),
     "ask-timeouts": Trigger(subjects.ASKS, (counted("ask", seconds=1),)),
     "answers": Trigger(
         subjects.ASKS, (counted("ask", seconds=3600), repeated(Kind.ANSWER)), "command:ANSWER operation:ANSWER on.answer"
@@ -153,6 +161,7 @@ WITHOUT_AUTHOR_CODE: Final = {
     "command:FORK operation:FORK command:IMPORT operation:IMPORT": "installs a state, without the constructor or the gate",
     "command:SHELVE command:UNSHELVE operation:EXPORT": "copies a stored state",
     "command:ERASE operation:ERASE command:PURGE command:FORGET": "removes data",
+    "command:DISMISS operation:DISMISS": "removes the record of a failure",
     "command:RENEW command:EXPIRE": "expiry has no hook, and bypasses @on.delete",
     "operation:WORK": "leases open asks",
     "operation:CONTROL": "an operator's call",

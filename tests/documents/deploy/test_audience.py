@@ -73,7 +73,7 @@ def test_a_field_is_listed_exactly_if_it_gains_a_viewer(place):
 
 
 def test_a_planted_bug_that_ignores_containers_is_found(monkeypatch):
-    monkeypatch.setattr(audience, "_parts", lambda kind: [])
+    monkeypatch.setattr(audience, "value_types", lambda kind: [])
     assert misjudged("table")
 
 

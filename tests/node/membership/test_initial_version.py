@@ -17,8 +17,9 @@ from tests.node.membership.founding import a_cluster, comes
 async def test_a_new_node_and_the_simulator_start_at_a_version_in_which_full_documents_store_link_updates(tmp_path):
     semantics = SimulatedNode(0, 1_900_000_000_000, None).core.metadata.semantics
     assert RULES[semantics].overdraws
+    assert RULES[INITIAL_PROTOCOL].overdraws
     async with a_cluster(tmp_path) as (node, _):
-        await comes(lambda: node.core.metadata.semantics == semantics)
+        await comes(lambda: node.core.metadata.semantics == INITIAL_PROTOCOL)
 
 
 @pytest.mark.parametrize(("last", "attempts"), [(INITIAL_PROTOCOL, 2), (INITIAL_PROTOCOL - 1, 0)])

@@ -150,7 +150,7 @@ def test_a_scan_waits_for_the_archive_and_then_retries_the_same_document():
 def start_purger(monkeypatch, job, deleted=("old",)):
     """Return a purger whose search for deleted spaces is `job`, and its context, with leaders of shards 0 to 2."""
     context = make_context()
-    context.metadata, context.clocks = Stub(deleted=deleted), None
+    context.metadata, context.clocks = Stub(deleted=deleted, current=Stub(recoveries=())), None
     for shard in range(3):
         context.replicas[shard] = replica = make_replica(shard, request_tracker=Stub(led_term=5))
         replica.cache = Stub(purged=Stub(unswept=()))
