@@ -193,7 +193,7 @@ def _on_own_ports(local: LocalCluster, *nodes: LocalNode) -> Iterator[None]:
     local.check_listeners(*nodes)
 
 
-async def _ready(local: LocalCluster, timeout_s: float, *, is_new: bool) -> list[str]:
+async def _ready(local: LocalCluster, timeout_s: float, *, is_new: bool = False) -> list[str]:
     access = access_to_local(local)
     with _on_own_ports(local, *local.servers):
         await wait_healthy(access.routes, timeout_s, dead=lambda: describe_exit(local))
