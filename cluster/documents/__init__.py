@@ -21,6 +21,7 @@ wasm/                 documents compiled to WebAssembly
 typescript/           the library and build tool for documents written in TypeScript
 edition_rules.py      the named rules of each edition, with the first bundle format that has them
 meter.py              the execution budget of the running command
+fibers.py             lets long work on one document pause, and resume in a later turn
 seeds.py              separates a command's random values from its IDs
 runaways.py           errors for author code that the node interrupted for using too much time or memory
 quarantine.py         temporarily rejects reads that were interrupted

@@ -28,6 +28,7 @@ from cluster.documents.execution.answers import answer_redactor
 from cluster.documents.execution.body_types import BodyTypes
 from cluster.documents.execution.get_requests import public_file
 from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.fibers import pausable
 from cluster.documents.handlers.increments import decode_additions, encode_additions
 from cluster.documents.handlers.outbox import OVERSIZED, Delivery
 from cluster.documents.http.requests import encode_request
@@ -290,6 +291,7 @@ class DocumentProgram:
         instance.restore(state)
         return instance
 
+    @pausable
     def upgrade(
         self, document: DocumentId, state: bytes, before: Program, invocation: Invocation, renames: Renames = NO_RENAMES
     ) -> tuple[DocumentInstance | None, Outcome]:
