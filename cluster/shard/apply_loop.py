@@ -9,16 +9,18 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
+from cluster.documents.fibers import FIBERS
 from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
-from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.ids import SYSTEM_KEY, LogIndex, Term
+from cluster.shard import preemption
 from cluster.shard.apply.purges import is_purge
 from cluster.shard.faults import parking
 from cluster.shard.faults.halted import discard_if_overruled
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, Abort, Isolation, decode_entry, isolations_in
-from cluster.shard.model.parked import ParkedState
+from cluster.shard.model.parked import BusyState, DocumentBusy, ParkedState
 from cluster.shard.read_ahead import read_sizes
 from cluster.shard.split import apply_split
 
@@ -30,13 +32,38 @@ APPLY_READ_BYTES = 256 * 1024
 
 
 def apply_committed(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> None:
-    """Apply committed entries until none remain or `expired()` is true. Parked documents catch up first."""
+    """Apply committed entries until none remain or `expired()` is true. Busy and parked documents go first."""
+    scheduler = replica.services.scheduler
+    if (busy := scheduler.granted) is not None and replica.cache.busy.get(busy.id) is busy:
+        scheduler.granted = None
+        if _advance(replica, busy, now_ms, turn):
+            return  # its viewers and readers are served before its next command can pause
     if replica.cache.parked:
         _catch_up(replica, now_ms, turn, expired)
     sizes = read_sizes(APPLY_READ_BYTES)
     while replica.apply_waits:
         if not _apply_some(replica, now_ms, turn, expired, next(sizes)) or expired():
             break
+
+
+def finish_runs(replica: ShardReplica, turn: ReadyBuilder) -> None:
+    """Finish all paused commands now, which blocks the node. This is for rare work that cannot wait for later turns."""
+    if not replica.cache.busy:
+        return
+    replica.fanout.flush(turn)  # an interrupted round comes before any other
+    while replica.cache.busy:
+        _advance(replica, next(iter(replica.cache.busy.values())), replica.stepped_ms, turn)
+    replica.fanout.flush(turn)
+    replica.read_server.order_replies(turn)
+
+
+def _advance(replica: ShardReplica, busy: BusyState, now_ms: float, turn: ReadyBuilder) -> bool:
+    """Give a busy document a time slice, and return whether its run has ended."""
+    try:
+        return preemption.advance(replica, busy, turn)
+    except (ApplyHalted, CodeMissing, StorageDamaged) as error:
+        _stop_at(replica, busy.task.index, error, now_ms, turn)
+        return True
 
 
 def _catch_up(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> None:
@@ -59,7 +86,7 @@ def give_up(replica: ShardReplica, parked: ParkedState, now_ms: float, turn: Rea
 def _stop_at(
     replica: ShardReplica, index: LogIndex, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: ReadyBuilder
 ) -> None:
-    """Rewind the whole replica to an entry that a parked document cannot apply, although the other documents are past it."""
+    """Rewind the whole replica to an entry that a lagging document cannot apply, although the other documents are past it."""
     replica.applied = LogIndex(index - 1)
     replica.cache.discard()
     replica.applier.within_entry = True
@@ -80,6 +107,9 @@ def _apply_some(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expire
     for run in runs:
         for offset, payload in enumerate(run.payloads):
             index = LogIndex(run.first_index + offset)
+            if replica.cache.busy and preemption.concerns_all(payload):
+                next(iter(replica.cache.busy.values())).blocks_apply = True
+                return False
             if not payload:
                 replica.cache.pass_recoveries(replica.raft.configuration_at(index).lineage)
             elif not _apply_entry(replica, index, run.term, payload, now_ms, turn):
@@ -92,13 +122,16 @@ def _apply_some(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expire
                 replica.archive.grew(index, len(payload))
             if replica.interval_changed:
                 return False  # the node core must record the split before any later entry is acknowledged
+            if replica.applier.paused:
+                replica.applier.paused = NO_ITEMS
+                return False  # the first slice has used up this turn's time
             if expired() and index > replica.cache.written_through:  # skipping entries is cheaper than rereading them
                 return False
     return True
 
 
 def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, now_ms: float, turn: ReadyBuilder) -> bool:
-    """Apply one entry. Return False if it cannot be applied now; `replica.health` has the reason."""
+    """Apply one entry. Return False if it cannot be applied now; a busy document or `replica.health` is the reason."""
     proposed = replica.proposer.proposed_at(index, term)
     try:
         if payload[0] == SPLIT_MARK:
@@ -117,8 +150,12 @@ def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: by
                 return False
             undecided = replica.isolations.undecided_aborts(index, term, replica.raft.commit_index)
         replica.applier.patience = parking.patience_of(replica)
+        replica.applier.pauses = FIBERS.enabled and replica.health.may_apply
         origins = proposed.origins if proposed else None
         changed = replica.applier.apply(index, payload, origins, turn, now_ms, isolated, undecided)
+    except DocumentBusy as error:
+        replica.cache.busy[error.document].blocks_apply = True
+        return False
     except (ApplyHalted, CodeMissing, StorageDamaged) as error:
         _stop_apply(replica, error, now_ms, turn)
         return False
@@ -127,7 +164,7 @@ def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: by
     for interrupted in replica.applier.interrupted:
         parking.park(replica, interrupted, turn)
     if proposed is not None:
-        replica.proposer.finish_proposal(proposed, turn)
+        replica.proposer.finish_proposal(proposed, turn, replica.applier.paused)
     for live in changed:
         replica.fanout.note_change(live)
         replica.leader_tasks.on_applied(live, turn)

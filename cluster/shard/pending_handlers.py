@@ -55,5 +55,5 @@ def _waiting_keys(cache: DocumentCache, space: str) -> list[str] | None:
     sending = cache.sending(b"", INDEXED_MAX - len(due))
     if len(due) + len(sending) == INDEXED_MAX:
         return None
-    names = [*(due_of(row)[1] for row in due), *map(document_of, sending), *cache.unsaved]
+    names = [*(due_of(row)[1] for row in due), *map(document_of, sending), *cache.unsaved, *cache.busy]
     return sorted({name[1] for name in names if name[0] == space})

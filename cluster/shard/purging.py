@@ -112,7 +112,8 @@ class Proposer:
             in_flight, doomed, size = self._in_flight(), {}, 0
             for name in names:
                 after, (since_ms, document) = name, keys.due_of(name)
-                body = None if document in in_flight or document in cache.held else cache.record(document)
+                is_used = document in in_flight or document in cache.held or document in cache.busy
+                body = None if is_used else cache.record(document)
                 if body is None:
                     continue
                 record = decode_record(body)
@@ -151,7 +152,7 @@ class Proposer:
         replica, cache = self._replica, self._replica.cache
         if not records:
             return True
-        if cache.parked or replica.retention.sending or any(each in cache.held for each in records):
+        if cache.has_lagging or replica.retention.sending or any(each in cache.held for each in records):
             return False
         floors: dict[str, PurgeBounds] = {}
         for (space, _), record in records.items():

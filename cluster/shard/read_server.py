@@ -359,7 +359,7 @@ class ReadServer:
         caught_up, fanout.caught_up = fanout.caught_up, NO_ITEMS
         if caught_up and (admission := self._replica.proposer.proposals.admission) is not None:
             for name in caught_up:
-                admission.viewers_served(name)
+                admission.resume(name)
 
     def on_applied(self, proposed: InflightEntry, replies: list[Reply], turn: ReadyBuilder) -> None:
         """Resume the reads that waited for an entry. `replies` are the responses to the leader's own commands in it."""

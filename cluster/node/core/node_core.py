@@ -197,6 +197,8 @@ class NodeCore:
     def apply(self, now_ms: float) -> Ready:
         """Apply committed entries for one time slice, producing responses and deltas."""
         self.replica_set.splits.tick(now_ms)
+        if self.context.scheduler.busy:
+            self._schedule.to_apply[self.context.scheduler.grant_slice()] = None
         if self._schedule.to_apply:
             self._apply_waiting(now_ms)
         if self.programs.missing:
@@ -368,12 +370,12 @@ class NodeCore:
     @property
     def busy(self) -> bool:
         """Whether the next turn has work even if nothing arrives."""
-        return self._schedule.busy or self.tasks.poll() == -math.inf
+        return self.goes_on or self.tasks.poll() == -math.inf
 
     @property
     def goes_on(self) -> bool:
         """Whether any replica can make progress now without new input."""
-        return self._schedule.busy
+        return self._schedule.busy or bool(self.context.scheduler.busy)
 
     @property
     def calls_for_turn(self) -> bool:

@@ -289,11 +289,15 @@ class Traces:
         began_ms: float,
         *,
         leads: bool,
+        was_paused: bool = False,
     ) -> None:
-        """Record the spans of an applied entry. `rows` has its executed commands, grouped by document."""
+        """Record the spans of an applied entry. `rows` has its executed commands, grouped by document.
+
+        was_paused: whether the commands finish after the rest of their entry, which has already been recorded.
+        """
         shard, index = location
-        is_new = entry.now_ms >= self.since_ms and index > self._applied.get(shard, 0)
-        if is_new:
+        is_new = entry.now_ms >= self.since_ms and (was_paused or index > self._applied.get(shard, 0))
+        if is_new and not was_paused:
             self._applied[shard] = index
 
         contexts = {offset: context for offset, context in entry.traces or () if len(context) == CONTEXT_BYTES}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
@@ -102,11 +103,12 @@ def of_stranger(live: LiveDocument, who: Principal, channel: str = "", payload: 
     return None if guest is not None and instance.admits(guest) else PermissionDenied(DENIED_BY[""])
 
 
-def deliver(origins: list[Origin], replies: dict[int, Reply], turn: ReadyBuilder) -> None:
-    """Add each reply to the turn, on its client's stream."""
+def deliver(origins: list[Origin], replies: dict[int, Reply], offsets: Iterable[int], turn: ReadyBuilder) -> None:
+    """Add the replies to these commands to the turn, each on its client's stream."""
     waiting: StreamKey | None = None
     lane: list[Reply] = []
-    for offset, (stream, _) in enumerate(origins):
+    for offset in offsets:
+        stream = origins[offset][0]
         if stream != waiting:
             waiting, lane = stream, turn.replies.setdefault(stream, [])
         lane.append(replies[offset])

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cluster.foundation.session.operations import Reply
 from cluster.ids import LogIndex, Name, ShardId
 from cluster.shard.apply.answers import Origin
 from cluster.shard.model.document import ExecutedBatch, LiveDocument
-from cluster.shard.model.entries import Abort, Entry, Isolation
+from cluster.shard.model.entries import Abort, Entry, Isolation, LogCommand
 from cluster.shard.model.metadata_cache import MetadataCache
 
 
@@ -24,6 +25,8 @@ class Task(Struct):
     parks: whether an interrupted command parks its document.
     undecided: the commands, by offset, for which it is not yet decided whether they are aborted. They do not run, and their
     documents are parked.
+    pauses: whether a slow command may pause.
+    offsets: the commands to record and respond to. Those of a busy document have a task of their own.
     replies: the responses to the clients, by offset.
     rows: the executed commands, grouped by document and then by epoch.
     due: the documents whose checkpoints must be written.
@@ -31,6 +34,8 @@ class Task(Struct):
     the position after which those rows start.
     refused_here: whether this replica rejected a command that other replicas may run, because this replica's copy of the
     document is frozen or differs from the majority's.
+    blamed: the interrupted commands, whose senders are charged for the time.
+    skipped: whether some commands have not run on this replica, so that the entry's effect is unknown.
     spent_ms: how long each document's code has run.
     offset: the offset of the command that is running or ran last.
     """
@@ -46,13 +51,41 @@ class Task(Struct):
     isolated: Mapping[int, Isolation]
     parks: bool
     undecided: Mapping[int, Abort]
+    pauses: bool
+    offsets: Sequence[int]
     replies: dict[int, Reply] = {}
     rows: list[tuple[LiveDocument, ExecutedBatch]] = []
     due: list[LiveDocument] = []
     overruled: list[tuple[LiveDocument, tuple[int, int]]] = []
+    blamed: list[tuple[LiveDocument, ExecutedBatch]] = []
+    skipped: bool = False
     spent_ms: dict[Name, float] = {}
     refused_here: bool = False
     offset: int | None = None
+
+    @property
+    def command(self) -> LogCommand:
+        """The command at `offset`."""
+        assert self.offset is not None, "a command has started"
+        return self.entry.commands[self.offset]
+
+    def narrow_to(self, live: LiveDocument, offsets: list[int]) -> Task:
+        """Keep only the commands of a document whose run has paused, and return a task with the rest of the entry.
+
+        The paused run refers to this object, so it is the rest that moves.
+        """
+        own = set(offsets)
+        rest = replace(self, offsets=[offset for offset in self.offsets if offset not in own])
+        rest.rows = [row for row in self.rows if row[0] is not live]
+        self.offsets = offsets
+        self.rows = self.rows[len(rest.rows) :]
+        self.replies = {offset: self.replies[offset] for offset in offsets if offset in self.replies}
+        self.due = []
+        self.overruled = []
+        self.blamed = []
+        self.skipped = False
+        self.spent_ms = {}
+        return rest
 
     def is_isolated(self, offset: int) -> bool:
         """Whether the shard's log or the system document isolates a command."""

@@ -9,15 +9,19 @@ counts, without a chain. Otherwise a document that is frozen on only one replica
 Replicas compare the sum over a range, S(b) - S(a), so they need not start at the same entry. After a restart, replay skips the
 entries that the checkpoints already include. Their chains are unknown, so the digest restarts after them.
 
+The chain of a busy document is not known yet, so its entry and all later ones are held back until its run ends.
+
 Invariant: no E(i) is missing between `origin` and the last entry. Equal sums therefore imply equal chains, with an error
 probability of 2^-64.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from hashlib import blake2b
 
-from cluster.ids import LogIndex
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.ids import LogIndex, Name
 
 SUMS_KEPT = 4096
 """The number of recent entries over which ranges can be compared. Up to twice as many sums are stored."""
@@ -28,6 +32,18 @@ _NO_SUMS = [0]
 """Shared by all replicas that have not applied any change yet. It is never modified."""
 
 
+@dataclass(slots=True)
+class _Held:
+    """An entry that is not in the sums yet.
+
+    chains: by document, in order. A chain is empty if the entry did not change the document, and None while it is busy.
+    counts: whether the entry has had an effect.
+    """
+
+    chains: dict[Name, bytes | None]
+    counts: bool
+
+
 class AppliedDigest:
     """One replica's running hash sums over its applied entries, which the leader compares across replicas to detect divergence.
 
@@ -35,7 +51,7 @@ class AppliedDigest:
     reported: the latest entry whose sum has been sent to the leader.
     """
 
-    __slots__ = ("_first", "_sums", "origin", "reported")
+    __slots__ = ("_first", "_held", "_sums", "origin", "reported")
 
     def __init__(self, origin: LogIndex) -> None:
         self.restart(origin)
@@ -46,6 +62,7 @@ class AppliedDigest:
         self.reported = origin
         self._first = origin
         self._sums = _NO_SUMS
+        self._held: dict[LogIndex, _Held] = NO_ENTRIES
 
     def begin_behind(self, start: LogIndex) -> bool:
         """Rebase the sums to start after `start`, or after the oldest stored sum if that is later.
@@ -84,6 +101,30 @@ class AppliedDigest:
 
     def add(self, index: LogIndex, chains: bytes) -> None:
         """Add entry `index`, after which its documents have these chains. Skipped indexes count as having changed nothing."""
+        if self._held:
+            self._held[index] = _Held({("", ""): chains}, counts=True)
+        else:
+            self._sum(index, chains)
+
+    def hold(self, index: LogIndex, chains: dict[Name, bytes | None], *, counts: bool) -> None:
+        """Like `add`, for an entry with busy documents. See `_Held`."""
+        self._held = self._held or {}
+        self._held[index] = _Held(chains, counts)
+
+    def fill(self, index: LogIndex, document: Name, chain: bytes, *, counts: bool) -> None:
+        """Supply the chain of a document that was busy, unless the sums have restarted since."""
+        if (held := self._held.get(index)) is None:
+            return
+        held.chains[document] = chain
+        held.counts |= counts
+        for each, held in list(self._held.items()):
+            if None in held.chains.values():
+                return
+            del self._held[each]
+            if held.counts:
+                self._sum(each, b"".join(filter(None, held.chains.values())))
+
+    def _sum(self, index: LogIndex, chains: bytes) -> None:
         if self._sums is _NO_SUMS:
             self._sums = [0]
 
@@ -107,7 +148,7 @@ class AppliedDigest:
     def through(self, index: LogIndex) -> int | None:
         """Return the sum through `index`, or None if it is no longer stored.
 
-        `index` must have been applied, because entries after the last recorded one count as having changed nothing.
+        `index` must not exceed `ShardReplica.finished`, because later entries count as having changed nothing.
         """
         offset = index - self._first
         if offset < 0:

@@ -1,17 +1,22 @@
-"""The state of a document that lags behind its shard because one of its commands was interrupted
-(`cluster.shard.faults.parking`).
+"""The states of a document that lags behind its shard.
+
+It is parked if one of its commands was interrupted (`cluster.shard.faults.parking`), and busy while one is paused
+(`cluster.shard.preemption`).
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, cast
 
 from cluster.errors import CodeMissing, Unavailable
-from cluster.ids import DocumentId, LogIndex
+from cluster.ids import DocumentId, LogIndex, ShardId
 
 if TYPE_CHECKING:
+    from cluster.documents.fibers import Fiber
+    from cluster.documents.runtime import Instance
     from cluster.shard.apply.applier import Applier
+    from cluster.shard.apply.task import Task
     from cluster.shard.model.document import LiveDocument
     from cluster.shard.model.entries import Abort
 
@@ -27,6 +32,14 @@ class DocumentParked(CodeMissing):
     """The error for using a parked document. Like CodeMissing, it is transient, and clients see it as UNAVAILABLE."""
 
     reason = Unavailable.reason
+
+
+class DocumentBusy(DocumentParked):
+    """The error for using a busy document. Its own operations wait instead of receiving it."""
+
+    def __init__(self, document: DocumentId) -> None:
+        super().__init__(f"{document} is running a slow command", retry_after_ms=20)
+        self.document = document
 
 
 @dataclass(slots=True, eq=False)
@@ -58,3 +71,62 @@ class ParkedState:
     def refusal(self) -> DocumentParked:
         """The error for an operation on the document."""
         return DocumentParked(f"{self.id} is parked until an interrupted command is aborted or retried", retry_after_ms=50)
+
+
+class _InUse:
+    """Replaces the instance of a busy document, whose state is that of a half-finished command."""
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AssertionError("the state of a busy document must not be used")
+
+
+_IN_USE: Final = cast("Instance", _InUse())
+
+
+@dataclass(slots=True, eq=False)
+class BusyState:
+    """One replica's state for a busy document, which has applied only part of its commands in one entry.
+
+    task: the document's part of that entry.
+    spent_ms: how long its commands have run so far.
+    blocks_apply: whether apply has reached an entry that must wait for this run.
+    must_save: whether a checkpoint has become due during the run.
+    instance: the document's instance while the run is paused.
+    """
+
+    live: LiveDocument
+    fiber: Fiber
+    task: Task
+    spent_ms: float
+    blocks_apply: bool = False
+    must_save: bool = False
+    instance: Instance | None = None
+
+    @property
+    def id(self) -> DocumentId:
+        return self.live.id
+
+    @property
+    def shard(self) -> ShardId:
+        return self.task.shard
+
+    @property
+    def channel(self) -> str:
+        """The handler of the paused command."""
+        return self.task.command.channel
+
+    @property
+    def first_unsaved(self) -> LogIndex:
+        """The oldest entry that the document's stored checkpoint is missing."""
+        return LogIndex(self.live.first_unsaved or self.task.index)
+
+    def hide(self) -> None:
+        """Make any use of the document's state fail an assertion, even through an older reference to the document."""
+        self.instance = self.live.instance
+        if self.instance is not None:
+            self.live.instance = _IN_USE
+
+    def reveal(self) -> None:
+        """Undo `hide`, so that the run can continue."""
+        self.live.instance = self.instance
+        self.instance = None

@@ -35,20 +35,20 @@ def keys(cache: DocumentCache, space: str, after_key: str, limit: int) -> list[s
 
 def record(cache: DocumentCache, document: DocumentId) -> FailedCommands | None:
     """Return a document's failed commands, or None if it was never created."""
-    if (live := cache.peek(*document)) is not None:
+    if (live := cache.peek_even_if_busy(*document)) is not None:
         return live.failed if live.epoch else None
     body = cache.read_checkpoint(document)
     return None if body is None else decode_record(body).failed
 
 
 def _unsaved(cache: DocumentCache) -> list[DocumentId]:
-    return [live.id for live in cache.unsaved.values() if live.failed]
+    return [live.id for live in cache.unsaved_or_busy() if live.failed]
 
 
 def _next_saved(cache: DocumentCache, after: bytes) -> DocumentId | None:
     """Return the next document in the index that has no unsaved changes."""
     while names := cache.list_failing(after, 1):
         after = names[0]
-        if (document := document_of(after)) not in cache.unsaved:
+        if (document := document_of(after)) not in cache.unsaved and document not in cache.busy:
             return document
     return None

@@ -60,11 +60,11 @@ class HistoryTruncator:
             return
 
         stored = self._cache.read_checkpoint(document)
-        if stored is None or decode_head(stored).frozen or (document.space, document.key) in self._cache.held:
+        if stored is None or decode_head(stored).frozen or document in self._cache.held or document in self._cache.busy:
             return
 
         if unused:
-            live = self._cache.peek(document.space, document.key)
+            live = self._cache.peek(*document)
             saved = _end_of(stored) == last.last and (live is None or not live.first_unsaved)
             if saved and may_go(last):
                 self._begin(document, last, b"", batch)

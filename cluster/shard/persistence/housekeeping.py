@@ -76,6 +76,7 @@ class HousekeepingPass:
     def save_due(self, cache: DocumentCache, now_ms: float, cut: LogIndex, batch: Batch, expired: Callable[[], bool]) -> bool:
         """Checkpoint the documents that are idle or have unsaved entries up to `cut`. Return False if time ran out."""
         if not self.unfinished:  # a resumed pass must not scan all unsaved documents again
+            cache.save_after_runs(cut)
             unsaved = cache.unsaved.values()
             due = [
                 live

@@ -56,7 +56,7 @@ def drop_packed(cache: DocumentCache, history: HistoryStore, document: DocumentI
     those rows. Return whether the history was deleted. Raises StorageDamaged.
     """
     name = (document.space, document.key)
-    if not cache.owns(*name) or name in cache.held or cache.peek(*name) is not None:
+    if not cache.owns(*name) or name in cache.held or cache.peek_even_if_busy(*name) is not None:
         return False
 
     first, last, packed = history.first(document), history.last(document), cache.packed_row(document)

@@ -13,6 +13,7 @@ from typing import Final
 from cluster.errors import CodeMissing, StaleRoute, StorageDamaged
 from cluster.ids import Name
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.parked import DocumentBusy
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.storage.keys import document_of
 
@@ -46,7 +47,7 @@ class PendingWorkScanner:
     due_ms: when `take` next has work. Negative infinity means immediately, and infinity means that the scan has finished.
     """
 
-    __slots__ = ("_again", "_cache", "_cursor", "_first", "_index", "_names", "due_ms")
+    __slots__ = ("_again", "_busy", "_cache", "_cursor", "_first", "_index", "_names", "due_ms")
 
     def __init__(
         self,
@@ -60,6 +61,8 @@ class PendingWorkScanner:
         self._first = first
         self._names: list[Name] = []
         """The documents to visit before more of the index is read."""
+        self._busy: list[Name] = []
+        """The documents that were busy when they were visited. They are visited again after the index."""
         self._cursor: bytes | None = None
         """The last name that was read from the index, or None before the scan starts."""
         self._again = False
@@ -84,6 +87,8 @@ class PendingWorkScanner:
             name = self._names.pop()
             try:
                 live = self._cache.find_or_halt(*name)
+            except DocumentBusy:
+                self._busy.append(name)
             except CodeMissing:
                 self._again = True
             except StaleRoute:
@@ -99,7 +104,7 @@ class PendingWorkScanner:
     def _read_on(self, now_ms: float) -> None:
         """Read the next batch of names."""
         if self._cursor is None:
-            self._cursor, self._names = b"", self._first()
+            self._cursor, self._names = b"", [*self._cache.busy, *self._first()]
             if self._names:
                 return
 
@@ -112,6 +117,8 @@ class PendingWorkScanner:
         if stored:
             self._cursor = stored[-1]
             self._names = [document_of(name) for name in reversed(stored)]
+        elif self._busy:
+            self._names, self._busy, self.due_ms = self._busy, [], now_ms + LATER_MS
         elif self._again:
             self._cursor, self._again, self.due_ms = None, False, now_ms + LATER_MS
         else:

@@ -385,8 +385,8 @@ class Admission:
             if not self._queue.waits(cost):
                 self._unthrottle(cost)
 
-    def viewers_served(self, document: Name) -> None:
-        """Resume the commands that have waited for a document's viewers."""
+    def resume(self, document: Name) -> None:
+        """Resume the commands that have waited for a document's viewers, or for its paused run."""
         self._queue.resume(document)
 
     def end_backoffs(self) -> None:

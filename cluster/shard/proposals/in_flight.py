@@ -6,10 +6,12 @@ longer learn the outcome.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec import Struct
 
 from cluster.errors import Applied, Unavailable
-from cluster.foundation.empty import NO_ITEMS
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Reply
 from cluster.ids import LogIndex, Name, Term
@@ -40,6 +42,10 @@ class InflightEntry(Struct):
     grant: Grant | None = None
     size_bytes: int = 0
 
+    def part(self, offsets: Sequence[int]) -> InflightEntry:
+        """Return some of the commands with their clients."""
+        return InflightEntry(self.index, self.term, [self.origins[at] for at in offsets], [self.commands[at] for at in offsets])
+
 
 class InflightProposals:
     """A queue of a leader's proposed but unapplied entries, in log order.
@@ -48,7 +54,7 @@ class InflightProposals:
     short even under full load.
     """
 
-    __slots__ = ("_bytes", "_commands", "_waiting", "admission", "has_split", "permits")
+    __slots__ = ("_bytes", "_commands", "_waiting", "admission", "has_split", "paused", "permits")
 
     def __init__(self) -> None:
         self._waiting: list[InflightEntry] = NO_ITEMS
@@ -59,6 +65,8 @@ class InflightProposals:
         It exists only on a leader that has received many or slow commands.
         """
         self.permits: Permits | None = None
+        self.paused: dict[Name, InflightEntry] = NO_ENTRIES
+        """For each busy document, its part of an entry that has otherwise been applied."""
         self.has_split = False
         """Whether the last proposal splits the shard. Such an entry has no commands."""
 
@@ -100,11 +108,12 @@ class InflightProposals:
         """Reply to all waiting clients that the outcome is unknown, because a proposed entry may still be committed."""
         error = Unavailable("leadership ended while the command was in flight", applied=Applied.UNKNOWN, retry_after_ms=20)
         failure = failure_of(error)
-        for proposed in self._waiting:
+        for proposed in (*self.paused.values(), *self._waiting):
             self._return_permits(proposed, applied=False)
             for stream, operation in proposed.origins:
                 turn.reply(stream, Reply(operation, 0, 0, b"", failure))
         self._waiting.clear()
+        self.paused = NO_ENTRIES
         self._commands = self._bytes = 0
         self.has_split = False
 

@@ -182,7 +182,7 @@ class LeaderTasks:
                 if self.find(kind) is None and kind.waits(cache):
                     self.begin(kind)
         for name in cache.next_touched if cache.touched else ():
-            if (live := cache.peek(*name)) is not None:
+            if name not in cache.busy and (live := cache.peek(*name)) is not None:
                 if name in self._replica.fanout.documents:  # a repair may have replaced it since its watches opened
                     live.show_files()
                 self.on_change(live, Occasion.USED, turn)

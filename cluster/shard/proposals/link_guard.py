@@ -148,6 +148,8 @@ class LinkGuard(LeaderTask):
         if name[1].startswith(SHARED):
             self._leader_tasks.get(Links).share(name)
             return
+        if name in self._cache.busy:
+            return  # the tasks are notified when its run ends
 
         self._absent.add(name)
         try:
@@ -164,9 +166,9 @@ class LinkGuard(LeaderTask):
                 self._cache.want(name)
 
     def _notify(self, name: Name, turn: ReadyBuilder) -> None:
-        freshness, live = self._freshness, self._cache.peek(*name)
-        links = None if live is None or live.instance is None else live.instance.links
-        if links is not None and freshness.of(name, links.uses.watch) is Freshness.STALE:
+        freshness, live = self._freshness, self._cache.peek_even_if_busy(*name)
+        program = live.program if live is not None and live.alive else None
+        if program is not None and freshness.of(name, program.link_uses.watch) is Freshness.STALE:
             self._fanout.end_viewers(name, stale_link(), turn, lost=True)
         subscribers = self._fanout.subscribers
         if subscribers is not None and subscribers.depends_on_links(name):
@@ -176,7 +178,7 @@ class LinkGuard(LeaderTask):
         if totals is None or (counted := totals.counted_links(name[0])) is None or not counted.sources:
             return
         if key in counted.followed:
-            is_unlinked = name in self._absent or (live is not None and not has_links(live))
+            is_unlinked = name in self._absent or (live is not None and name not in self._cache.busy and not has_links(live))
             state = Freshness.CURRENT if is_unlinked and not freshness.follows(name) else Freshness.CONFIRMING
             counted.followed[key] = Freshness.STALE if name in self._unloaded else state
         if (link := key.removeprefix(SHARED)) == key:

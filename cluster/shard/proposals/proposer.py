@@ -13,8 +13,10 @@ that were proposed before it are applied.
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from cluster.documents.fibers import FIBERS
 from cluster.errors import (
     ClusterError,
     CodeMissing,
@@ -30,11 +32,13 @@ from cluster.raft.events import Propose
 from cluster.shard.apply.answers import Origin
 from cluster.shard.messages.ready import NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.parked import BusyState
 from cluster.shard.proposals.admission import Admission, AdmittedBatch
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.proposals.cold_storage import await_reloads
 from cluster.shard.proposals.in_flight import NOTHING_PROPOSED, InflightEntry, InflightProposals
 from cluster.shard.proposals.link_guard import await_links
+from cluster.shard.reads.fanout import LARGE_BYTES
 from cluster.shard.refusals import not_leader, refuse, refuse_all
 from cluster.shard.scheduling.handler_costs import IDLE_MS
 from cluster.shard.scheduling.permits import NEXT_ENTRY, Job, Permits, Wait
@@ -104,7 +108,7 @@ class Proposer:
         """Whether new commands must wait: for uncommitted entries, for a lagging apply, or for a split or barrier."""
         replica = self._replica
         # A blocked apply does not count, because it may be waiting for a later entry.
-        lags = replica.raft.commit_index - replica.applied >= UNAPPLIED_MAX and replica.apply_waits
+        lags = replica.raft.commit_index - replica.applied >= UNAPPLIED_MAX and (replica.apply_waits or replica.cache.busy)
         if (lags or replica.applied < self._barrier) and self.may_propose:
             return True
         too_soon = replica.raft.commit_index < replica.raft.last_index and replica.stepped_ms < self._next_batch_ms
@@ -305,7 +309,8 @@ class Proposer:
     def _get_permits(self) -> Permits | None:
         """Return the shard's permits, creating them on first use. The system shard runs no author code, and has none."""
         if self.proposals.permits is None and self._replica.id != SYSTEM_SHARD:
-            self._get_proposals().permits = Permits(self._replica.services.scheduler, self._replica.id, self._viewers_wait)
+            scheduler, run_wait = self._replica.services.scheduler, self._run_wait if FIBERS.enabled else None
+            self._get_proposals().permits = Permits(scheduler, self._replica.id, self._viewers_wait, run_wait)
         return self.proposals.permits
 
     def backlog(self, space: str) -> int:
@@ -319,6 +324,15 @@ class Proposer:
         if self._replica.fanout.lags(name):
             return Wait(name)
         if self._replica.fanout.is_slow(name) and self.proposals.has_commands(name):
+            return Wait(NEXT_ENTRY, self._replica.services.scheduler.clock() + IDLE_MS)
+        return None
+
+    def _run_wait(self, name: Name) -> Wait | None:
+        """Return what a document's next commands must wait for, so that they do not reach it while it is busy."""
+        cache = self._replica.cache
+        if name in cache.busy:
+            return Wait(name)
+        if name in self.batcher.upgrades.in_flight and (live := cache.peek(*name)) and live.weighed_bytes >= LARGE_BYTES:
             return Wait(NEXT_ENTRY, self._replica.services.scheduler.clock() + IDLE_MS)
         return None
 
@@ -371,10 +385,31 @@ class Proposer:
             shares.began_ms = shares.clock()
         return proposed
 
-    def finish_proposal(self, proposed: InflightEntry, turn: ReadyBuilder) -> None:
-        """Finish a local proposal after its entry has been applied and its responses have been produced."""
+    def finish_proposal(self, proposed: InflightEntry, turn: ReadyBuilder, paused: Sequence[BusyState] = ()) -> None:
+        """Finish a local proposal after its entry has been applied and its responses have been produced.
+
+        paused: the documents whose commands have not finished. `finish_paused` follows for each.
+        """
         self.proposals.remove_applied(proposed)
         self._account_for(proposed.commands)
+        if paused:
+            self.proposals.paused = self.proposals.paused | {busy.id: proposed.part(busy.task.offsets) for busy in paused}
+            left = {offset for busy in paused for offset in busy.task.offsets}
+            proposed = proposed.part([offset for offset in range(len(proposed.commands)) if offset not in left])
+        self._conclude(proposed, turn)
+
+    def finish_paused(self, busy: BusyState, turn: ReadyBuilder) -> None:
+        """Finish a document's part of a local proposal, if it has one, and resume the commands that have waited for it."""
+        if busy.id in self.proposals.paused:
+            shares = self._replica.services.scheduler.shares
+            shares.charge(shares.clock(), busy.spent_ms, shares.costs())
+            shares.ran = NO_ITEMS
+            self._conclude(self.proposals.paused.pop(busy.id), turn)
+        if self.proposals.admission is not None:
+            self.proposals.admission.resume(busy.id)
+
+    def _conclude(self, proposed: InflightEntry, turn: ReadyBuilder) -> None:
+        """Notify everything that waits for these commands that they have been applied."""
         self.batcher.forget_creations(proposed.commands)
         replies = turn.replies.pop(NOBODY, NO_ITEMS)
         self._replica.read_server.on_applied(proposed, replies, turn)

@@ -67,6 +67,7 @@ def export_document(cache: DocumentCache, space: str, key: str, body: bytes) -> 
     """Return a document's current state, or None if it does not exist. `body` is its stored checkpoint, which may be stale."""
     if (space, key) in cache.held:
         return ExportedDocument(key, problem="it is parked, or its replicas are being compared; see `moot status`")
+    cache.check_idle((space, key))
     current = cache.peek_with_stubs(space, key) or (decode_record(body) if body else None)
     if current is None or not current.alive:
         return None

@@ -60,6 +60,7 @@ from cluster.shard.model.epochs import epoch_after
 from cluster.shard.model.link_freshness import Unconfirmed
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.outbox_queries import ITEM_CHANNELS
+from cluster.shard.model.parked import DocumentBusy
 from cluster.shard.persistence.cache import DocumentCache, DocumentCold
 from cluster.shard.reads import export_pages, items
 from cluster.shard.reads.fanout import LARGE_BYTES, Fanout
@@ -267,6 +268,11 @@ class Reader:
         except _Deferred:
             unanswered.deferred.append((stream, operation))
             return
+        except DocumentBusy as error:
+            if error.document == (operation.space, operation.key):
+                unanswered.deferred.append((stream, operation))
+                return
+            reply = Reply(operation.id, failure=failure_of(error))
         except Unconfirmed:
             unanswered.unconfirmed.append((stream, operation))
             return

@@ -17,7 +17,7 @@ from cluster.foundation.session.operations import Cause
 from cluster.ids import Name, ShardId
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, IDLE_MS, HandlerCost
-from cluster.shard.scheduling.scheduler import Claimant, Scheduler, handler_of
+from cluster.shard.scheduling.scheduler import BUSY_MAX, Claimant, Scheduler, handler_of
 
 NEXT_ENTRY: Final = "the next entry"
 SLOW_LANE: Final = "the slow lane"
@@ -39,7 +39,8 @@ class Job(Struct, eq=False):
 class Wait(NamedTuple):
     """What a command waits for.
 
-    reason: `NEXT_ENTRY`, `SLOW_LANE`, the `HandlerCost` whose window is full, the document whose viewers lag, or a backoff.
+    reason: `NEXT_ENTRY`, `SLOW_LANE`, the `HandlerCost` whose window is full, a document that is busy or whose viewers
+    lag, or a backoff.
     cost: the handler that would have run.
     """
 
@@ -61,19 +62,43 @@ class Grant:
 
     runs: dict[HandlerCost, int] = field(default_factory=dict)
     slow: bool = False
+    documents: list[Name] = field(default_factory=list)
+    """The documents that are expected to pause."""
 
 
 class Permits:
     """The admission rules for one shard's commands.
 
     viewers_wait: returns what a document's commands must wait for, if its viewers have not been served.
+    run_wait: the same, if it is busy or about to be. A command that reached a busy document would stop the whole shard's apply.
     jobs: the number of background commands that are not proposed yet, and since when there are any, by document.
     backlog: the number of those commands by space.
     """
 
-    __slots__ = ("_claimant", "_expected_ms", "_grant", "_now_ms", "_scheduler", "_viewers_wait", "_waits", "backlog", "jobs")
+    __slots__ = (
+        "_claimant",
+        "_expected_ms",
+        "_grant",
+        "_now_ms",
+        "_run_wait",
+        "_scheduler",
+        "_slow",
+        "_viewers_wait",
+        "_waits",
+        "backlog",
+        "jobs",
+    )
 
-    def __init__(self, scheduler: Scheduler, shard: ShardId, viewers_wait: Callable[[Name], Wait | None]) -> None:
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        shard: ShardId,
+        viewers_wait: Callable[[Name], Wait | None],
+        run_wait: Callable[[Name], Wait | None] | None = None,
+    ) -> None:
+        self._run_wait = run_wait
+        self._slow: set[Name] = set()
+        """The documents with an expensive command in flight, if commands can pause."""
         self._scheduler = scheduler
         self._claimant = Claimant(shard, reads=False)
         self._viewers_wait = viewers_wait
@@ -124,6 +149,10 @@ class Permits:
                 raise self._must_wait(name, principal, Wait((name, principal), until_ms))
         elif name in self.jobs and now_ms < self.jobs[name][1] + PRECEDENCE_MS:
             raise self._must_wait(name, principal, Wait(NEXT_ENTRY, now_ms + IDLE_MS))
+        if self._run_wait is not None:
+            wait = Wait(NEXT_ENTRY, now_ms + IDLE_MS) if name in self._slow else self._run_wait(name)
+            if wait is not None:
+                raise self._must_wait(name, principal, wait)
         if not urgent and (wait := self._viewers_wait(name)) is not None:
             raise self._must_wait(name, principal, wait)
         self.check_implied(name, principal, kind, channel)
@@ -134,7 +163,8 @@ class Permits:
         if cost is None:
             return
         if cost.known and (expected_ms := cost.expected_ms(name[1], principal)) >= EXPENSIVE_MS:
-            if self._scheduler.lane.due_ms(self._claimant, self._now_ms) > self._now_ms:
+            is_crowded = 2 * len(self._scheduler.busy) >= BUSY_MAX  # the rest is for commands that pause unexpectedly
+            if is_crowded or self._scheduler.lane.due_ms(self._claimant, self._now_ms) > self._now_ms:
                 raise self._must_wait(name, principal, Wait(SLOW_LANE, cost=cost))
             self._expected_ms = max(self._expected_ms, expected_ms)
         elif cost.room(self._now_ms) <= 0:
@@ -152,6 +182,9 @@ class Permits:
         runs[cost] = runs.get(cost, 0) + 1
         if self._expected_ms:
             self._grant.slow = True
+            if self._run_wait is not None:
+                self._slow.add(name := (command.space, command.key))
+                self._grant.documents.append(name)
             self._scheduler.lane.reserve(self._claimant, self._now_ms, self._expected_ms)
             return None
         if len(runs) == 1 == runs[cost]:  # a sample is enough to know that clients are active
@@ -176,6 +209,7 @@ class Permits:
             if cost.waiting:  # this shard looks again by itself, and would spin while Raft rejects its entries
                 scheduler.notified.update({other: None for other in cost.waiting if other != shard})
         if grant.slow:
+            self._slow.difference_update(grant.documents)
             scheduler.lane.release(self._claimant)
             if applied:
                 scheduler.notify_next()

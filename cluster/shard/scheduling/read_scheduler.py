@@ -2,7 +2,7 @@
 
 Cheap code runs at once, wherever it is needed. If the code is expected to be expensive, or the shard has used up its time
 slice, the caller instead registers a task for the document. Tasks are served in fair order, one run at a time, so they delay
-only their own document.
+only their own document. The tasks of a busy document wait until its run has ended.
 """
 
 from __future__ import annotations
@@ -24,6 +24,8 @@ VIEWS: Final = "views"
 EXPORTS: Final = "exports"
 """The exports to aggregates, which are also part of each checkpoint."""
 _RETRY: Final = "retry"
+_BUSY: Final = "busy"
+_NONE_BUSY: Final[frozenset[Name]] = frozenset()
 
 DIRECT_MS: Final = EXPENSIVE_MS
 """How much code runs in arrival order, before the rest of a backlog is queued."""
@@ -55,12 +57,13 @@ class _Tasks(Flow):
 class ReadScheduler:
     """The gate through which one shard runs read-only author code, and the queue of the code that must wait."""
 
-    __slots__ = ("_began_ms", "_exhaustions", "_granted", "_queue", "_shard", "_spent_ms", "scheduler")
+    __slots__ = ("_began_ms", "_busy", "_exhaustions", "_granted", "_queue", "_shard", "_spent_ms", "scheduler")
 
     def __init__(self, scheduler: Scheduler | None = None, shard: ShardId = SYSTEM_SHARD) -> None:
         self.scheduler = scheduler or Scheduler()
         self._shard = shard
         self._queue: FairQueue[_Tasks] | None = None
+        self._busy = _NONE_BUSY
         self._granted: tuple[Name, str] | None = None
         self._spent_ms = 0.0
         self._began_ms = 0.0
@@ -75,6 +78,8 @@ class ReadScheduler:
 
     def start(self, document: Name, what: str = VIEWS) -> bool:
         """Return whether the document's code may run now. If so, call `stop` afterward. Otherwise call `defer`."""
+        if document in self._busy:
+            return False
         if self._granted == (document, what):
             self._granted = None
         elif (
@@ -114,6 +119,20 @@ class ReadScheduler:
         flow.tasks[task] = None
         assert self._queue is not None
         self._queue.suspend(flow, document, self.scheduler.clock() + after_ms)
+
+    def block(self, document: Name) -> None:
+        """Run no code of a document until `unblock`."""
+        self._busy |= {document}
+
+    def unblock(self, document: Name) -> None:
+        """Resume the tasks of a document that is no longer busy."""
+        self._busy -= {document}
+        if self._queue is not None:
+            self._queue.resume((_BUSY, document))
+
+    def is_blocked(self, document: Name) -> bool:
+        """Return whether a document is busy."""
+        return document in self._busy
 
     def _flow(self, document: Name, what: str) -> _Tasks:
         if self._queue is None:
@@ -165,7 +184,9 @@ class ReadScheduler:
             clock, lane, claimant = self.scheduler.clock, self.scheduler.lane, Claimant(self._shard, reads=True)
             ends_ms = (now_ms := clock()) + TURN_MS
             while (flow := queue.first()) is not None:
-                if flow.expected_ms < EXPENSIVE_MS:
+                if flow.document in self._busy:
+                    queue.suspend(flow, (_BUSY, flow.document))
+                elif flow.expected_ms < EXPENSIVE_MS:
                     self._serve(queue, flow, turn)
                 elif lane.due_ms(claimant, now_ms) > now_ms:
                     queue.await_lane(flow, self.scheduler.cost_of((flow.space, READ, flow.what)), flow.document[1])

@@ -14,6 +14,7 @@ from cluster.ids import Name, ShardId
 from cluster.shard.accounting.fair_shares import FairShareAccounting, payer_of
 from cluster.shard.model.document import ExecutedBatch, LiveDocument
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
+from cluster.shard.model.parked import BusyState
 from cluster.shard.model.usage import MESSAGE_STEPS
 from cluster.shard.scheduling.backoff import Backoffs
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, HandlerCost
@@ -23,6 +24,9 @@ NOTABLE_MS: Final = 1.0
 """Shorter runs are not examined, unless their handler has also had expensive ones."""
 READ: Final = 0
 """The kind of all read-only code. It differs from every `CommandKind`."""
+
+BUSY_MAX: Final = 16
+"""The number of documents of one node that can be paused. Further slow commands run without a pause."""
 
 Handler = tuple[str, int, str]
 """A space, a kind of run, and a name that distinguishes the handlers of that kind."""
@@ -54,10 +58,24 @@ class Scheduler:
     clock: returns monotonic milliseconds.
     turn_cpu_ms: returns the CPU time of the current turn. No run is charged more, so a stalled process blames no document.
     handlers: the handlers that have run or been proposed since their space's last deployment.
+    busy: the documents whose commands are paused, in the order of their next time slices.
+    granted: the one that may run in this turn.
     notified: the shards whose suspended work may be able to proceed. The node core steps them.
     """
 
-    __slots__ = ("_inline_ms", "_turn_cpu_ms", "_wary", "backoffs", "clock", "handlers", "lane", "notified", "shares")
+    __slots__ = (
+        "_inline_ms",
+        "_turn_cpu_ms",
+        "_wary",
+        "backoffs",
+        "busy",
+        "clock",
+        "granted",
+        "handlers",
+        "lane",
+        "notified",
+        "shares",
+    )
 
     def __init__(
         self,
@@ -71,6 +89,8 @@ class Scheduler:
         self.lane = SlowLane()
         self.backoffs = Backoffs()
         self.handlers: dict[Handler, HandlerCost] = {}
+        self.busy: dict[BusyState, None] = {}
+        self.granted: BusyState | None = None
         self.notified: dict[ShardId, None] = {}
         self._wary: set[str] = set()
         """The spaces that have had an expensive command, in which cheap commands must therefore be recorded too."""
@@ -99,6 +119,20 @@ class Scheduler:
         if isinstance(first := self.lane.first, Claimant):
             self.notified[first.shard] = None
 
+    def note_pause(self, busy: BusyState) -> None:
+        """Queue a paused run for time slices, and stop treating its handler as cheap."""
+        self.busy[busy] = None
+        command = busy.task.command
+        cost = self.cost_of(handler_of(command.space, command.kind, command.channel, command.principal))
+        if busy.spent_ms >= EXPENSIVE_MS > cost.expected_ms(command.key, command.principal):
+            cost.record(command.key, command.principal, self.clock(), busy.spent_ms)
+            self._wary.add(command.space)
+
+    def grant_slice(self) -> ShardId:
+        """Choose the busy document that runs in this turn, and return its shard."""
+        self.granted = next(iter(self.busy))
+        return self.granted.shard
+
     def record_entry(
         self,
         commands: Sequence[LogCommand],
@@ -106,15 +140,24 @@ class Scheduler:
         spent_ms: Mapping[Name, float],
         *,
         leads: bool,
+        offsets: Sequence[int] | None = None,
+        paused_ms: float = 0.0,
     ) -> None:
-        """Learn from an applied entry. `spent_ms` has the time that each of its documents took."""
+        """Learn from an applied entry. `spent_ms` has the time that each of its documents took in this turn.
+
+        offsets: the commands that have finished, if not all have.
+        paused_ms: the time that the only one of those documents took in the slices of a paused run.
+        """
         now_ms, total_ms = self.clock(), sum(spent_ms.values())
+        if paused_ms:
+            total_ms += paused_ms
+            spent_ms = dict.fromkeys(spent_ms, total_ms)
         if total_ms < EXPENSIVE_MS and not (self._wary and any(space in self._wary for space, _ in spent_ms)):
             if spent_ms:
                 self.lane.note_cheap(next(iter(spent_ms)), now_ms)
             return
 
-        scale = self._charged_ms(total_ms) / total_ms if total_ms else 1.0
+        scale = self.charged_ms(total_ms) / total_ms if total_ms and not paused_ms else 1.0
         outcomes = {offset: outcome for _, ran in rows for offset, outcome in zip(ran.offsets, ran.outcomes, strict=True)}
         weights = [MESSAGE_STEPS + (outcomes[offset].steps if offset in outcomes else 0) for offset in range(len(commands))]
         steps: dict[Name, int] = {}
@@ -122,7 +165,8 @@ class Scheduler:
             steps[command.space, command.key] = steps.get((command.space, command.key), 0) + weight
 
         batches: dict[HandlerCost, list[float]] = {}
-        for offset, command in enumerate(commands):
+        for offset in range(len(commands)) if offsets is None else offsets:
+            command = commands[offset]
             name = (command.space, command.key)
             took_ms = scale * spent_ms.get(name, 0.0) * weights[offset] / steps[name]
             cost = self.cost_of(handler_of(command.space, command.kind, command.channel, command.principal))
@@ -148,7 +192,7 @@ class Scheduler:
         """Learn from a run of read-only code, and return the time that it is charged."""
         space, key = document
         cost = self.handlers.get((space, READ, what))
-        took_ms = self._charged_ms(took_ms)
+        took_ms = self.charged_ms(took_ms)
         if took_ms >= EXPENSIVE_MS:
             self.cost_of((space, READ, what)).record(key, "", now_ms, took_ms)
             self.lane.note_expensive(now_ms, took_ms, document)
@@ -177,8 +221,8 @@ class Scheduler:
         try:
             yield
         finally:
-            self._inline_ms[space] = free_ms + self._charged_ms(self.clock() - began_ms) / SHARE
+            self._inline_ms[space] = free_ms + self.charged_ms(self.clock() - began_ms) / SHARE
 
-    def _charged_ms(self, took_ms: float) -> float:
+    def charged_ms(self, took_ms: float) -> float:
         """Exclude stalls from a long duration. Reading the CPU clock is too slow for short ones."""
         return took_ms if took_ms < EXPENSIVE_MS else min(took_ms, self._turn_cpu_ms())

@@ -721,7 +721,7 @@ def test_a_suspended_command_resumes_with_the_event_that_it_waits_for(reason: st
     wait = {"next entry": Wait(NEXT_ENTRY), "viewers": Wait(document), "time": Wait("backoff", 500.0)}[reason]
     events = {
         "next entry": lambda: admission.record_applied(0.0, 0.0, []),
-        "viewers": lambda: admission.viewers_served(document),
+        "viewers": lambda: admission.resume(document),
         "time": lambda: admission.wake(500.0),
     }
     admission.postpone([((NodeId("n1"), 1), command(1, "ann"), wait)], 0.0)

@@ -288,6 +288,6 @@ def test_commands_wait_for_the_viewers_of_their_document(views, sizes):
 
     replica.fanout.documents = set()
     if views == "lags":
-        replica.proposer.proposals.admission.viewers_served(("tally", "a"))
+        replica.proposer.proposals.admission.resume(("tally", "a"))
     replica.propose()
     assert sum(sizes + replica.apply()) == 3

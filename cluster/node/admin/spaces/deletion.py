@@ -64,4 +64,5 @@ async def find_purged_as_leader(context: AdminContext, request: FindPurgedReques
         return FindPurgedResponse()
     if request.space in context.core.metadata.deleted:
         return FindPurgedResponse(purged=True)
-    return FindPurgedResponse(unused=all(live.id.space != request.space for live in replica.cache.living()))
+    used = [*[live.id for live in replica.cache.living()], *replica.cache.busy]
+    return FindPurgedResponse(unused=all(space != request.space for space, _ in used))

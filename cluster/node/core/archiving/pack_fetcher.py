@@ -77,7 +77,7 @@ class PackFetcher:
             if cold_storage is not None and cold_storage.brings(name):
                 continue
             try:
-                live = replica.cache.find_even_if_cold(*name)
+                live = None if name in replica.cache.busy else replica.cache.find_even_if_cold(*name)
             except ClusterError as error:
                 self._fail(replica, [name], error)
                 continue

@@ -294,7 +294,8 @@ class Streams:
 
     def _uses_links(self, replica: ShardReplica, operation: Operation) -> bool:
         """Return whether a read depends on links. If this guess is wrong, the failed read loads the document."""
-        live = replica.cache.peek(operation.space, operation.key)
+        name = (operation.space, operation.key)
+        live = None if name in replica.cache.busy else replica.cache.peek(*name)
         if live is not None:
             links = None if live.instance is None else live.instance.links
             return links is not None and bool(links_read_by(operation, links.uses))

@@ -44,6 +44,7 @@ from cluster.shard.messages.divergence import (
     VerdictItem,
 )
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.parked import DocumentBusy
 from cluster.shard.persistence import holds
 from cluster.shard.replica import ShardReplica
 
@@ -117,7 +118,7 @@ class DivergenceDetector:
             elif state.postponed is not None:
                 return 0.0
             if state.examined is not None:
-                arrived = state.examined.awaits_apply and self._replicas[shard].applied >= state.examined.settled
+                arrived = state.examined.awaits_apply and self._replicas[shard].finished >= state.examined.settled
                 due = min(due, 0.0 if arrived else state.examined.until_ms)
             elif state.suspected:
                 return 0.0
@@ -156,12 +157,12 @@ class DivergenceDetector:
             recount(replica, item, turn)
             return
         state = self._state_of(replica)
-        if item.index > replica.applied:
+        if item.index > replica.finished:
             state.ahead[item.sender] = item
             return
         ahead = state.ahead.pop(item.sender, None)
         self._check(replica, state, item, turn)
-        if ahead is not None and ahead.index <= replica.applied:
+        if ahead is not None and ahead.index <= replica.finished:
             self._check(replica, state, ahead, turn)
 
     def _check(self, replica: ShardReplica, state: ShardComparison, item: AppliedItem, turn: ReadyBuilder) -> None:
@@ -196,6 +197,9 @@ class DivergenceDetector:
             marks = divergence.marks_of(replica, [name for name in names if name not in known])
         except StorageDamaged as error:
             replica.found_unreadable(error.message, turn)
+            return
+        except DocumentBusy:
+            state.postpone(since, through)
             return
         except (CodeMissing, ApplyHalted):
             return
@@ -522,7 +526,7 @@ class DivergenceDetector:
             self._compare(replica, state, since, through, now_ms, turn)
 
         examined = state.examined
-        if examined is not None and examined.awaits_apply and replica.applied >= examined.settled:
+        if examined is not None and examined.awaits_apply and replica.finished >= examined.settled:
             if examined.asked:
                 self._heal(replica, state, examined, now_ms, turn)
             else:

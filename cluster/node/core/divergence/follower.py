@@ -50,7 +50,7 @@ class FollowerComparer:
         """Whether any pending query can be answered or dropped now."""
         for (shard, _), question in self._waiting.items():
             replica = self._replicas.get(shard)
-            if replica is None or not replica.health.may_compare or _asked_through(question) <= replica.applied:
+            if replica is None or not replica.health.may_compare or _asked_through(question) <= replica.finished:
                 return True
         return False
 
@@ -76,7 +76,9 @@ class FollowerComparer:
             del self._waiting[(question.shard, type(question))]  # a corrupt replica's state is not evidence
             return
         node = replica.members.node_of(question.sender)
-        if _asked_through(question) > replica.applied or node is None:
+        if _asked_through(question) > replica.finished or node is None:
+            return
+        if any(name in replica.cache.busy for name in _asked_about(question)):
             return
         del self._waiting[(question.shard, type(question))]
         if isinstance(question, CompareRequest):
@@ -113,3 +115,10 @@ class FollowerComparer:
 def _asked_through(question: DivergenceQuery) -> LogIndex:
     """Return the index that a replica must have applied before it can answer."""
     return question.applied if isinstance(question, CompareRequest) else question.settled
+
+
+def _asked_about(question: DivergenceQuery) -> list[Name]:
+    """Return the documents whose state the answer needs."""
+    if isinstance(question, CompareRequest):
+        return [(mark.space, mark.key) for mark in question.marks]
+    return [(question.space, question.key)]

@@ -45,7 +45,9 @@ class Evictor:
 
     def _pinned_bytes(self) -> int:
         watched = (
-            replica.cache.peek(*name) for replica in self._context.replicas.values() for name in replica.fanout.documents
+            replica.cache.peek_even_if_busy(*name)
+            for replica in self._context.replicas.values()
+            for name in replica.fanout.documents
         )
         return sum(live.weighed_bytes for live in watched if live is not None)
 

@@ -1,0 +1,76 @@
+"""Finishes the commands that have paused, one time slice per turn, while their shard goes on without them.
+
+A document is busy from the first pause of its commands in an entry until they have finished. It lacks exactly that entry: apply
+waits at a later entry that has a command for it, and at one that concerns all documents. The leader holds such commands back
+(`cluster.shard.scheduling.permits`). Documents are independent of each other, so their relative order does not matter.
+
+Invariants
+- Nothing uses the state of a busy document (`DocumentCache`), and no read-only code of it runs (`ReadScheduler`).
+- The log is retained from its oldest unsaved entry, and is not archived or covered by a snapshot beyond `ShardReplica.settled`.
+- A new leader serves only after the runs of earlier terms have finished, so no paused command has been acknowledged to a client
+  of this replica.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.ids import LogIndex
+from cluster.shard.apply.purges import is_purge
+from cluster.shard.faults import parking
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, decode_entry, isolations_in
+from cluster.shard.model.parked import BusyState
+from cluster.shard.persistence import slicing
+
+if TYPE_CHECKING:
+    from cluster.shard.replica import ShardReplica
+
+
+def concerns_all(payload: bytes) -> bool:
+    """Whether an entry waits for all busy documents: a new term, a configuration, a split, a purge or an isolation."""
+    if not payload or payload[0] == SPLIT_MARK:
+        return True
+    return payload[0] == EXTENDED_MARK and bool(isolations_in(payload) or is_purge(decode_entry(payload)))
+
+
+def finished_through(replica: ShardReplica) -> LogIndex:
+    """Return the last entry before the oldest one whose commands are paused."""
+    return LogIndex(min([replica.applied, *[busy.task.index - 1 for busy in replica.cache.busy.values()]]))
+
+
+def advance(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:
+    """Give a busy document a time slice, and return whether its run has ended. Raises the errors of `Applier.apply`."""
+    scheduler = replica.services.scheduler
+    if busy.id not in replica.proposer.proposals.paused:
+        busy.task.origins = None  # the clients were answered when leadership ended
+    if not replica.applier.resume(busy, turn):
+        del scheduler.busy[busy]
+        scheduler.note_pause(busy)
+        return False
+
+    turn.complete = len(turn.batch.operations)  # clients receive responses, so the history must include the commands
+    if busy.task.skipped:
+        replica.digest.restart(replica.applied)
+    for interrupted in replica.applier.interrupted:
+        parking.park(replica, interrupted, turn)
+    replica.proposer.finish_paused(busy, turn)
+    if not replica.applier.interrupted:
+        _resume_use(replica, busy, turn)
+    scheduler.notified[replica.id] = None
+    return True
+
+
+def _resume_use(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> None:
+    """Catch up on everything that has skipped the document, whether or not the run has changed it."""
+    cache, live = replica.cache, busy.live
+    if cache.on_change is not None:
+        cache.on_change(live)
+    if busy.must_save and live.first_unsaved and not slicing.postpone(cache, live):
+        cache.save_soon(live, turn.batch)
+    replica.fanout.note_change(live)
+    replica.leader_tasks.on_applied(live, turn)
+    if cache.freshness is not None:
+        cache.freshness.changed[live.id] = None
+    if replica.leads:
+        cache.touch_watched([live.id])
