@@ -11,6 +11,7 @@ the command is in a log, even if it is committed later.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -25,6 +26,7 @@ from cluster.errors import BalanceExhausted
 from cluster.foundation.session.operations import Reply
 from cluster.ids import DocumentId, LogIndex, Principal, ShardId
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.parked import BusyState
 from cluster.shard.model.usage import MESSAGE_STEPS
 
 if TYPE_CHECKING:
@@ -63,6 +65,9 @@ class Balances(WorkloadChecker):
         super().__init__(world)
         self._costs: dict[tuple[str, int], int] = {}
         """The steps that each process should have counted."""
+        self._runs: dict[tuple[str, int], Counter[tuple[int, int, str]]] = {}
+        """The part of those steps that is in runs which may not have ended, by shard, entry and key."""
+        self._paused: dict[tuple[str, int], dict[tuple[int, int, str], BusyState]] = {}
         self._free: dict[tuple[str, int], int] = {}
         """The steps that each process counted before the space had a balance."""
         self._logged_ms: dict[CommandKey, float] = {}
@@ -79,9 +84,12 @@ class Balances(WorkloadChecker):
             term, _ = self.world.consensus.committed[ShardId(shard)][index]
             self._logged_ms[name] = self.world.consensus.written_ms.get((shard, index, term), self.world.now_ms)
             self._check_refusal(name)
-        if node.core.replicas[ShardId(shard)].proposer.proposals.at(LogIndex(index)) is not None:
-            process = (node.name, node.lives)
+        replica = node.core.replicas[ShardId(shard)]
+        busy = replica.cache.busy.get((command.space, command.key))
+        if replica.proposer.proposals.at(LogIndex(index)) is not None if busy is None else busy.task.origins is not None:
+            process, run = (node.name, node.lives), (shard, index, command.key)
             self._costs[process] = self._costs.get(process, 0) + cost_of(command.channel)
+            self._runs.setdefault(process, Counter())[run] += cost_of(command.channel)
 
     def record_reply(self, reply: Reply, name: CommandKey, sent_ms: float) -> None:
         """Record the response to an attempt that a client sent at `sent_ms`."""
@@ -104,9 +112,20 @@ class Balances(WorkloadChecker):
             return
         use, lease = usage.spaces.get(SPACE), usage.leases.get(SPACE)
         counted = 0 if use is None else use.steps
-        if counted != self._costs[process]:
-            raise Violation("balances", f"{node.name} counted {counted} steps for {SPACE}, which used {self._costs[process]}")
+        unfinished = self._follow_runs(node)
+        if counted != (used := self._costs[process] - unfinished):
+            raise Violation("balances", f"{node.name} counted {counted} steps for {SPACE}, which used {used}")
         if lease is not None and lease.limited:
             free = self._free.setdefault(process, counted - lease.used)
             if counted - free != lease.used:
                 raise Violation("balances", f"{node.name} charged {lease.used} steps, but {SPACE} used {counted - free}")
+
+    def _follow_runs(self, node: SimulatedNode) -> int:
+        """Return the steps of the paused runs, which are counted when they end. A cancelled run costs nothing."""
+        process = (node.name, node.lives)
+        runs = self._runs.get(process, Counter())
+        self._costs[process] -= sum(runs[run] for run, busy in self._paused.get(process, {}).items() if busy.fiber.cancelled)
+        paused = {(busy.shard, busy.task.index, busy.id.key): busy for busy in node.core.context.scheduler.busy}
+        self._paused[process] = {run: busy for run, busy in paused.items() if busy.id.space == SPACE}
+        self._runs[process] = Counter({run: runs[run] for run in self._paused[process]})
+        return self._runs[process].total()

@@ -41,6 +41,7 @@ class Erasures(Checker):
         self.secrets: dict[str, bytes] = {}
         self._ordered: dict[str, tuple[bytes, Revision]] = {}
         self._touched: dict[tuple[ShardId, str], None] = {}
+        self._busy: dict[str, dict[tuple[ShardId, str], None]] = {}
         """The documents with an ordered erasure that have run a command in this turn."""
 
     def ordered(self, key: str, secret: bytes, position: Revision) -> None:
@@ -53,8 +54,11 @@ class Erasures(Checker):
 
     def applied(self, node: SimulatedNode) -> None:
         """Check a document as soon as it is erased, because later commands may overwrite what the erasure has missed."""
-        while self._touched:
-            (shard, key), _ = self._touched.popitem()
+        touched, self._touched = self._touched | self._busy.pop(node.name, {}), {}
+        for shard, key in touched:
+            if shard in node.core.replicas and (SPACE, key) in node.core.replicas[shard].cache.busy:
+                self._busy.setdefault(node.name, {})[shard, key] = None
+                continue
             secret, position = self._ordered[key]
             live = node.core.replicas[shard].cache.peek(SPACE, key) if shard in node.core.replicas else None
             if live is not None and (live.epoch, live.index) >= position and secret in live.record():

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from chaos.checkers.busy import is_unsaved, peek_idle
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Name, Revision
 from chaos.checkers.violation import Violation
@@ -108,7 +109,7 @@ class Links(WorkloadChecker):
         """Record and check the state that a node has applied, from which it computes the values that it sends."""
         for replica in node.core.replicas.values() if self._linked else ():
             for name in self._names:
-                live = replica.cache.peek(*name)
+                live = peek_idle(replica.cache, name)
                 if live is None or live.instance is None or replica.health.cause:
                     continue
                 state = (live.instance, live.epoch, live.index)
@@ -133,7 +134,7 @@ class Links(WorkloadChecker):
         def is_current(name: Name) -> bool:
             return freshness.follows(name) and freshness.of(name, prefixes) is Freshness.CURRENT
 
-        for name in [name for name in self._names if name[0] == SPACE and cache.owns(*name) and name not in cache.unsaved]:
+        for name in [name for name in self._names if name[0] == SPACE and cache.owns(*name) and not is_unsaved(cache, name)]:
             entry = cache.indexer.store(SPACE).entry(name[1])
             prefixes = frozenset(link.partition("/")[0] for link in entry.links)
             for link, digest in () if entry.is_stale or is_current(name) else entry.links.items():

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import TYPE_CHECKING, NamedTuple
 
+from chaos.checkers.busy import running_document
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.configurations import is_quorum
 from chaos.checkers.history import Call, Name, Revision
@@ -68,7 +69,7 @@ class NewestCode(WorkloadChecker):
     def replica_ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space != SPACE or command.kind not in (CommandKind.CREATE, CommandKind.UPGRADE):
             return
-        live = node.core.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]
+        live = running_document(node, shard, command)
         version, name = self._codes.index(command.code_hash), (command.space, command.key)
         if command.kind == CommandKind.UPGRADE:
             self._since.setdefault((name, live.epoch), {})[live.index + 1] = version

@@ -50,17 +50,24 @@ class Replicas(Checker):
         """With offloading, the key includes the last applied entry, because offloading and loading keep the position."""
         self._installed: set[tuple[NodeId, ShardId]] = set()
         self._touched: dict[tuple[int, Name], None] = {}
+        self._busy: dict[NodeId, dict[tuple[int, Name], None]] = {}
+        """Each node's touched documents that are compared when their runs end."""
         self._looks = 0
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         self._touched[(shard, (command.space, command.key))] = None
 
     def applied(self, node: SimulatedNode) -> None:
-        if not self._touched:
+        if not self._touched and node.name not in self._busy:
             return
-        touched, self._touched = self._touched, {}
+        touched, self._touched = self._touched | self._busy.pop(node.name, {}), {}
         for shard, name in touched:
             replica = node.core.replicas.get(shard)  # type: ignore[call-overload]
+            if replica is not None and name in replica.cache.busy:
+                self._busy.setdefault(node.name, {})[shard, name] = None
+                running = replica.cache.busy[name].live
+                self.newest[name] = max(self.newest.get(name, NOWHERE), (running.epoch, running.index))
+                continue
             live = replica.cache.peek(*name) if replica is not None else None
             if live is None:
                 leaving = replica.stored.leaving if replica is not None else None

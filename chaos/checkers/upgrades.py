@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from chaos.checkers.busy import running_document
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
@@ -73,7 +74,7 @@ class Upgrades(WorkloadChecker):
     def replica_ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space != SPACE or command.kind not in (CommandKind.SEND, CommandKind.UPGRADE):
             return
-        live = node.core.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]
+        live = running_document(node, shard, command)
         here, wanted = self._versions[live.code_hash], self._versions[command.code_hash]
         what = f"{command.space}/{command.key} at {live.epoch}.{live.index + 1} on {node.name}"
         if command.kind == CommandKind.SEND:

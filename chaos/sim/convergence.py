@@ -95,10 +95,10 @@ def takes_part(world: World, node: SimulatedNode) -> bool:
 def _caught_up(replica: ShardReplica, leader: ShardReplica) -> bool:
     return (
         not replica.health.cause
-        and replica.applied == leader.raft.commit_index == leader.raft.last_index == replica.raft.commit_index
+        and replica.finished == leader.raft.commit_index == leader.raft.last_index == replica.raft.commit_index
     )
 
 
 def _progress(replica: ShardReplica) -> str:
-    place = f"{replica.node} has applied {replica.applied} of shard {replica.id} and committed {replica.raft.commit_index}"
+    place = f"{replica.node} has applied {replica.finished} of shard {replica.id} and committed {replica.raft.commit_index}"
     return f"{place} {replica.health.cause}"

@@ -33,6 +33,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from chaos.checkers.busy import running_document
 from chaos.checkers.checker import Checker
 from chaos.checkers.history import Name
 from chaos.checkers.positions import ObservedPositions, ObservedState
@@ -238,7 +239,7 @@ class Divergences(Checker):
         """Before a command runs: note a wrong value that its handler will see, and check a thaw."""
         if command.space != SPACE or self.world.scenario.authored is not None:
             return
-        live = node.core.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]
+        live = running_document(node, shard, command)
         if command.kind == CommandKind.THAW:
             self._check_thaw(command, live.epoch, (shard, index, offset))
         elif command.kind == CommandKind.HEAL:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from chaos.checkers.busy import peek_idle
 from chaos.checkers.observer import Observer
 from chaos.plans.faults import SAFETY_MS
 from chaos.plans.operations import ScheduledOperation
@@ -188,7 +189,7 @@ class OperatorEdits(Observer):
         """Fork a document if some replica's copy satisfies `fits`. Returns whether one did."""
         for node in self.world.running():
             replica = node.core.replicas.get(node.core.routing.shard_of(space, key))
-            live = replica.cache.peek(space, key) if replica is not None else None
+            live = peek_idle(replica.cache, (space, key)) if replica is not None else None
             if live is not None and live.instance is not None and fits(live):
                 order = {
                     "source": f"{space}/{key}",

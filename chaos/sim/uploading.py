@@ -29,6 +29,7 @@ from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId, Principal
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
+from cluster.shard.model.parked import DocumentBusy
 from cluster.shard.storage.files import PART_BYTES, part_count
 
 if TYPE_CHECKING:
@@ -202,7 +203,7 @@ class UploadWorkload(Observer):
         for node in self.world.running():
             replica = node.core.replicas.get(node.core.routing.shard_of(SPACE, key))
             if replica is not None and replica.serves:
-                with suppress(StorageError):  # the next leader can read it
+                with suppress(DocumentBusy, StorageError):  # a later attempt or the next leader can read it
                     body = replica.cache.record(DocumentId(SPACE, key))
                     return None if body is None else decode_record(body)
         return None

@@ -43,7 +43,7 @@ def advance(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:
     """Give a busy document a time slice, and return whether its run has ended. Raises the errors of `Applier.apply`."""
     scheduler = replica.services.scheduler
     if busy.id not in replica.proposer.proposals.paused:
-        busy.task.origins = None  # the clients were answered when leadership ended
+        busy.task.answers = False  # the clients were answered when leadership ended
     if not replica.applier.resume(busy, turn):
         del scheduler.busy[busy]
         scheduler.note_pause(busy)

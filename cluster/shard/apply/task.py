@@ -36,6 +36,7 @@ class Task(Struct):
     document is frozen or differs from the majority's.
     blamed: the interrupted commands, whose senders are charged for the time.
     skipped: whether some commands have not run on this replica, so that the entry's effect is unknown.
+    answers: whether the clients of `origins` still wait for their responses.
     spent_ms: how long each document's code has run.
     offset: the offset of the command that is running or ran last.
     """
@@ -59,6 +60,7 @@ class Task(Struct):
     overruled: list[tuple[LiveDocument, tuple[int, int]]] = []
     blamed: list[tuple[LiveDocument, ExecutedBatch]] = []
     skipped: bool = False
+    answers: bool = True
     spent_ms: dict[Name, float] = {}
     refused_here: bool = False
     offset: int | None = None

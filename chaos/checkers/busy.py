@@ -1,0 +1,29 @@
+"""Access to documents that may be busy (`cluster.shard.preemption`), for checkers that look into a replica's cache."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.ids import Name, ShardId
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.entries import LogCommand
+from cluster.shard.persistence.cache import DocumentCache
+
+if TYPE_CHECKING:
+    from chaos.sim.node import SimulatedNode
+
+
+def running_document(node: SimulatedNode, shard: int, command: LogCommand) -> LiveDocument:
+    """Return the document on which a command is about to run. An earlier command of the same entry may have paused."""
+    cache, name = node.core.replicas[ShardId(shard)].cache, (command.space, command.key)
+    return cache.busy[name].live if name in cache.busy else cache.get(*name)
+
+
+def peek_idle(cache: DocumentCache, name: Name) -> LiveDocument | None:
+    """Return a cached document unless it is busy. The caller must look again later."""
+    return None if name in cache.busy else cache.peek(*name)
+
+
+def is_unsaved(cache: DocumentCache, name: Name) -> bool:
+    """Whether a document has finished commands that its checkpoint lacks."""
+    return name in cache.unsaved or (name in cache.busy and bool(cache.busy[name].live.first_unsaved))
