@@ -17,7 +17,7 @@ from tests.prerequisites import skip_outside_ci
 
 ROOT = Path(__file__).parents[1]
 FOLDER = ROOT / ".pythons"
-NEEDED = ("msgspec", "sortedcontainers", "zstandard")
+NEEDED = ("greenlet", "msgspec", "sortedcontainers", "zstandard")
 OWN = "{}.{}".format(*sys.version_info)
 OTHERS = [name for name in (f"{major}.{minor}" for major, minor in VERSIONS) if name != OWN]
 

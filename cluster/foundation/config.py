@@ -525,6 +525,13 @@ class NodeConfig:
         unit="ms",
         default=5,
     )
+    preemption: str = _setting(
+        MAY_DIFFER,
+        Choice(("on", "off")),
+        "Whether the node pauses work that has run for a few milliseconds in one document, and serves other documents in "
+        "between. With `off`, a slow handler delays every document on the node. Results are the same either way.",
+        default="on",
+    )
     snapshot_bytes_per_second: int = _setting(
         MAY_DIFFER,
         Range(64 << 10, 1 << 40),

@@ -84,6 +84,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
         "lease_drift_ms",
         "standby_delay_ms",
         "apply_slice_ms",
+        "preemption",
         "runaway_cpu_ms",
         "runaway_memory_bytes",
         "watchdog_ms",

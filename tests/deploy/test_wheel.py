@@ -33,6 +33,7 @@ RUNTIME_MODULES = {
     "dateutil",
     "google",
     "google_crc32c",
+    "greenlet",
     "grpc",
     "grpc_health",
     "grpc_reflection",

@@ -27,7 +27,7 @@ LOGGED_EVERY_MS = 10_000.0
 """The minimum interval between log lines. Each line reports how many slow turns were suppressed since the previous one."""
 _WORK = tuple(f"{PACKAGE}.{folder}." for folder in ("shard", "node"))
 """The packages whose functions identify the node's activity. `cluster.documents` is excluded because all of them call it."""
-_GUARD = f"{PACKAGE}.node.watchdogs.runaway_guard"
+_GUARD = tuple(f"{PACKAGE}.node.watchdogs.{module}" for module in ("runaway_guard", "preemption"))
 """Excluded, because its signal handler is the first code to run after a long native call, and would be blamed for it."""
 _log = logging.getLogger(__name__)
 
@@ -79,7 +79,7 @@ def doing(frame: FrameType | None) -> str:
     function = ""
     for each in _frames(frame):
         module = each.f_globals.get("__name__", "")
-        if module.startswith(_WORK) and module != _GUARD:
+        if module.startswith(_WORK) and module not in _GUARD:
             function = function or each.f_code.co_qualname
             document = _document(each)
             if document is not None:

@@ -53,6 +53,8 @@ class Watchdog:
         """The CPU time at the first and the latest check that saw the command."""
         self._steps = 0
         self._blocked_checks = 0
+        self._lock = threading.Lock()
+        """Keeps a check from seeing a measurement that is half set aside or restored."""
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="watchdog", daemon=True)
 
@@ -64,8 +66,30 @@ class Watchdog:
         if self._thread.is_alive():
             self._thread.join(timeout=1)
 
+    def set_aside(self) -> Callable[[], None]:
+        """Stop measuring the running command, and return the function that continues. Call both while it is marked."""
+        with self._lock:
+            command = self._marker.running() if self._marker.active else None
+            is_measured = command is not None and command == self._command
+            used_ms = self._cpu_s() * 1000 - self._began_ms if is_measured else 0.0
+            steps = max(self._steps if is_measured else 0, METER.steps_charged if METER.runs else 0)
+            self._command = None
+
+        def restore() -> None:
+            with self._lock:
+                self._command = command
+                self._steps = steps
+                self._blocked_checks = 0
+                self._began_ms = self._cpu_s() * 1000 - used_ms
+
+        return restore
+
     def check(self) -> Literal["overrun", "blocked"] | None:
         """Observe the running command, and return the reason to end the process, if there is one."""
+        with self._lock:
+            return self._observe()
+
+    def _observe(self) -> Literal["overrun", "blocked"] | None:
         command = self._marker.running() if self._marker.active else None
         cpu_ms = self._cpu_s() * 1000
         used_ms, self._checked_ms = cpu_ms - self._checked_ms, cpu_ms

@@ -20,6 +20,8 @@ import mmap
 import os
 import re
 import struct
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from cluster.documents.sandbox.author_types import PREFIX
@@ -85,6 +87,12 @@ class PageMarker:
     def clear(self) -> None:
         """Mark that no command is running."""
         self._page[0] = 0
+
+    def set_aside(self) -> Callable[[], None]:
+        """Clear the mark of a command that pauses, and return the function that restores it."""
+        restore = partial(_MARKER.pack_into, self._page, 0, *_MARKER.unpack_from(self._page, 0))
+        self.clear()
+        return restore
 
     @property
     def active(self) -> bool:

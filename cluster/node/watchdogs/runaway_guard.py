@@ -30,6 +30,7 @@ within its budget is not interrupted.
 """
 STUCK_SIGNAL: Final = signal.SIGPROF
 """The signal that terminates a process that is stuck in C."""
+_NO_RUN: Final = -1
 
 
 class RunawayGuard:
@@ -73,10 +74,16 @@ class RunawayGuard:
         stack_file: the file descriptor that receives the stack of a stuck process.
         """
         faulthandler.register(STUCK_SIGNAL, stack_file, all_threads=True, chain=True)
-        self._former_handler = signal.signal(signal.SIGVTALRM, lambda _, frame: self.look(frame))
-        signal.siginterrupt(signal.SIGVTALRM, False)  # any thread can receive the signal, and libraries do not expect EINTR
-        signal.setitimer(signal.ITIMER_VIRTUAL, LOOK_MS / 1000, LOOK_MS / 1000)
+        self._former_handler = signal.getsignal(signal.SIGVTALRM)
         self._installed = True
+        self.set_timer(LOOK_MS, self.look)
+
+    def set_timer(self, interval_ms: int, on_tick: Callable[[FrameType | None], None]) -> None:
+        """Replace the handler of the CPU timer. It must call `look` every `LOOK_MS`."""
+        assert self._installed, "`uninstall` must stop the timer"
+        signal.signal(signal.SIGVTALRM, lambda _, frame: on_tick(frame))
+        signal.siginterrupt(signal.SIGVTALRM, False)  # any thread can receive the signal, and libraries do not expect EINTR
+        signal.setitimer(signal.ITIMER_VIRTUAL, interval_ms / 1000, interval_ms / 1000)
 
     def uninstall(self) -> None:
         """Stop the timers, and restore the signal handlers."""
@@ -133,6 +140,25 @@ class RunawayGuard:
             METER.interrupt(Interrupt("memory"))
         if (cpu_s - began_s) * 1000 + LOOK_MS > self._time_ms * patience + METER.steps_charged * STEP_MS:
             METER.interrupt(Interrupt("time"))
+
+    def set_aside(self) -> Callable[[], None]:
+        """Stop measuring the running code, and return the function that continues its measurement."""
+        run, began_s, before = self._first_look
+        is_measured = METER.runs and run == METER.run
+        grown = self._resident() - before if is_measured else 0
+        looked_s = self._looked_s
+        stopped_s = self._cpu_s()
+        self._first_look = _NO_RUN, began_s, before
+
+        def restore() -> None:
+            others_s = self._cpu_s() - stopped_s
+            self._looked_s = looked_s + others_s
+            if is_measured:
+                self._first_look = METER.run, began_s + others_s, self._resident() - grown
+            else:
+                self._first_look = _NO_RUN, began_s, before
+
+        return restore
 
     def _resident(self) -> int:
         try:

@@ -16,6 +16,7 @@ import mmap
 import os
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -104,6 +105,12 @@ class StuckReads:
     def end(self) -> None:
         """See quarantine.Host."""
         self._page[0] = 0
+
+    def set_aside(self) -> Callable[[], None]:
+        """Clear the mark of a read that pauses, and return the function that restores it."""
+        read = self._named if self._page[0] else None
+        self.end()
+        return self.end if read is None else partial(self.begin, read)
 
     def wipe_page(self) -> None:
         """Remove the keys that earlier reads have left in the page. Call it between reads."""

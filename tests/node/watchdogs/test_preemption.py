@@ -1,0 +1,242 @@
+"""Tests that only long work on one document pauses, and that the watchdogs follow a run across its pauses."""
+
+import gc
+import subprocess
+import sys
+import weakref
+
+import pytest
+
+from cluster.documents.fibers import FIBERS, Paused, pausable
+from cluster.documents.meter import METER, charge, pause_point
+from cluster.documents.quarantine import QUARANTINE
+from cluster.documents.runaways import Interrupt
+from cluster.documents.sandbox.author_builtins import step
+from cluster.node.watchdogs import gc_schedule
+from cluster.node.watchdogs.gc_schedule import GcScheduler
+from cluster.node.watchdogs.last_resort import Watchdog
+from cluster.node.watchdogs.poison import PageMarker
+from cluster.node.watchdogs.preemption import GRACE_S, SLICE_S_MAX, SLICE_S_MIN, TICK_MS, Preemption
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
+from cluster.node.watchdogs.stuck_reads import StuckReads
+from tests.documents.pauses import paused, pausing
+from tests.node.watchdogs.poison_command import COMMAND
+
+MIB = 1 << 20
+UNIT_US = 250
+READ = ("code", "room/1", "view best")
+
+
+class Process:
+    """A node's watchdogs, with a CPU clock, a timer and a memory gauge that the test drives."""
+
+    def __init__(self, folder):
+        self.cpu_us, self.resident = 0, 0
+        self.guard = RunawayGuard(100, 100 * MIB, 10_000, self.cpu_s, lambda: self.resident)
+        self.guard.set_timer = lambda *_: None
+        self.marker = PageMarker(folder)
+        self.watchdog = Watchdog(self.marker, 1_000, self.cpu_s)
+        self.reads = StuckReads(folder, self.guard, was_stuck=False)
+        self.preemption = Preemption(self.guard, self.watchdog, self.marker, self.reads, self.cpu_s, self.cpu_s)
+
+    def cpu_s(self):
+        return self.cpu_us / 1e6
+
+    def use(self, units=1, grown=0):
+        for _ in range(units):
+            self.cpu_us += UNIT_US
+            self.resident += grown
+            if self.cpu_us % (TICK_MS * 1000) == 0:
+                self.preemption.on_tick(None)
+
+    @pausable
+    def command(self, units, document="a", grown=0, steps=0):
+        """Run a command that has a pause point after each unit of time."""
+        self.marker.note(3, 7, 0, COMMAND)
+        METER.document = document
+        METER.begin(10**9, 10)
+        try:
+            for _ in range(units):
+                self.use(1, grown)
+                step(steps) if steps else pause_point()
+        finally:
+            METER.end()
+            self.marker.clear()
+
+    def finish(self, fiber, between=lambda: None):
+        """Resume a fiber until it has finished, and return the CPU time of each slice in seconds."""
+        slices = []
+        while fiber in FIBERS.paused:
+            between()
+            began_s = self.cpu_s()
+            FIBERS.resume(fiber)
+            slices.append(self.cpu_s() - began_s)
+        fiber.outcome()
+        return slices
+
+
+@pytest.fixture
+def process(tmp_path):
+    process = Process(tmp_path)
+    process.reads.attach()
+    process.preemption.start()
+    yield process
+    process.preemption.stop()
+    process.reads.close()
+    process.marker.close()
+
+
+def test_short_entries_and_short_commands_of_many_documents_never_pause(process):
+    for _ in range(100):
+        FIBERS.run(process.command, 7)
+    FIBERS.run(lambda: [process.command(7, document) for document in range(100)])
+
+
+def test_a_burst_of_short_commands_of_one_document_pauses(process):
+    with pytest.raises(Paused):
+        FIBERS.run(lambda: [process.command(1) for _ in range(100)])
+    assert process.cpu_s() == pytest.approx(TICK_MS / 1000 + GRACE_S, abs=UNIT_US / 1e6 * 1.1)
+
+
+@pytest.mark.parametrize("steps", [0, 300])
+@pytest.mark.parametrize(("others", "length_s"), [(0, SLICE_S_MIN), (24, 0.003), (400, SLICE_S_MAX)])
+def test_a_slice_lasts_half_as_long_as_the_other_work(process, steps, others, length_s):
+    fiber = paused(process.command, 200, "a", 0, steps)
+    *slices, _ = process.finish(fiber, lambda: process.use(others))
+    assert slices == pytest.approx([length_s] * len(slices), abs=UNIT_US / 1e6 * 1.1)
+
+
+def test_the_guard_does_not_charge_a_run_for_the_work_between_its_slices(process):
+    process.finish(paused(process.command, 600), lambda: process.use(100, MIB))
+
+
+@pytest.mark.parametrize(("units", "grown", "limit"), [(1_200, 0, "time"), (600, MIB, "memory")])
+def test_the_guard_adds_up_the_slices_of_a_run(process, units, grown, limit):
+    def between():
+        process.command(0, "b")
+        process.use(12, -MIB)
+
+    with pytest.raises(Interrupt, match=limit):
+        process.finish(paused(process.command, units, "a", grown), between)
+
+
+def test_the_last_resort_adds_up_only_the_slices_of_a_command(process):
+    @pausable
+    def endless():
+        process.marker.note(3, 7, 0, COMMAND)
+        METER.begin(10**6, 10)
+        charge(25_000)  # 200 ms
+        pause_point()
+        own_units = 0
+        while process.watchdog.check() is None:
+            own_units += 1
+            process.use()
+            pause_point()
+        return own_units * UNIT_US / 1000
+
+    def between():
+        process.use(40)
+        assert process.watchdog.check() is None
+
+    METER.patience = 0.0
+    fiber = paused(endless)
+    METER.patience = 1.0
+    while not FIBERS.resume(fiber):
+        between()
+    assert fiber.outcome() == pytest.approx(1_200, abs=1)
+    assert not process.marker.active
+
+
+def test_a_crash_is_blamed_on_what_is_running(process):
+    seen = []
+
+    @pausable
+    def read():
+        process.marker.note(3, 7, 0, COMMAND)
+        for _ in range(100):
+            process.use()
+            pause_point()
+            seen.append((process.marker.active, process.marker.running(), process.reads._running()))
+
+    fiber = paused(QUARANTINE.run, READ, read)
+    assert (process.marker.active, process.reads._running()) == (False, None)
+    process.marker.note(4, 9, 1, COMMAND)
+    process.reads.begin(("code", "room/2", "gate"))
+    process.finish(fiber)
+    assert set(seen) == {(True, (3, 7, 0), READ)}
+    assert (process.marker.active, process.marker.running()) == (True, (4, 9, 1))
+    assert process.reads._running() == ("code", "room/2", "gate")
+
+
+def test_a_shutdown_cancels_paused_work(process):
+    fiber = paused(process.command, 10**9)
+    process.preemption.stop()
+    assert fiber.dead
+    assert (FIBERS.paused, FIBERS.enabled, process.marker.active) == ({}, False, False)
+
+
+class Cycle:
+    def __init__(self):
+        self.own = self
+
+
+@pytest.mark.parametrize(("unfrozen_max", "is_freed"), [(gc_schedule.UNFROZEN_MAX, True), (1, False)])
+def test_the_cycles_of_paused_work_are_not_frozen_up_to_a_bound(monkeypatch, unfrozen_max, is_freed):
+    @pausable
+    def work():
+        cycle = Cycle()
+        pause_point()
+        return weakref.ref(cycle)
+
+    monkeypatch.setattr(gc_schedule, "UNFROZEN_MAX", unfrozen_max)
+    collector = GcScheduler()
+    collector.start(1 << 50)
+    try:
+        with pausing():
+            fiber = paused(work)
+            collector.after_turn(0)
+            FIBERS.resume(fiber)
+            collector.after_turn(100)
+        assert (fiber.outcome()() is None) == is_freed
+        assert len(gc.get_objects()) < 100, "everything else is frozen"
+    finally:
+        collector.stop()
+        gc.unfreeze()
+
+
+REAL_TIMER = """
+import sys
+from pathlib import Path
+from cluster.documents.fibers import FIBERS, Paused, pausable
+from cluster.documents.meter import METER, pause_point
+from cluster.documents.runaways import Interrupt
+from cluster.node.watchdogs import last_resort, poison, preemption, runaway_guard, stuck_reads
+
+@pausable
+def endless():
+    METER.begin(10, 10)
+    while True:
+        pause_point()
+
+guard = runaway_guard.RunawayGuard(100, 1 << 30, 10_000)
+marker = poison.PageMarker(Path(sys.argv[1]))
+guard.install(marker.stack_file)
+reads = stuck_reads.StuckReads(Path(sys.argv[1]), guard, was_stuck=False)
+preemption.Preemption(guard, last_resort.Watchdog(marker, 10_000), marker, reads).start()
+for _ in range(2):
+    try:
+        FIBERS.run(endless)
+    except Paused as pause:
+        fiber = pause.fiber
+while not FIBERS.resume(fiber):
+    pass
+print(fiber.error.limit, len(FIBERS.paused))
+guard.uninstall()
+"""
+
+
+def test_the_real_timer_pauses_and_interrupts_and_a_process_can_exit_with_a_paused_fiber(tmp_path):
+    ended = subprocess.run(
+        [sys.executable, "-c", REAL_TIMER, tmp_path], capture_output=True, text=True, timeout=60, check=False
+    )
+    assert (ended.returncode, ended.stdout, ended.stderr) == (0, "time 1\n", "")
