@@ -22,6 +22,7 @@ typescript/           the library and build tool for documents written in TypeSc
 edition_rules.py      the named rules of each edition, with the first bundle format that has them
 meter.py              the execution budget of the running command
 fibers.py             lets long work on one document pause, and resume in a later turn
+pause_marks.py        marks the functions below which a fiber may pause
 seeds.py              separates a command's random values from its IDs
 runaways.py           errors for author code that the node interrupted for using too much time or memory
 quarantine.py         temporarily rejects reads that were interrupted
@@ -30,6 +31,7 @@ refusal.py            the exceptions that represent refusals in clients and test
 sent_values.py        encodes the values that Python clients, workers and tests send
 words.py              splits text into the terms that a search compares
 canonical_json.py     strict JSON decoding and canonical encoding
+paced_msgpack.py      encodes and decodes large MessagePack values with pause points
 header_parameters.py  a parser for the parameters of media types and multipart headers
 
 To follow a class from deployment to its first command, read deploy/ (its module list is in pipeline order),

@@ -28,10 +28,10 @@ from cluster.documents.execution.answers import answer_redactor
 from cluster.documents.execution.body_types import BodyTypes
 from cluster.documents.execution.get_requests import public_file
 from cluster.documents.execution.instance import DocumentInstance
-from cluster.documents.fibers import pausable
 from cluster.documents.handlers.increments import decode_additions, encode_additions
 from cluster.documents.handlers.outbox import OVERSIZED, Delivery
 from cluster.documents.http.requests import encode_request
+from cluster.documents.pause_marks import pausable
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
     ADOPT_CHANNEL,

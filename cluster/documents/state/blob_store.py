@@ -23,7 +23,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.documents import canonical_json
-from cluster.documents.meter import charge
+from cluster.documents.meter import charge, paced
 from cluster.documents.state import FieldSpec, Journal, Record, StateRoot, StateType
 from cluster.documents.state.journal import Write
 from cluster.documents.state.types import MembersType, OptionalType
@@ -179,7 +179,7 @@ class BlobFields:
         else:
             items, inner = _items(kind, value)
             charge(1 + len(items))
-            for item in items:
+            for item in paced(items):
                 yield from self._inside(inner, item)
 
     def _members(self, kind: MembersType) -> list[tuple[str, StateType]]:

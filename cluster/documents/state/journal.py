@@ -20,6 +20,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
+from cluster.documents import paced_msgpack
+from cluster.documents.meter import ITEMS_PER_POINT, paced, pause_point
 from cluster.documents.state.errors import StaleHandle, WriteInReadHandler
 
 if TYPE_CHECKING:
@@ -212,7 +214,10 @@ class Journal:
         assert not self.shared, "values are settled before"
 
         log = self.log
-        writes = _encode(list(map(_recorded, log))) if log else b""
+        if len(log) > ITEMS_PER_POINT:
+            writes = paced_msgpack.encode_container(list(map(_recorded, paced(log))))
+        else:
+            writes = _encode(list(map(_recorded, log))) if log else b""
         if self.unlogged:
             for index, write in reversed(self.unlogged):
                 log.insert(index, write)
@@ -245,7 +250,11 @@ class Journal:
     def rollback(self) -> None:
         """End the command and restore the values, order and size that the state had at `begin`. Its handles become invalid."""
         assert self.active, "no command is running"
-        deque(starmap(call, reversed(self.undo)), maxlen=0)  # faster than a loop
+        while len(self.undo) > ITEMS_PER_POINT:
+            _undo_all(self.undo[-ITEMS_PER_POINT:])
+            del self.undo[-ITEMS_PER_POINT:]
+            pause_point()
+        _undo_all(self.undo)
         for container in self.disordered.values():
             container._restore_order()
         self.size = self.size_before
@@ -303,6 +312,10 @@ class Journal:
         if self.lifetime is not None:
             self.lifetime.journal = None
             self.lifetime = None
+
+
+def _undo_all(entries: list[tuple[Any, ...]]) -> None:
+    deque(starmap(call, reversed(entries)), maxlen=0)  # faster than a loop
 
 
 def _unlink_detached(values: list[Node]) -> None:

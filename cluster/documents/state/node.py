@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, TypeVar
 
 from cluster.documents.edition_rules import STORED_OBJECTS, VALIDATION_STEPS
-from cluster.documents.meter import ITEMS_PER_STEP, METER, TrackedContainer, charge_since, charge_visited
+from cluster.documents.meter import ITEMS_PER_STEP, METER, TrackedContainer, charge_since, charge_visited, pause_point
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.journal import Journal, Lifetime
 
@@ -69,6 +69,7 @@ class Node:
         """Break the reference cycles of a tree that is no longer used, so that reference counting frees it."""
         parents = [self]
         for parent in parents:
+            pause_point()
             for _, child in parent._moot_parts():
                 if child._parent is parent:  # otherwise it has moved to another tree
                     set_parent(child, None)

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.documents.paced_msgpack import ARRAY, MAP, header
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Path, Trail
 from cluster.documents.state.node import Node
 from cluster.documents.state.root import StateRoot
@@ -42,8 +43,6 @@ PASSES_MAX: Final = 4
 KEY_MEMORY_BYTES: Final = 170
 """The memory that it takes to find the run of one key."""
 
-_MAP: Final = (0x80, b"\xde", b"\xdf")
-_ARRAY: Final = (0x90, b"\xdc", b"\xdd")
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -155,7 +154,7 @@ class _Fields(_Encoding):
 
     def parts(self, value: Any) -> list[bytes]:
         members = self._members(value)
-        parts = [_header(_MAP, len(members))]
+        parts = [header(MAP, len(members))]
         for name, member in members:
             parts.append(_encode(name))
             parts += self._heavy[name].parts(member) if name in self._heavy else [_encode(self._types[name].to_plain(member))]
@@ -234,10 +233,10 @@ class _Container(_Encoding):
         return True
 
     def _encode_items(self, run: _Run, plains: Iterable[Any]) -> bytes:
-        return _encode(self._plain(run, plains))[len(_header(self._markers, run.count)) :]
+        return _encode(self._plain(run, plains))[len(header(self._markers, run.count)) :]
 
     def parts(self, value: Any) -> list[bytes]:
-        parts = [_header(self._markers, len(value._items))]
+        parts = [header(self._markers, len(value._items))]
         for run in self._runs:
             assert run.parts is not None, "the encoding is complete"
             parts += run.parts
@@ -264,7 +263,7 @@ class _Array(_Container):
     """The encoding of a list or a set, whose writes name positions."""
 
     def __init__(self, element: StateType) -> None:
-        super().__init__(_ARRAY, element)
+        super().__init__(ARRAY, element)
         self._cursor = (0, 0)
         """The run of the last write and the position of its first element. The writes of a splice are adjacent."""
 
@@ -301,7 +300,7 @@ class _Map(_Container):
     """The encoding of a dict or a table, whose writes name keys. A new key always comes last."""
 
     def __init__(self, key: KeyType, element: StateType) -> None:
-        super().__init__(_MAP, element)
+        super().__init__(MAP, element)
         self._key = key
         self._run_of: dict[str | int, _Run] = {}
         self._upcoming: list[Any] = []
@@ -402,10 +401,3 @@ def _path_of(node: Node) -> Path:
     while (parent := node._parent) is not None and (step := parent._locate(node, node._slot)) is not None:
         path, node = (step, *path), parent
     return path if node._moot_is_root else ()
-
-
-def _header(markers: tuple[int, bytes, bytes], count: int) -> bytes:
-    """Return the shortest MessagePack header for a map or an array."""
-    if count < 16:
-        return bytes([markers[0] | count])
-    return markers[1] + count.to_bytes(2) if count < 1 << 16 else markers[2] + count.to_bytes(4)

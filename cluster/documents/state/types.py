@@ -16,7 +16,8 @@ from typing import Any, Final
 import msgspec
 
 from cluster.documents.edition_rules import DETAILED_ERRORS, FIRST_FORMAT
-from cluster.documents.meter import METER
+from cluster.documents.meter import METER, paced
+from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.node import Node, check_depth
 
 Schema = dict[str, Any]
@@ -150,7 +151,7 @@ class StateType:
 
     def from_plains(self, plains: list[Any]) -> list[Any]:
         """Decode a list of plain forms. For some types, this is faster than decoding them individually."""
-        return list(map(self.from_plain, plains))
+        return list(map(self.from_plain, paced(plains)))
 
     def plain_to_json(self, plain: Any) -> Any:
         """Convert a plain form to the JSON form."""
@@ -180,7 +181,7 @@ class StateType:
         """Return the total size of the values."""
         if self.fixed_size and values:
             return len(values) * self.size(next(iter(values)))
-        return sum(map(self.size, values))
+        return sum(map(self.size, paced(values)))
 
 
 class KeyType(StateType):
@@ -333,6 +334,7 @@ class MembersType(StateType):
             if name not in self.fields:
                 raise ValueError(f"{self.name} has no field {name!r}")
 
+    @unpausable
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         name, number = self.name, 1
         while (found := definitions.get(name)) is not None and found is not self._schema:  # another class with this name

@@ -12,6 +12,7 @@ aggregates.py      builds aggregate classes from a manifest
 calls.py           one handler call: builds the guest's request and applies its response
 http_calls.py      the guest's encoding of HTTP requests and responses
 programs.py        handler calls for JavaScript programs, which read the state on demand
+long_calls.py      lets a fiber pause during a long call
 packing.py         compresses large modules
 source_map.py      maps locations in generated files to the original source
 guest.py           the interface to the engine that runs modules

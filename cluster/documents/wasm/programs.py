@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, ClassVar, Final
 
 from cluster.documents import canonical_json
@@ -20,6 +21,7 @@ from cluster.documents.meter import ITEMS_PER_STEP, METER
 from cluster.documents.runtime import READ_BYTES_MAX
 from cluster.documents.state.operator_patch import OPERATIONS_MAX, check_operations
 from cluster.documents.state.values.table import RowIdType, TableType
+from cluster.documents.wasm import long_calls
 from cluster.documents.wasm.calls import GuestFunction, entry_types, random_digits
 from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP, CallOutcome, Unreadable
 
@@ -58,20 +60,27 @@ class ProgramFunction(GuestFunction):
         """Do nothing, because programs read random digits on demand (see `ASKED`)."""
 
     def _run(self, request: bytes, fuel: int, document: Document, ctx: Command | None) -> CallOutcome:
-        def read(field: str, key: str) -> tuple[bytes, int]:
+        def read(field: str, key: str, quick_fuel: int | None = None) -> tuple[bytes, int]:
             if ctx is not None and (asked := ASKED.get((field, key))) is not None:
                 return asked(ctx).encode(), READ_STEPS * PROGRAM_FUEL_PER_STEP
             steps_left = METER.steps_left
-            encoded = self._read(document, field, key)
+            encoded = self._read(document, field, key, quick_fuel)
             steps = READ_STEPS + len(encoded) // ITEMS_PER_STEP + steps_left - METER.steps_left
             METER.steps_left = steps_left
             return encoded, steps * PROGRAM_FUEL_PER_STEP
 
-        program: Any = self.declared.guest  # always a Program, because other guests use GuestFunction
-        return program.call(request, fuel, read)  # type: ignore[no-any-return]
+        def attempt(given: int) -> CallOutcome:
+            ended: CallOutcome = program.call(request, given, read if given == fuel else partial(read, quick_fuel=given))
+            return ended
 
-    def _read(self, document: Document, name: str, key: str) -> bytes:
-        """Return the JSON of a field, one of its rows or entries, or a link's value. Raises Unreadable or Exhausted."""
+        program: Any = self.declared.guest  # always a Program, because other guests use GuestFunction
+        return long_calls.call(attempt, program, request, fuel, read)
+
+    def _read(self, document: Document, name: str, key: str, quick_fuel: int | None) -> bytes:
+        """Return the JSON of a field, one of its rows or entries, or a link's value. Raises Unreadable or Exhausted.
+
+        quick_fuel: the fuel of a first attempt, for which a large value raises TooLong.
+        """
         if name == SIZE and METER.semantics >= TABLE_SIZE_READS and isinstance(self.declared.fields.get(key), TableType):
             return _size(document, key)
 
@@ -99,6 +108,8 @@ class ProgramFunction(GuestFunction):
             METER.exhaust("read")
         if size // ITEMS_PER_STEP > METER.steps_left:  # check the budget before doing the work
             METER.exhaust("steps")
+        if quick_fuel is not None and size // ITEMS_PER_STEP * PROGRAM_FUEL_PER_STEP > quick_fuel:
+            raise long_calls.TooLong
         return canonical_json.encode(kind.to_json(value))
 
     def _read_link(self, document: Document, name: str, key: str) -> bytes:

@@ -21,7 +21,7 @@ from cluster.documents.edition_rules import (
     STATE_OPERATORS,
     STORED_OBJECTS,
 )
-from cluster.documents.meter import METER, charge_copied, charge_since, charge_visited
+from cluster.documents.meter import METER, charge_copied, charge_since, charge_visited, paced
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.large_values import charge_key
@@ -159,7 +159,11 @@ class Keyed(Node):
 
     def _moot_snapshot(self) -> Any:
         """Return the entries, and their sequence numbers if they have any."""
-        items = {key: snapshot(value) for key, value in self._items.items()} if self._moot_has_parts() else self._items.copy()
+        items = (
+            {key: snapshot(value) for key, value in paced(self._items.items())}
+            if self._moot_has_parts()
+            else self._items.copy()
+        )
         return items, self._order and self._order.copy()
 
     def _moot_has_parts(self) -> bool:
@@ -182,7 +186,7 @@ class Keyed(Node):
         self._items = {key: self._items[key] for key in sorted(self._items, key=order.__getitem__)}
 
     def _reset(self, journal: Journal | None) -> None:
-        for key, value in self._moot_parts():
+        for key, value in paced(self._moot_parts()):
             release(value, self, key, journal)
         if journal is not None:
             journal.undo.append((self._undo_reset, self._items, self._order, self._next))
@@ -209,7 +213,7 @@ class Dict(Keyed, MutableMapping[K, V]):
         self._start(items)
         self._type = dict_type
         if not dict_type.value.leaf:
-            for key, value in items.items():
+            for key, value in paced(items.items()):
                 place(value, self, key)
 
     def __getitem__(self, key: K) -> V:
@@ -389,7 +393,7 @@ class Dict(Keyed, MutableMapping[K, V]):
         charge_copied(2 * len(self._items))
         if self._type.value.leaf:
             return Dict(self._type, self._items.copy())
-        return Dict(self._type, {k: None if v is None else v._clone(depth + 1) for k, v in self._items.items()})
+        return Dict(self._type, {k: None if v is None else v._clone(depth + 1) for k, v in paced(self._items.items())})
 
 
 def _charge_pairs(pairs: Iterable[Any]) -> Iterator[Any]:
@@ -434,13 +438,15 @@ class DictType(StateType):
                 stored(value)
                 return copied
         items = self._items_of(value)
-        return self._build(value, {self.key.admit(key): self.value.admit(item, depth + 1) for key, item in items.items()})
+        return self._build(
+            value, {self.key.admit(key): self.value.admit(item, depth + 1) for key, item in paced(items.items())}
+        )
 
     def take(self, value: Any) -> Dict[Any, Any]:
         if (kept := kept_for(value, self)) is not None:
             return kept  # type: ignore[no-any-return]
         items = self._items_of(value)
-        return self._build(value, {self.key.admit(key): self.value.take(item) for key, item in items.items()})
+        return self._build(value, {self.key.admit(key): self.value.take(item) for key, item in paced(items.items())})
 
     def _items_of(self, value: Any) -> dict[Any, Any]:
         if isinstance(value, Dict):
@@ -467,7 +473,7 @@ class DictType(StateType):
 
     def to_plain(self, value: Any) -> dict[Any, Any]:
         key_plain, value_plain = self.key.to_plain, self.value.to_plain
-        return {key_plain(key): value_plain(item) for key, item in value._items.items()}
+        return {key_plain(key): value_plain(item) for key, item in paced(value._items.items())}
 
     def from_plain(self, plain: Any) -> Dict[Any, Any]:
         if type(plain) is not dict:
@@ -477,14 +483,14 @@ class DictType(StateType):
 
     def plain_to_json(self, plain: Any) -> dict[str, Any]:
         wire_key, value_json = self.key.wire_key, self.value.plain_to_json
-        return {wire_key(key): value_json(item) for key, item in plain.items()}
+        return {wire_key(key): value_json(item) for key, item in paced(plain.items())}
 
     def from_json(self, value: Any, depth: int = 0) -> Dict[Any, Any]:
         check_depth(depth)
         if type(value) is not dict:
             raise expected(f"an object ({self.name})", value)
         from_key, from_value = self.key.from_wire_key, self.value.from_json
-        items = {from_key(key): from_value(item, depth + 1) for key, item in value.items()}
+        items = {from_key(key): from_value(item, depth + 1) for key, item in paced(value.items())}
         if len(items) != len(value):  # for example, "1.0" and "1.00"
             raise ValueError("the dictionary has a duplicate key")
         return Dict(self, items)

@@ -24,6 +24,7 @@ import msgspec
 
 from cluster.documents.edition_rules import DECLARATION_CHECKS, EXACT_ASSIGNMENT
 from cluster.documents.meter import METER, uncounted
+from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.state.node import check_immutable
 from cluster.documents.state.types import MembersType, StateType, expected, prefix_error
@@ -123,6 +124,7 @@ _TYPE: Final = "_moot_type"
 """The class attribute that caches a class's one state type, by which schemas distinguish classes with the same name."""
 
 
+@unpausable
 def frozen_type(cls: type, resolve: Callable[[Any, type], StateType]) -> FrozenType:
     """Return the state type of a class for which `is_frozen` is true.
 

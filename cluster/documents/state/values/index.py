@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterable, Mapping
 from heapq import heappop, heappush
 from typing import Any
 
+from cluster.documents.meter import paced
 from cluster.documents.state.journal import Journal
 
 SPARE = 16
@@ -41,7 +42,7 @@ class Indexes:
         found = self.by_field.get(field)
         if found is None:
             found = {}
-            for name, row in rows.items():
+            for name, row in paced(rows.items()):
                 found.setdefault(row.__dict__[field], {})[name] = None
             self.by_field[field] = found
             if journal is not None and journal.active:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, MutableSeq
 from typing import Any, SupportsIndex, TypeVar, overload
 
 from cluster.documents.edition_rules import FULL_METERING, IN_PLACE_REPETITION, LIVE_LIST_LOOPS, STATE_OPERATORS, STORED_OBJECTS
-from cluster.documents.meter import METER, charge_copied, charge_visited, check_affordable, with_allowance
+from cluster.documents.meter import METER, charge_copied, charge_visited, check_affordable, paced, with_allowance
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
 from cluster.documents.state.errors import known_as
@@ -45,7 +45,7 @@ class List(Node, MutableSequence[T]):
         self._type = list_type
         self._items = items
         if not list_type.item.leaf:
-            for index, item in enumerate(items):
+            for index, item in enumerate(paced(items)):
                 place(item, self, index)
 
     # Reading
@@ -310,7 +310,7 @@ class List(Node, MutableSequence[T]):
         if journal is not None:
             writes: list[Any] = []
             at, stop = start, start + len(old)
-            for plain in new if item_type.plain_is_value else map(item_type.to_plain, new):
+            for plain in new if item_type.plain_is_value else map(item_type.to_plain, paced(new)):
                 if at < stop:
                     writes.append((REPLACE, (at,), item_type, plain, snapshot(items[at])))
                 else:
@@ -318,7 +318,7 @@ class List(Node, MutableSequence[T]):
                 at += 1
             if at < stop:
                 path = (at,)
-                writes += [(REMOVE, path, None, None, snapshot(item)) for item in items[at:stop]]
+                writes += [(REMOVE, path, None, None, snapshot(item)) for item in paced(items[at:stop])]
             log_all(journal, self, item_type.sizes(new), item_type.sizes(old) if old else 0, writes)
             journal.undo.append((self._undo_splice, start, len(new), old))
 
@@ -327,9 +327,9 @@ class List(Node, MutableSequence[T]):
 
     def _moot_exchange(self, start: int, old: list[Any], new: list[Any], journal: Journal | None) -> None:
         """Detach the old elements and attach the new ones."""
-        for offset, value in enumerate(old):
+        for offset, value in enumerate(paced(old)):
             release(value, self, start + offset, journal)
-        for offset, value in enumerate(new):
+        for offset, value in enumerate(paced(new)):
             place(value, self, start + offset, journal)
 
     def _undo_splice(self, start: int, added: int, old: list[Any]) -> None:
@@ -398,10 +398,10 @@ class List(Node, MutableSequence[T]):
     def _moot_parts(self) -> Collection[tuple[int, Node]]:
         if self._type.item.leaf:
             return ()
-        return [(index, item) for index, item in enumerate(self._items) if item is not None]
+        return [(index, item) for index, item in enumerate(paced(self._items)) if item is not None]
 
     def _moot_snapshot(self) -> list[Any]:
-        return self._items.copy() if self._type.item.leaf else list(map(snapshot, self._items))
+        return self._items.copy() if self._type.item.leaf else list(map(snapshot, paced(self._items)))
 
     def _clone(self, depth: int = 0) -> List[T]:
         check_depth(depth)
@@ -409,7 +409,7 @@ class List(Node, MutableSequence[T]):
         charge_copied(len(items))
         if self._type.item.leaf:
             return List(self._type, items.copy())
-        return List(self._type, [None if item is None else item._clone(depth + 1) for item in items])
+        return List(self._type, [None if item is None else item._clone(depth + 1) for item in paced(items)])
 
 
 def _copy_operand(other: Any) -> list[Any]:
@@ -445,12 +445,12 @@ class ListType(StateType):
                 copied = value._clone(depth)
                 stored(value)
                 return copied
-        return self._build(value, [self.item.admit(item, depth + 1) for item in self._items_of(value)])
+        return self._build(value, [self.item.admit(item, depth + 1) for item in paced(self._items_of(value))])
 
     def take(self, value: Any) -> List[Any]:
         if (kept := kept_for(value, self)) is not None:
             return kept  # type: ignore[no-any-return]
-        return self._build(value, [self.item.take(item) for item in self._items_of(value)])
+        return self._build(value, [self.item.take(item) for item in paced(self._items_of(value))])
 
     def _items_of(self, value: Any) -> Any:
         if isinstance(value, List):
@@ -474,7 +474,7 @@ class ListType(StateType):
         return List(self, [])
 
     def to_plain(self, value: Any) -> list[Any]:
-        return list(map(self.item.to_plain, value._items))
+        return list(map(self.item.to_plain, paced(value._items)))
 
     def from_plain(self, plain: Any) -> List[Any]:
         if type(plain) is not list:
@@ -482,13 +482,13 @@ class ListType(StateType):
         return List(self, self.item.from_plains(plain))
 
     def plain_to_json(self, plain: Any) -> list[Any]:
-        return list(map(self.item.plain_to_json, plain))
+        return list(map(self.item.plain_to_json, paced(plain)))
 
     def from_json(self, value: Any, depth: int = 0) -> List[Any]:
         check_depth(depth)
         if type(value) is not list:
             raise expected(f"an array ({self.name})", value)
-        return List(self, [self.item.from_json(item, depth + 1) for item in value])
+        return List(self, [self.item.from_json(item, depth + 1) for item in paced(value)])
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"type": "array", "items": self.item.json_schema(definitions)}

@@ -31,6 +31,7 @@ from cluster.documents.edition_rules import (
     REDACTED_RECORD_STRINGS,
 )
 from cluster.documents.meter import METER, uncounted
+from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.fields import ABSENT, FieldOptions, default_in
 from cluster.documents.state.journal import REPLACE, Journal
 from cluster.documents.state.load_registry import note_record
@@ -499,6 +500,7 @@ class RecordType(MembersType):
         return size
 
 
+@unpausable
 def record_type_of(cls: type[Record]) -> RecordType:
     """Return the cached state type of a Record class. Raises TypeError for an annotation that cannot be stored."""
     from cluster.documents.state.values.annotations import state_type  # avoids a cycle: annotations.py imports every type

@@ -10,7 +10,7 @@ from collections.abc import Set as AbstractSet
 from typing import Any, Generic, TypeVar
 
 from cluster.documents.edition_rules import EXTENDED_FIELD_TYPES, FULL_METERING
-from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_copied, check_affordable
+from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_copied, check_affordable, paced
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE
 from cluster.documents.state.large_values import FLAT_TYPES, charge_key
@@ -265,7 +265,7 @@ class OrderedSetType(StateType):
         return self.make([])
 
     def to_plain(self, value: Any) -> list[Any]:
-        return list(map(self.item.to_plain, value._items))
+        return list(map(self.item.to_plain, paced(value._items)))
 
     def from_plain(self, plain: Any) -> OrderedSet[Any]:
         if type(plain) is not list:
@@ -276,13 +276,13 @@ class OrderedSetType(StateType):
         return made
 
     def plain_to_json(self, plain: Any) -> list[Any]:
-        return list(map(self.item.plain_to_json, plain))
+        return list(map(self.item.plain_to_json, paced(plain)))
 
     def from_json(self, value: Any, depth: int = 0) -> OrderedSet[Any]:
         check_depth(depth)
         if type(value) is not list:
             raise expected(f"an array ({self.name})", value)
-        made = self.make([self.item.from_json(item) for item in value])
+        made = self.make([self.item.from_json(item) for item in paced(value)])
         if len(made._items) != len(value):
             raise ValueError("the set has a duplicate value")
         return made

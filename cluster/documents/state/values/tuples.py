@@ -14,6 +14,7 @@ import msgspec
 
 from cluster.documents.edition_rules import EXTENDED_FIELD_TYPES, SHARED_IMMUTABLES
 from cluster.documents.meter import METER, uncounted
+from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.node import check_depth, check_immutable
 from cluster.documents.state.schema_definitions import Definitions
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, prefix_error
@@ -224,6 +225,7 @@ While the type is being built, the attribute holds the recursion depth.
 """
 
 
+@unpausable
 def named_tuple_type(cls: Any, resolve: Callable[[Any, type], StateType]) -> FixedTupleType:
     """Return the state type of a NamedTuple. Raises TypeError or ValueError.
 

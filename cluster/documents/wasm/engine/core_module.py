@@ -11,15 +11,15 @@ import functools
 from contextlib import suppress
 from typing import Any, Final
 
-from cluster.documents.wasm.engine.instance import MEMORY_BYTES_MAX
-from cluster.documents.wasm.engine.instance_cache import KEPT_MAX, InstanceCache
+from cluster.documents.wasm.engine.instance import MEMORY_BYTES_MAX, Instance
+from cluster.documents.wasm.engine.instance_cache import KEPT_MAX, InstanceCache, address_of
 from cluster.documents.wasm.engine.reusable import GLOBAL, MARK, reusable
 from cluster.documents.wasm.engine.settings import ENGINE, NATIVE, new_engine, wasmtime
-from cluster.documents.wasm.guest import UnfitModule
+from cluster.documents.wasm.guest import CallOutcome, ReadState, UnfitModule
 
 RESIDENT_BYTES: Final = 128 * 1024
 SLOTS: Final = KEPT_MAX + 8
-"""The maximum number of live instances. Documents run one command at a time, so one more than KEPT_MAX would suffice."""
+"""The maximum number of live instances. The spare ones are for the node's thread and for the threads of long calls."""
 EXPORTS: Final = {"memory": "memory", "cabi_realloc": "(i32, i32, i32, i32) -> i32", "handle": "(i32, i32) -> i32"}
 
 _SETTINGS: Final = 2
@@ -66,6 +66,10 @@ class CoreModule:
     def load(cls, native: bytes) -> CoreModule:
         """Load a module from native code. Raises WasmtimeError."""
         return cls(wasmtime.Module.deserialize(core_engine(), native))
+
+    def call_fresh(self, request: bytes, fuel: int, read: ReadState) -> CallOutcome:
+        """Like `call`, but in a new instance, so that any thread can call it. A core module reads nothing on demand."""
+        return Instance(address_of(core_engine()), address_of(self._module)).call(request, fuel)
 
     def native(self) -> bytes:
         """Serialize the module's native code."""

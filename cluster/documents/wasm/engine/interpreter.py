@@ -37,7 +37,7 @@ class JavaScript(Program):
     module: the compiled interpreter, which all programs share.
     """
 
-    __slots__ = ("_instances", "_module", "_reads", "engine")
+    __slots__ = ("_instances", "_left", "_module", "_reads", "engine")
 
     def __init__(self, text: bytes, interpreter: str, module: Any) -> None:
         """Evaluate the program's source. Raises UnfitModule if that fails."""
@@ -63,6 +63,7 @@ class JavaScript(Program):
         finally:
             first.close()  # the traceback of an error would keep its engine slot
 
+        self._left = left
         self._instances = InstanceCache(core_engine(), module, globals, partial(new, left=left))
 
     @staticmethod
@@ -94,6 +95,12 @@ class JavaScript(Program):
         """See documents/wasm/guest.py."""
         self._reads.read = read
         return self._instances.call(request, fuel)
+
+    def call_fresh(self, request: bytes, fuel: int, read: ReadState) -> CallOutcome:
+        """Like `call`, but in a new instance, so that any thread can call it."""
+        reads = Reads(read)
+        addresses = address_of(core_engine()), address_of(self._module)
+        return ProgramInstance(*addresses, reads, OnRead(reads.on_read), self._left).call(request, fuel)
 
 
 def interpreter(name: str) -> bytes:

@@ -26,7 +26,7 @@ from cluster.documents.wasm.engine.instance import (
 from cluster.documents.wasm.engine.pages import PAGE, PAGES_MAX
 from cluster.documents.wasm.engine.reusable import GLOBAL
 from cluster.documents.wasm.engine.settings import Trapped, c, wasmtime
-from cluster.documents.wasm.guest import ReadState, Unreadable
+from cluster.documents.wasm.guest import ReadState, Unreadable, read_nothing
 
 LEFT_BYTES_MAX: Final = 8 * 1024 * 1024
 """The maximum size of a program's memory snapshot, which a node retains for every loaded program."""
@@ -68,15 +68,15 @@ class InterpreterSnapshot(NamedTuple):
 class Reads:
     """The host callback through which a running JavaScript program reads document state.
 
-    One object per program suffices, because documents run one command at a time.
+    Calls on the node's thread never overlap, so they share one object per program.
     instance: the running instance.
     error: the exception that `read` raised.
     """
 
     __slots__ = ("error", "instance", "read")
 
-    def __init__(self) -> None:
-        self.read: ReadState = _too_early
+    def __init__(self, read: ReadState = read_nothing) -> None:
+        self.read = read
         self.instance: ProgramInstance | None = None
         self.error: BaseException | None = None
 
@@ -89,10 +89,6 @@ class Reads:
             self.error = error
             return _trap_new(_READ_FAILED)  # type: ignore[no-any-return]
         return 0
-
-
-def _too_early(field: str, key: str) -> tuple[bytes, int]:
-    raise Unreadable("the state cannot be read at startup, because there is no document yet")
 
 
 class ProgramInstance(Instance):

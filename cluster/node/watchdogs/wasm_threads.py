@@ -1,0 +1,115 @@
+"""The threads that repeat long WebAssembly calls while their fibers pause (`cluster.documents.wasm.long_calls`).
+
+A thread runs only guest code. The fiber serves its reads, so documents and the meter stay on the node's thread. Nothing can
+interrupt a guest, so a cancelled call continues until its next read or the end of its fuel.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from queue import Empty, SimpleQueue
+from typing import Final
+
+from cluster.documents.meter import Fault, pause_point
+from cluster.documents.wasm.guest import CallOutcome, ReadState, Unreadable
+from cluster.documents.wasm.long_calls import Call
+from cluster.foundation.frozen_heap import drop_frames
+
+THREADS_MAX: Final = 4
+"""Further calls wait. Each running call takes one of the engine's spare slots, with up to 16 MiB of memory."""
+STACK_BYTES: Final = 8 << 20
+"""Guests must overflow their own stack first. The default size depends on the C library."""
+WAIT_S: Final = 0.0005
+"""How long a fiber waits for its thread before it pauses."""
+STOP_S: Final = 2.0
+"""How long a shutdown waits for cancelled calls. A call with the default budget ends sooner."""
+
+
+class _Exchange:
+    """One call, and the messages between its thread and its fiber."""
+
+    def __init__(self, call: Call) -> None:
+        self.call = call
+        self.is_cancelled = False
+        self.to_fiber: SimpleQueue[tuple[str, str] | CallOutcome | BaseException] = SimpleQueue()
+        self.to_thread: SimpleQueue[tuple[bytes, int] | BaseException] = SimpleQueue()
+
+    def run(self) -> None:
+        try:
+            if not self.is_cancelled:
+                self.to_fiber.put(self.call(self._read))
+        except BaseException as error:
+            drop_frames(error)
+            self.to_fiber.put(error)
+
+    def _read(self, field: str, key: str) -> tuple[bytes, int]:
+        self.to_fiber.put((field, key))
+        answer = self.to_thread.get()
+        if isinstance(answer, BaseException):
+            raise type(answer)(*answer.args)  # the original would form a cycle with this frame
+        return answer
+
+
+class WasmThreads:
+    """A bounded pool of threads, which start on demand.
+
+    pause: pauses the running fiber.
+    """
+
+    def __init__(self, pause: Callable[[], None]) -> None:
+        self._pause = pause
+        self._threads: list[threading.Thread] = []
+        self._waiting: SimpleQueue[_Exchange | None] = SimpleQueue()
+
+    def repeat(self, call: Call, read: ReadState) -> CallOutcome:
+        """See `LongCalls.repeat`."""
+        if len(self._threads) < THREADS_MAX:
+            self._start_thread()
+        exchange = _Exchange(call)
+        try:
+            self._waiting.put(exchange)
+            return self._serve(exchange, read)
+        finally:
+            exchange.is_cancelled = True
+            exchange.to_thread.put(Fault("the call was cancelled"))
+
+    def stop(self) -> None:
+        """End the threads. Cancel their fibers first."""
+        for _ in self._threads:
+            self._waiting.put(None)
+        ends_s = time.monotonic() + STOP_S
+        for thread in self._threads:
+            thread.join(max(0.0, ends_s - time.monotonic()))
+
+    def _serve(self, exchange: _Exchange, read: ReadState) -> CallOutcome:
+        while True:
+            pause_point()
+            try:
+                message = exchange.to_fiber.get(timeout=WAIT_S)
+            except Empty:
+                self._pause()
+                continue
+            if isinstance(message, CallOutcome):
+                return message
+            if isinstance(message, BaseException):
+                raise type(message)(*message.args)
+            try:
+                exchange.to_thread.put(read(*message))
+            except Unreadable as error:  # the guest's instance turns it into a trap
+                exchange.to_thread.put(Unreadable(*error.args))
+
+    def _start_thread(self) -> None:
+        thread = threading.Thread(target=self._work, name="wasm", daemon=True)
+        before = threading.stack_size(STACK_BYTES)
+        try:
+            thread.start()
+        finally:
+            threading.stack_size(before)
+        self._threads.append(thread)
+
+    def _work(self) -> None:
+        while (exchange := self._waiting.get()) is not None:
+            exchange.run()
+            del exchange  # an idle thread must not keep a program alive

@@ -1,0 +1,101 @@
+"""Tests that a call which is repeated for being long has the same outcome, on this thread or on another."""
+
+import threading
+from functools import partial
+
+import pytest
+
+pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
+
+from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.fibers import FIBERS
+from cluster.documents.runtime import Code, Settings
+from cluster.documents.wasm.long_calls import LONG_CALLS, repeat_here
+from cluster.ids import DocumentId
+from cluster.node.watchdogs.wasm_threads import THREADS_MAX, WasmThreads
+from tests.documents.pauses import interleave, paused, pausing
+from tests.documents.wasm.auctions import PUPPET, Auction, as_component
+from tests.documents.wasm.program_bundles import BANK, PROGRAM, bundle
+
+MORE = """
+    fill: () => ({ ok: null, patch: Array.from({ length: 300 }, (_, n) => put({ owner: `user${n}@acme`, cents: n })) }),
+    scan() { let sum = 0; for (let n = 0; n < 300; n++) sum += account(`user${n}@acme`).cents; return { ok: sum }; },
+    label() { mootRead("labels", "x".repeat(5000)); for (let n = 0; n < 9999; n++); return { ok: 1 }; },
+    spin() { for (;;); },
+    poll() { for (;;) mootRead("paid", ""); },
+    recurse() { const deeper = () => [deeper()]; deeper(); },
+    ask:"""
+MESSAGES = {name: {"result": "int | None"} for name in ("fill", "scan", "label", "spin", "poll", "recurse")}
+SCRIPT = [
+    *[(name, {}) for name in ("", *MESSAGES)],
+    ("open", {"cents": 5}),
+    ("pay", {"to": "bob@acme", "cents": 9}),
+    ("look", {"field": "accounts", "key": ""}),
+    ("look", {"field": "missing", "key": ""}),
+]
+
+
+class Bank(Auction):
+    def __init__(self, program):
+        self.program, self.instance, self.index = program, program.new(DocumentId("bank", "one")), 0
+
+
+@pytest.fixture(scope="module")
+def program():
+    changes = {"messages": BANK["messages"] | MESSAGES, "fields": BANK["fields"] | {"labels": "dict[str, str]"}}
+    return BundleLoader(Settings(steps_max=30_000)).load(bundle(PROGRAM.replace("\n    ask:", MORE), **changes).encode())
+
+
+@pytest.fixture
+def threads(monkeypatch):
+    threads = WasmThreads(FIBERS.pause)
+    monkeypatch.setattr(LONG_CALLS, "repeat", threads.repeat)
+    yield threads
+    threads.stop()
+    assert not wasm_threads()
+
+
+def wasm_threads():
+    return [thread for thread in threading.enumerate() if thread.name == "wasm"]
+
+
+def play(document, script):
+    outcomes = [document.run(channel, **arguments) for channel, arguments in script]
+    return [(each.code, each.answer, each.writes, each.steps, each.error) for each in outcomes], document.instance.dump()
+
+
+@pytest.mark.parametrize("quick_fuel", [1, 1_000_000])
+@pytest.mark.parametrize("threaded", [False, True])
+def test_a_program_has_the_same_outcomes(program, threads, monkeypatch, quick_fuel, threaded):
+    repeats = []
+    repeat = threads.repeat if threaded else repeat_here
+    monkeypatch.setattr(LONG_CALLS, "quick_fuel", quick_fuel)
+    monkeypatch.setattr(LONG_CALLS, "repeat", lambda *call: repeats.append(0) or repeat(*call))
+    expected = play(Bank(program), SCRIPT)
+    with pausing():
+        assert interleave([partial(play, Bank(program), SCRIPT) for _ in range(2)]) == [expected] * 2
+    assert {each[0] for each in expected[0]} == {Code.OK, Code.BUDGET, Code.FAILED, Code.REFUSED}
+    assert len(repeats) >= 8
+
+
+@pytest.mark.parametrize("module", [PUPPET, as_component(PUPPET)], ids=["core", "component"])
+def test_a_module_has_the_same_outcomes(threads, monkeypatch, module):
+    script = [("play", {"answer": answer}) for answer in ('{"ok":1}', "nonsense", '{"ok":2,"log":["%s"]}' % ("x" * 9_000))]
+    expected = play(Auction(module), script)
+    monkeypatch.setattr(LONG_CALLS, "quick_fuel", 50_000)
+    with pausing():
+        assert interleave([partial(play, Auction(module), script) for _ in range(2)]) == [expected] * 2
+    assert bool(wasm_threads()) == (module is PUPPET)
+
+
+@pytest.mark.parametrize("channel", ["spin", "poll"])
+def test_threads_are_bounded_and_cancelled_calls_release_them(program, threads, monkeypatch, channel):
+    waiting = []
+    monkeypatch.setattr(LONG_CALLS, "repeat", lambda *call: waiting.append(0) or threads.repeat(*call))
+    with pausing(lambda: bool(waiting)):
+        for _ in range(3 * THREADS_MAX):
+            waiting.clear()
+            paused(Bank(program).run, channel)
+        assert len(wasm_threads()) == THREADS_MAX
+    with pausing():
+        assert interleave([partial(play, Bank(program), SCRIPT[:3])]) == [play(Bank(program), SCRIPT[:3])]
