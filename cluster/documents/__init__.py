@@ -23,6 +23,7 @@ edition_rules.py      the named rules of each edition, with the first bundle for
 meter.py              the execution budget of the running command
 fibers.py             lets long work on one document pause, and resume in a later turn
 pause_marks.py        marks the functions below which a fiber may pause
+discarded.py          frees large states in portions
 seeds.py              separates a command's random values from its IDs
 runaways.py           errors for author code that the node interrupted for using too much time or memory
 quarantine.py         temporarily rejects reads that were interrupted

@@ -57,7 +57,7 @@ wasm.source_map:_numbers
 """
 """Functions that publish only complete values, which do not depend on who computed them, or that never reach a pause point."""
 OBJECTS = """
-fibers:FIBERS local_time.zones:NO_ZONES meter:METER quarantine:QUARANTINE source:_BRANCHES state.discarded:DISCARDED
+fibers:FIBERS local_time.zones:NO_ZONES meter:METER quarantine:QUARANTINE source:_BRANCHES discarded:DISCARDED
 state.patches.trace:_UNTOUCHED
 """
 """Module-level objects that change. The meter is saved with each fiber, and the others have no pause point in a change."""

@@ -48,7 +48,6 @@ def upgrade(
     renames: Renames,
 ) -> tuple[DocumentInstance | None, Outcome]:
     """See runtime.Program.upgrade."""
-    METER.document = document
     old, new = before.declaration, program.declaration
     running: list[Any] = []  # the new document and the command
 

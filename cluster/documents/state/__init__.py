@@ -2,7 +2,6 @@
 
 root.py              StateRoot: the fields of a document; dump and load
 sliced_dump.py       SlicedDump: encodes a large state in slices, between commands
-discarded.py         frees large states in portions
 fields.py            FieldOptions: the options of a field declaration other than its type
 load_registry.py     records the markers and Record classes that a bundle creates while it loads
 types.py             StateType: converts between the three forms of a value (Python, plain, JSON)

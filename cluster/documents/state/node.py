@@ -18,7 +18,7 @@ different reads.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, TypeVar
 
 from cluster.documents.edition_rules import STORED_OBJECTS, VALIDATION_STEPS
@@ -161,6 +161,18 @@ set_lifetime: Callable[[Node, Lifetime | None], None] = vars(Node)["_lifetime"].
 """The slot descriptor's setter, which bypasses Record's `__setattr__`. It is much slower than a read."""
 set_parent: Callable[[Node, Node | None], None] = vars(Node)["_parent"].__set__
 set_slot: Callable[[Node, Any], None] = vars(Node)["_slot"].__set__
+
+
+def unlink_in_steps(parents: list[Node]) -> Iterator[None]:
+    """Like `Node._moot_unlink`, but yield after each step. The list keeps each child alive for longer than its container."""
+    while parents:
+        parent = parents.pop()
+        for _, child in parent._moot_parts():
+            if child._parent is parent:
+                set_parent(child, None)
+                parents.append(child)
+            yield
+        yield
 
 
 def stored(value: Node) -> None:

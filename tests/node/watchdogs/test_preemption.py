@@ -1,4 +1,4 @@
-"""Tests that only long work on one document pauses, and that the watchdogs follow a run across its pauses."""
+"""Tests that only long work pauses, and that the watchdogs follow a run across its pauses."""
 
 import gc
 import subprocess
@@ -50,10 +50,9 @@ class Process:
                 self.preemption.on_tick(None)
 
     @pausable
-    def command(self, units, document="a", grown=0, steps=0):
+    def command(self, units, grown=0, steps=0):
         """Run a command that has a pause point after each unit of time."""
         self.marker.note(3, 7, 0, COMMAND)
-        METER.document = document
         METER.begin(10**9, 10)
         try:
             for _ in range(units):
@@ -86,10 +85,9 @@ def process(tmp_path):
     process.marker.close()
 
 
-def test_short_entries_and_short_commands_of_many_documents_never_pause(process):
+def test_short_work_never_pauses(process):
     for _ in range(100):
         FIBERS.run(process.command, 7)
-    FIBERS.run(lambda: [process.command(7, document) for document in range(100)])
 
 
 def test_a_burst_of_short_commands_of_one_document_pauses(process):
@@ -101,7 +99,7 @@ def test_a_burst_of_short_commands_of_one_document_pauses(process):
 @pytest.mark.parametrize("steps", [0, 300])
 @pytest.mark.parametrize(("others", "length_s"), [(0, SLICE_S_MIN), (24, 0.003), (400, SLICE_S_MAX)])
 def test_a_slice_lasts_half_as_long_as_the_other_work(process, steps, others, length_s):
-    fiber = paused(process.command, 200, "a", 0, steps)
+    fiber = paused(process.command, 200, 0, steps)
     *slices, _ = process.finish(fiber, lambda: process.use(others))
     assert slices == pytest.approx([length_s] * len(slices), abs=UNIT_US / 1e6 * 1.1)
 
@@ -113,11 +111,11 @@ def test_the_guard_does_not_charge_a_run_for_the_work_between_its_slices(process
 @pytest.mark.parametrize(("units", "grown", "limit"), [(1_200, 0, "time"), (600, MIB, "memory")])
 def test_the_guard_adds_up_the_slices_of_a_run(process, units, grown, limit):
     def between():
-        process.command(0, "b")
+        process.command(0)
         process.use(12, -MIB)
 
     with pytest.raises(Interrupt, match=limit):
-        process.finish(paused(process.command, units, "a", grown), between)
+        process.finish(paused(process.command, units, grown), between)
 
 
 def test_the_last_resort_adds_up_only_the_slices_of_a_command(process):

@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from cluster.documents.state import discarded
-from cluster.documents.state.discarded import DISCARDED, STATES_MAX
+from cluster.documents.discarded import DISCARDED, STATES_MAX
+from cluster.documents.state import root
 from tests.documents.conftest import Stage
 
 SOURCE = """
@@ -25,7 +25,7 @@ class Sheet(Document):
 
 @pytest.fixture
 def sheet(monkeypatch):
-    monkeypatch.setattr(discarded, "LARGE_BYTES", 1_000)
+    monkeypatch.setattr(root, "LARGE_BYTES", 1_000)
     sheet = Stage(SOURCE)
     sheet.create()
     sheet.answer("fill")
