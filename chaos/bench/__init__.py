@@ -14,6 +14,7 @@ regions/      latency, moves, leader placement, files and failover with delays b
 flood.py      the throughput of other principals while one principal floods a node
 runaways.py   the latency of a document while code in its shard's other documents loops forever, for every trigger
 unmetered_runaways.py  the same without step metering, for one runaway at a time
+neighbours/   the latency of small documents beside heavy work, with preemption on and off: `moot bench runaways --workload`
 strangers.py  the memory that unauthenticated clients can tie up, and their effect on other clients
 failures.py   whether failed requests and reset connections leave memory flat
 recover.py    the restart time of a cluster that must replay its whole log
@@ -42,6 +43,7 @@ lists.py      the load generator of `query`
 pages.py      the load generator of `watch`: many WebSockets in a separate process
 runaway_clients.py  the clients of `runaways`
 runaway_document.py  the document type of `unmetered_runaways`
+typescript.py  builds the TypeScript documents of `wasm` and `neighbours`
 relay.py      the document type of `links`
 grpc_shop.py  the baseline of `services`, without Moot
 load.py       the load generator of `send` and `grow`, a separate process

@@ -18,17 +18,16 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench.measuring import machine
+from chaos.bench.typescript import build_typescript
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader, Loadable
 from cluster.documents.deploy.wasm_loading import CompiledManifest, module_of
 from cluster.documents.runtime import Code, Invocation
-from cluster.documents.typescript import building
 from cluster.documents.wasm.compiling import engine
 from cluster.documents.wasm.guest import CallOutcome, Guest, Program
 from cluster.foundation.command_errors import CommandFailed, WrongUsage
 from cluster.ids import DocumentId, Principal
-from cluster.tools.projects import npm_package
-from cluster.tools.projects.compilers import build_command, esbuild_package
+from cluster.tools.projects.compilers import build_command
 from cluster.tools.projects.scaffold import GUESTS, Language, Template, guest_files, project_files, typescript_files
 
 NAME: Final = "tally"
@@ -181,11 +180,5 @@ def _written(folder: Path, lang: Language) -> bundle.Bundle:
 
 def _in_typescript(folder: Path) -> bundle.Bundle:
     """The counter without its page. Raises WrongUsage without esbuild."""
-    esbuild, packages = esbuild_package(folder), folder / "node_modules"
-    npm_package.write_package(packages / npm_package.NAME)
-    (packages / "esbuild").symlink_to(esbuild)
     files = typescript_files(NAME)
-    for path in (f"{NAME}.ts", "package.json"):
-        (folder / path).write_bytes(files[path])
-    building.build(folder)
-    return bundle.from_path(folder)
+    return build_typescript(folder, {path: files[path] for path in (f"{NAME}.ts", "package.json")})

@@ -105,6 +105,12 @@ async def fill(write: Write, size: int) -> None:
         await asyncio.gather(*map(write, range(start, min(start + FILLING_AT_ONCE, size))))
 
 
+async def sleep_until(due_s: float) -> None:
+    """Sleep until the monotonic clock has reached `due_s`."""
+    while (early_s := due_s - time.monotonic()) > 0:  # noqa: ASYNC110 - timers can fire early
+        await asyncio.sleep(max(early_s, 0.001))  # uvloop would spin on a shorter delay
+
+
 async def offer(write: Write, size: int, rate: int, seconds: float) -> list[float]:
     """Write to random numbers below `size` at Poisson-distributed times, without waiting for replies. Raises RunFailed.
 
@@ -115,16 +121,15 @@ async def offer(write: Write, size: int, rate: int, seconds: float) -> list[floa
 
     async def timed(number: int, due_s: float) -> None:
         await write(number)
-        latencies_ms.append(1000 * (time.perf_counter() - due_s))
+        latencies_ms.append(1000 * (time.monotonic() - due_s))
 
     gc.disable()  # a collection in this process would count as the server's latency
     try:
         async with asyncio.TaskGroup() as writes:
-            due_s = time.perf_counter()
+            due_s = time.monotonic()
             for _ in range(math.ceil(rate * seconds)):
                 due_s += chance.expovariate(rate)
-                while (early_s := due_s - time.perf_counter()) > 0:  # noqa: ASYNC110 - timers can fire early
-                    await asyncio.sleep(max(early_s, 0.001))  # uvloop would spin on a shorter delay
+                await sleep_until(due_s)
                 writes.create_task(timed(chance.randrange(size), due_s))
     except ExceptionGroup as errors:
         raise RunFailed(f"a write failed: {errors.exceptions[0]}") from errors

@@ -9,6 +9,7 @@ from typing import Annotated, Any, Concatenate, Final, ParamSpec, TypeVar
 
 import typer
 
+from cluster.cli.bench.neighbours import show_neighbours
 from cluster.cli.cluster_calls import run
 from cluster.cli.output import command, err, out, print_json, progress, say, styled, table, wants_json
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
@@ -229,11 +230,24 @@ def runaways(
     runs: Annotated[
         list[int] | None, typer.Option("--runs", help="Number of runs. Repeatable. Default: 1, 10 and 100.", min=1, max=100)
     ] = None,
-    seconds: Seconds = 15.0,
+    seconds: Annotated[
+        float | None,
+        typer.Option("--seconds", help="Duration of each measurement, in seconds. Default: 15, or 4 with --workload.", min=0.2),
+    ] = None,
     count: Annotated[
         int | None,
         typer.Option("--count", help="Number of runaways without step metering. Default: 50.", min=1, max=50),
     ] = None,
+    workload: Annotated[
+        list[str] | None, typer.Option("--workload", help="Heavy work to measure, such as report, or all. Repeatable.")
+    ] = None,
+    nodes: Annotated[
+        int | None, typer.Option("--nodes", help="Number of nodes for --workload. Default: 1.", min=1, max=3)
+    ] = None,
+    repeat: Annotated[
+        int | None, typer.Option("--repeat", help="Number of runs per workload; medians are shown. Default: 1.", min=1)
+    ] = None,
+    compare: Annotated[bool, typer.Option("--compare", help="Run each workload with preemption on and off in turn.")] = False,
     folder: InFolder = None,
 ) -> Exit:
     """Measure how long runaway handlers, views and policies delay another document on the same shard.
@@ -245,6 +259,10 @@ def runaways(
     limits. All combinations together take hours. A delay is measured in the leader's CPU time, and shown in budgets: multiples
     of one run that uses all its steps.
 
+    With --workload, one client repeats heavy work while others write to small documents, whose p99 latency is measured but has
+    no limit. The workloads are report, search, endless, migration, first-view, costly-view, row-policy, cold-load, and
+    ts-search and ts-report, which need esbuild. `ordinary` measures throughput without heavy work.
+
     Exit codes: 0 the longest delay was at most 2 s, or 3 budgets with metering. 1 it was longer, a node exited, or a shard
     halted. 2 invalid usage.
 
@@ -253,6 +271,16 @@ def runaways(
     from chaos.bench.runaways import bench_runaways
     from chaos.runaways.cells import WAIT_BUDGETS_MAX, cells
 
+    if workload:
+        from chaos.bench.neighbours.runs import Plan, bench_neighbours, select_workloads
+
+        if trigger or language or runs or count:
+            raise WrongUsage("--workload cannot be combined with --trigger, --language, --runs or --count")
+        plan = Plan(nodes or 1, seconds or 4.0, repeat or 1, compare)
+        show_neighbours(run_benchmark(bench_neighbours, folder, workloads=select_workloads(workload, _tell), plan=plan))
+        return Exit.DONE
+    if nodes or repeat or compare:
+        raise WrongUsage("--nodes, --repeat and --compare require --workload")
     if not (trigger or language or runs):
         return _unmetered_runaways(folder, count or 50)
     if count is not None:
@@ -265,7 +293,7 @@ def runaways(
         _tell(f"omitted, because the nodes are not secure: {', '.join(omitted)}")
     if not (chosen := [cell for cell in chosen if not cell.trigger.secure]):
         raise WrongUsage("none of these combinations can be measured")
-    found = run_benchmark(bench_runaways, folder, cells=chosen, seconds=seconds)
+    found = run_benchmark(bench_runaways, folder, cells=chosen, seconds=seconds or 15.0)
     grid = table("trigger", "language", ">runs", ">budget ms", ">budgets spent", ">budgets waited")
     for row in found["runaways"]:
         budgets = f"{row['spent_budgets']:.1f}", f"{row['wait_budgets']:.2f}"

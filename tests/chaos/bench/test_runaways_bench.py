@@ -18,6 +18,9 @@ from tests.cli.terminal import called
         ("--trigger flows --language javascript", "none of these"),
         ("--trigger listing-gate", "not secure"),
         ("--trigger alarms --count 1", "cannot be combined"),
+        ("--workload reports", "unknown workload 'reports'"),
+        ("--workload report --runs 1", "cannot be combined"),
+        ("--compare", "require --workload"),
     ],
 )
 def test_cells_that_cannot_be_measured_are_refused(tmp_path, arguments, told):

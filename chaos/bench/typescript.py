@@ -1,0 +1,23 @@
+"""Builds the TypeScript documents of benchmarks, with an esbuild that is already installed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from cluster.documents.deploy import bundle
+from cluster.documents.typescript import building
+from cluster.tools.projects import npm_package
+from cluster.tools.projects.compilers import esbuild_package
+
+
+def build_typescript(folder: Path, files: Mapping[str, bytes]) -> bundle.Bundle:
+    """Write a project's files to an empty directory, and build it. Raises WrongUsage without esbuild."""
+    esbuild = esbuild_package(folder)
+    packages = folder / "node_modules"
+    npm_package.write_package(packages / npm_package.NAME)
+    (packages / "esbuild").symlink_to(esbuild)
+    for path, content in files.items():
+        (folder / path).write_bytes(content)
+    building.build(folder)
+    return bundle.from_path(folder)
