@@ -1162,6 +1162,7 @@ class RecentWork(_message.Message):
     LOOPING_FIELD_NUMBER: _builtins.int
     BACKING_OFF_FIELD_NUMBER: _builtins.int
     STALLED_ASKS_FIELD_NUMBER: _builtins.int
+    PAUSED_FIELD_NUMBER: _builtins.int
     window_ms: _builtins.int
     """The length of the measurement period, in milliseconds."""
     busy_ms: _builtins.int
@@ -1234,6 +1235,10 @@ class RecentWork(_message.Message):
     def stalled_asks(self) -> _containers.RepeatedCompositeFieldContainer[Global___StalledAsk]:
         """Some of the stalled asks, in the shards that the node leads."""
 
+    @_builtins.property
+    def paused(self) -> _containers.RepeatedCompositeFieldContainer[Global___PausedDocument]:
+        """The documents that are paused now, followed by those that were paused most often."""
+
     def __init__(
         self,
         *,
@@ -1259,14 +1264,49 @@ class RecentWork(_message.Message):
         looping: _abc.Iterable[Global___LoopingDocument] | None = ...,
         backing_off: _abc.Iterable[Global___BackedOffDocument] | None = ...,
         stalled_asks: _abc.Iterable[Global___StalledAsk] | None = ...,
+        paused: _abc.Iterable[Global___PausedDocument] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["longest", b"longest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backing_off", b"backing_off", "busy_ms", b"busy_ms", "calls", b"calls", "clients", b"clients", "documents", b"documents", "failures", b"failures", "handlers", b"handlers", "longest", b"longest", "looping", b"looping", "p99_ms", b"p99_ms", "packets", b"packets", "peers_hanging", b"peers_hanging", "principals", b"principals", "shards", b"shards", "spaces", b"spaces", "stalled_asks", b"stalled_asks", "streams_max", b"streams_max", "sync_ms", b"sync_ms", "syncs", b"syncs", "watches_max", b"watches_max", "window_ms", b"window_ms", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backing_off", b"backing_off", "busy_ms", b"busy_ms", "calls", b"calls", "clients", b"clients", "documents", b"documents", "failures", b"failures", "handlers", b"handlers", "longest", b"longest", "looping", b"looping", "p99_ms", b"p99_ms", "packets", b"packets", "paused", b"paused", "peers_hanging", b"peers_hanging", "principals", b"principals", "shards", b"shards", "spaces", b"spaces", "stalled_asks", b"stalled_asks", "streams_max", b"streams_max", "sync_ms", b"sync_ms", "syncs", b"syncs", "watches_max", b"watches_max", "window_ms", b"window_ms", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RecentWork: _TypeAlias = RecentWork  # noqa: Y015
+
+@_typing.final
+class PausedDocument(_message.Message):
+    """A document whose long-running work a node has paused in order to serve other documents."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DOCUMENT_FIELD_NUMBER: _builtins.int
+    HANDLER_FIELD_NUMBER: _builtins.int
+    PAUSES_FIELD_NUMBER: _builtins.int
+    NOW_FIELD_NUMBER: _builtins.int
+    document: _builtins.str
+    """The document, as `space/key`."""
+    handler: _builtins.str
+    """The handler that was paused, as in `HandlerTime`."""
+    pauses: _builtins.int
+    """The number of pauses in the measurement period."""
+    now: _builtins.bool
+    """Whether the handler is paused now."""
+    def __init__(
+        self,
+        *,
+        document: _builtins.str = ...,
+        handler: _builtins.str = ...,
+        pauses: _builtins.int = ...,
+        now: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "handler", b"handler", "now", b"now", "pauses", b"pauses"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PausedDocument: _TypeAlias = PausedDocument  # noqa: Y015
 
 @_typing.final
 class StalledAsk(_message.Message):

@@ -32,8 +32,8 @@ def top(cluster: Cluster, once: Annotated[bool, typer.Option("--once", help="Pri
     """Show the current load by node, shard, document, user, handler and worker.
 
     The display covers the last 30 seconds and refreshes every second until Ctrl-C. Percentages are relative to one core, so a
-    node at 100% is saturated and delays all its clients. Only operators see the names of documents and users. To diagnose high
-    latency, use `moot status`.
+    node at 100% is saturated and delays all its clients. A paused document runs so long that nodes serve others in between.
+    Only operators see the names of documents and users. To diagnose high latency, use `moot status`.
 
     Exit codes: 0 success. 3 no node is reachable. 4 authentication failed, or you have no role.
 
@@ -123,6 +123,13 @@ def _handlers(rows: JsonRows) -> AdaptiveTable:
     return grid
 
 
+def _paused(rows: JsonRows) -> AdaptiveTable:
+    grid = table("paused document", "in handler", ">pauses", "now on")
+    for row in rows:
+        grid.add(row["name"], row["handler"], row["pauses"], ", ".join(row["now_on"]))
+    return grid
+
+
 def _clients(rows: JsonRows) -> AdaptiveTable:
     grid = table("client", ">streams", ">watches")
     for row in rows:
@@ -138,7 +145,7 @@ def _workers(rows: JsonRows) -> AdaptiveTable:
     return grid
 
 
-_OTHERS: Final = {"handlers": _handlers, "clients": _clients, "workers": _workers}
+_OTHERS: Final = {"handlers": _handlers, "paused": _paused, "clients": _clients, "workers": _workers}
 
 
 def _time(ms: float | None) -> str:

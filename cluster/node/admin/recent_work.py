@@ -64,6 +64,7 @@ def recent_work(context: AdminContext, caller: str) -> Row:
         report["shards"] = [_row(name, took_s) for name, took_s in summary.most(partial(_shard, context), SHOWN_MAX)]
         report["principals"] = [_row(name, took_s) for name, took_s in summary.most(lambda part: part[1], SHOWN_MAX)]
         report["handlers"] = _handlers(summary)
+        report["paused"] = _paused(context.core, summary)
         report["workers"] = _workers(context.core, wall_ms)
         report |= {"clients": _clients(context), "streams_max": context.streams_max, "watches_max": WATCHES_PER_STREAM_MAX}
     return report
@@ -152,6 +153,21 @@ def _handlers(found: Summary) -> list[Row]:
     return [
         {"space": space, "handler": _handler(channel), "ms": took_s * 1000, "calls": calls}
         for (space, channel), (took_s, calls) in longest
+    ]
+
+
+def _paused(core: NodeCore, found: Summary) -> list[Row]:
+    """Return the documents that are paused now, followed by those that were paused most often."""
+    now = {(busy.id, busy.channel) for busy in core.context.scheduler.busy}
+    shown = nlargest(HANDLERS_SHOWN_MAX, {*now, *found.pauses}, key=lambda each: (each in now, found.pauses[each], each))
+    return [
+        {
+            "document": str(DocumentId(*name)),
+            "handler": _handler(channel),
+            "pauses": found.pauses[name, channel],
+            "now": (name, channel) in now,
+        }
+        for name, channel in shown
     ]
 
 

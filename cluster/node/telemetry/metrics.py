@@ -57,6 +57,7 @@ GAUGES: Final[Mapping[str, str]] = {
     "moot_watches": "Watched views in the shards that this node leads.",
     "moot_documents_in_memory": "Documents loaded in memory.",
     "moot_documents_parked": "Documents on this node that are waiting for an interrupted command to be aborted or retried.",
+    "moot_documents_paused": "Documents whose long-running work this node has paused to serve others. `moot top` names them.",
     "moot_cache_bytes": (
         "Memory used by cached documents, which the setting cache_bytes_max limits. Measured about once per second."
     ),
@@ -83,6 +84,7 @@ COUNTERS: Final[Mapping[str, str]] = {
     "moot_commands_aborted_total": (
         "Commands that this node, as leader, has proposed to abort because they used too much time or memory."
     ),
+    "moot_document_pauses_total": "Times that this node paused a document's long-running work to serve others.",
     "moot_calls_refused_total": "Calls rejected with a retryable error, such as no leader, no quorum or no capacity.",
     "moot_fsyncs_total": "Disk syncs, each of which makes a batch of writes durable.",
     "moot_event_loop_stalls_total": (
@@ -196,6 +198,8 @@ class NodeMetrics:
             "moot_fsync_seconds": loop.sync_times.percentile(MEDIAN, monotonic_ms())[1] / 1000,
             "moot_calls_refused_total": self._sources.times.refused,
             "moot_commands_aborted_total": loop.core.replica_set.aborts.proposed,
+            "moot_documents_paused": len(loop.core.context.scheduler.busy),
+            "moot_document_pauses_total": loop.core.context.work.pauses,
             "moot_fsyncs_total": loop.syncs,
             "moot_event_loop_lag_seconds": loop.lag_ms / 1000,
             "moot_event_loop_stalls_total": math.nan if gossip is None else gossip.stalls,

@@ -9,7 +9,7 @@ Invariant: no decision depends on the profile, so it may differ between nodes, a
 from __future__ import annotations
 
 import math
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from heapq import nlargest
@@ -37,6 +37,8 @@ Part = tuple[Name, str, bool]
 """A document, the principal for whom the node worked on it, and whether the work was a read."""
 Handler = tuple[str, str]
 """A space and a channel."""
+PausedHandler = tuple[Name, str]
+"""A document, and the channel whose handler was paused."""
 
 
 class SlidingWindow(Generic[T]):
@@ -68,13 +70,14 @@ class SlidingWindow(Generic[T]):
 class _Slice:
     """One time bucket of a node's work profile."""
 
-    __slots__ = ("busy_s", "handlers", "longest", "spent_s")
+    __slots__ = ("busy_s", "handlers", "longest", "pauses", "spent_s")
 
     def __init__(self) -> None:
         self.busy_s = 0.0
         self.spent_s: dict[Part, float] = {}
         self.longest: tuple[float, Part] | None = None
         self.handlers: dict[Handler, tuple[float, int]] = {}
+        self.pauses: Counter[PausedHandler] = Counter()
 
     def record_handler(self, handler: Handler, took_s: float, calls: int) -> None:
         before_s, before = self.handlers.get(handler, (0.0, 0))
@@ -90,7 +93,7 @@ class RecentWork:
     cpu_clock: the CPU seconds of this thread.
     """
 
-    __slots__ = ("_cpu_clock", "_slices", "_turn_cpu_s", "clock")
+    __slots__ = ("_cpu_clock", "_slices", "_turn_cpu_s", "clock", "pauses")
 
     def __init__(self, clock: Callable[[], float] = float, cpu_clock: Callable[[], float] = lambda: math.inf) -> None:
         self.clock = clock
@@ -98,6 +101,8 @@ class RecentWork:
         self._turn_cpu_s = 0.0
         """The CPU time at which the current turn began."""
         self._slices = SlidingWindow(_Slice)
+        self.pauses = 0
+        """The number of pauses since the node started."""
 
     def begin_turn(self) -> None:
         """Start measuring the CPU time of a turn."""
@@ -111,6 +116,14 @@ class RecentWork:
     def record_turn(self, took_s: float) -> None:
         """Record that the node's event loop was busy for `took_s`, on any kind of work."""
         self._slices.now(self.clock()).busy_s += took_s
+
+    def record_pause(self, document: Name, channel: str) -> None:
+        """Record that a document's handler was paused."""
+        self.pauses += 1
+        now = self._slices.now(self.clock())
+        now.pauses[document, channel] += 1
+        if len(now.pauses) > 2 * NAMES_MAX:
+            now.pauses = Counter(dict(now.pauses.most_common(NAMES_MAX)))
 
     def read(self, began_s: float, document: Name, principal: str) -> None:
         """Record a read of a document that started at `began_s`."""
@@ -168,12 +181,14 @@ class RecentWork:
         parts: dict[Part, float] = {}
         together = _Slice()
         for each in slices:
+            together.pauses.update(each.pauses)
             for handler, (took_s, calls) in each.handlers.items():
                 together.record_handler(handler, took_s, calls)
             for part, spent_s in each.spent_s.items():
                 parts[part] = parts.get(part, 0.0) + spent_s
         longest = max([each.longest for each in slices if each.longest is not None], default=None)
-        return Summary(now_s - since_s, sum(each.busy_s for each in slices), parts, longest, together.handlers)
+        busy_s = sum(each.busy_s for each in slices)
+        return Summary(now_s - since_s, busy_s, parts, longest, together.handlers, together.pauses)
 
 
 def _merge_cheapest(spent_s: dict[Part, float]) -> dict[Part, float]:
@@ -201,6 +216,7 @@ class Summary:
     parts: the time per document and principal.
     longest: the longest single operation.
     handlers: the total time and number of calls per handler.
+    pauses: the number of pauses per document and handler.
     """
 
     window_s: float
@@ -208,6 +224,7 @@ class Summary:
     parts: dict[Part, float]
     longest: tuple[float, Part] | None
     handlers: dict[Handler, tuple[float, int]]
+    pauses: Counter[PausedHandler]
 
     def most(self, name: Callable[[Part], T], count: int) -> list[tuple[T, float]]:
         """Return the documents, spaces or principals that took the most time, with their seconds."""

@@ -43,7 +43,12 @@ def added_up(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
         named = [_named_row(name, parts, window_ms) for name, parts in spent.items()]
         totals[kind] = sorted(named, key=lambda row: (-row["busy"], row["name"]))[:SHOWN_MAX]
 
-    more = {"handlers": _handlers(rows, window_ms), "workers": workers_added_up(rows), "clients": _clients(rows)}
+    more = {
+        "handlers": _handlers(rows, window_ms),
+        "paused": _paused(rows),
+        "workers": workers_added_up(rows),
+        "clients": _clients(rows),
+    }
     return totals | {kind: listed[:SHOWN_MAX] for kind, listed in more.items()}
 
 
@@ -60,6 +65,19 @@ def _handlers(rows: Sequence[Mapping[str, Any]], window_ms: float) -> list[dict[
         {"name": name, "busy": _share(ms, window_ms), "each_ms": round(ms / calls[name], 3)}
         for name, ms in sorted(spent_ms.items(), key=lambda one: (-one[1], one[0]))
     ]
+
+
+def _paused(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
+    """Return the recent pauses of each document and handler. `now_on` lists the nodes on which it is paused now."""
+    found: dict[tuple[str, str], dict[str, Any]] = {}
+    for row in rows:
+        for each in row.get("paused", ()):
+            empty = {"name": each["document"], "handler": each["handler"], "pauses": 0, "now_on": []}
+            merged = found.setdefault((each["document"], each["handler"]), empty)
+            merged["pauses"] += each["pauses"]
+            if each["now"]:
+                merged["now_on"].append(row["node_id"])
+    return sorted(found.values(), key=lambda each: (not each["now_on"], -each["pauses"], each["name"]))
 
 
 def _clients(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:

@@ -33,6 +33,7 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
         began_s, now_s = now_s, now_s + took_s
         work.read(began_s, ("burn", "hot"), principal)
     work.record_turn(4.0)
+    work.record_pause(("burn", "hot"), "spin")
     times.note(2.0, 98, monotonic_ms())
     times.note(2_000.0, 2, monotonic_ms())
     wall_ms = round(time.time() * 1000)
@@ -84,6 +85,7 @@ def test_operators_see_names(access: Access, caller: str) -> None:
     ]
     assert [each["document"] for each in told["looping"]] == [*(f"burn/{key}" for key in range(5)), "echo/a"]
     assert told["backing_off"] == [{"space": "burn", "document": "burn/hot", "cause": "ring", "failures": 3, "delay_ms": 200}]
+    assert told["paused"] == [{"document": "burn/hot", "handler": "spin", "pauses": 1, "now": False}]
     assert [tuple(each.values()) for each in told["clients"]] == [("kiosk@acme", 600, 0), ("wall@acme", 0, 70)]
 
 

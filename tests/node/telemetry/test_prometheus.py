@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import urllib.request
 from pathlib import Path
 from types import SimpleNamespace
 
+import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
+from chaos.bench.neighbours.workloads import HERE as HEAVY_DOCUMENTS
 from chaos.live.load import LEDGER
 from chaos.live.processes import LiveCluster, until
+from cluster.errors import BudgetExceeded
 from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.telemetry.labelled_metrics import LABELLED
 from cluster.node.telemetry.metrics import COUNTERS, GAUGES
 from cluster.node.telemetry.prometheus import NodeCollector
+from tests.cli.terminal import called
 from tests.listening import TIMEOUT_S
 from tests.node.transport.recorder import free_port
 
@@ -82,3 +87,41 @@ async def test_a_node_reports_its_state_and_activity(tmp_path: Path) -> None:
         assert counters.node_id == live.nodes[0].node_id
         assert counters.metrics["moot_commands_applied_total"] == after["moot_commands_applied_total"]
         assert sum(each.count for each in counters.calls) == after["moot_call_seconds_count"]
+
+
+@pytest.mark.slow
+async def test_metrics_count_paused_documents_and_top_names_them(tmp_path: Path) -> None:
+    port = free_port()
+    async with LiveCluster(tmp_path / "cluster", 1, shards=1, settings={"metrics_port": port}) as live, live.client() as client:
+        await live.deploy("games", HEAVY_DOCUMENTS / "game.py")
+        await client.create("games", "slow")
+        seen = asyncio.Event()
+
+        async def spin() -> None:
+            while not seen.is_set():
+                with contextlib.suppress(BudgetExceeded):
+                    await client.send("games", "slow", "spin")
+
+        async def top(*options: str):
+            return await asyncio.to_thread(called, "top", "--once", *options, "--address", live.addresses[0], cwd=tmp_path)
+
+        async def is_counted() -> bool:
+            metrics = await asyncio.to_thread(read, port)
+            assert metrics["moot_documents_parked"] == 0, "a paused document does not wait for an abort"
+            return metrics["moot_documents_paused"] == 1
+
+        async def is_named() -> bool:
+            return any(row["now_on"] == ["n1"] for row in (await top("--json")).json["paused"])
+
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(spin())
+            await until(is_counted, "the gauge counts the paused document")
+            await until(is_named, "top shows that it is paused now")
+            seen.set()
+
+        after = await asyncio.to_thread(read, port)
+        assert after["moot_documents_paused"] == 0
+        (row,) = [row for row in (await top("--json")).json["paused"] if row["handler"] == "spin"]
+        assert (row["name"], row["now_on"]) == ("games/slow", []), "it stays listed for the length of the window"
+        assert 0 < row["pauses"] <= after["moot_document_pauses_total"]
+        assert "paused document" in (await top()).out

@@ -133,3 +133,16 @@ def test_the_longest_operation_is_a_single_command_and_expires_with_its_bucket()
 
     measured.now_s += SLICES * SLICE_S
     assert measured.work.summary().longest is None
+
+
+def test_pauses_are_bounded_and_expire_but_their_total_does_not() -> None:
+    measured = Measured()
+    for key in range(5 * NAMES_MAX):
+        measured.work.record_pause(HOT, "spin")
+        measured.work.record_pause(("burn", str(key)), "spin")
+    pauses = measured.work.summary().pauses
+    assert pauses[HOT, "spin"] == 5 * NAMES_MAX
+    assert len(pauses) <= 2 * NAMES_MAX
+    measured.now_s += SLICES * SLICE_S
+    assert not measured.work.summary().pauses
+    assert measured.work.pauses == 10 * NAMES_MAX

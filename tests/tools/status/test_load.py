@@ -28,7 +28,7 @@ def test_a_document_shows_the_principal_that_caused_most_of_its_work():
 
 
 def test_a_missing_response_counts_as_no_work():
-    kinds = ("nodes", "shards", "spaces", "documents", "principals", "handlers", "workers", "clients")
+    kinds = ("nodes", "shards", "spaces", "documents", "principals", "handlers", "paused", "workers", "clients")
     assert added_up([]) == {"window_ms": 0, "named": False, **{kind: [] for kind in kinds}}
 
 
@@ -43,3 +43,17 @@ def test_the_client_with_most_open_across_all_nodes_is_first():
     ann, eve = [{"principal": who, "streams": streams, "watches": 1} for who, streams in (("ann", 5), ("eve", 4))]
     found = added_up([told("n1", 0, clients=[ann, eve]), told("n2", 0, clients=[eve])])
     assert found["clients"] == [{"name": "eve", "streams": 8, "watches": 2}, {"name": "ann", "streams": 5, "watches": 1}]
+
+
+def test_pauses_are_summed_over_nodes_and_documents_paused_now_are_first():
+    def paused(document, pauses, now):
+        return {"document": document, "handler": "sum", "pauses": pauses, "now": now}
+
+    rows = [
+        told("n1", 0, paused=[paused("shop/a", 90, False), paused("shop/b", 1, False)]),
+        told("n2", 0, paused=[paused("shop/b", 2, True)]),
+    ]
+    assert added_up(rows)["paused"] == [
+        {"name": "shop/b", "handler": "sum", "pauses": 3, "now_on": ["n2"]},
+        {"name": "shop/a", "handler": "sum", "pauses": 90, "now_on": []},
+    ]
