@@ -153,6 +153,7 @@ def _handlers(found: Summary) -> list[Row]:
     return [
         {"space": space, "handler": _handler(channel), "ms": took_s * 1000, "calls": calls}
         for (space, channel), (took_s, calls) in longest
+        if calls  # readers divide by it, and the first call may still be paused
     ]
 
 

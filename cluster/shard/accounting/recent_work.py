@@ -117,11 +117,13 @@ class RecentWork:
         """Record that the node's event loop was busy for `took_s`, on any kind of work."""
         self._slices.now(self.clock()).busy_s += took_s
 
-    def record_pause(self, document: Name, channel: str) -> None:
-        """Record that a document's handler was paused."""
+    def record_pause(self, began_s: float, document: Name, command: LogCommand) -> None:
+        """Record that a command has run since `began_s`, and is now paused. It counts as a call once it has finished."""
+        now_s = self.ran(began_s, document, [command])
+        now = self._slices.now(now_s)
+        now.record_handler((document[0], command.channel), now_s - began_s, 0)
         self.pauses += 1
-        now = self._slices.now(self.clock())
-        now.pauses[document, channel] += 1
+        now.pauses[document, command.channel] += 1
         if len(now.pauses) > 2 * NAMES_MAX:
             now.pauses = Counter(dict(now.pauses.most_common(NAMES_MAX)))
 

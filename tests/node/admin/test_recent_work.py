@@ -17,6 +17,7 @@ from cluster.node.loop import monotonic_ms
 from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.shard.accounting.recent_work import RecentWork
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.message_chains import LoopingDocument
 from cluster.shard.proposals.asks import Progress, StalledAsk
@@ -33,7 +34,7 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
         began_s, now_s = now_s, now_s + took_s
         work.read(began_s, ("burn", "hot"), principal)
     work.record_turn(4.0)
-    work.record_pause(("burn", "hot"), "spin")
+    work.record_pause(now_s, ("burn", "hot"), LogCommand(1, "burn", "hot", "spin", b"{}", "eve@acme", b"", 0, 0, b""))
     times.note(2.0, 98, monotonic_ms())
     times.note(2_000.0, 2, monotonic_ms())
     wall_ms = round(time.time() * 1000)
@@ -86,6 +87,7 @@ def test_operators_see_names(access: Access, caller: str) -> None:
     assert [each["document"] for each in told["looping"]] == [*(f"burn/{key}" for key in range(5)), "echo/a"]
     assert told["backing_off"] == [{"space": "burn", "document": "burn/hot", "cause": "ring", "failures": 3, "delay_ms": 200}]
     assert told["paused"] == [{"document": "burn/hot", "handler": "spin", "pauses": 1, "now": False}]
+    assert told["handlers"] == [], "a handler without a finished call has no mean duration"
     assert [tuple(each.values()) for each in told["clients"]] == [("kiosk@acme", 600, 0), ("wall@acme", 0, 70)]
 
 

@@ -11,6 +11,7 @@ from cluster.shard.accounting.recent_work import NAMES_MAX, SLICE_S, SLICES, Par
 from cluster.shard.model.entries import CommandKind, LogCommand
 
 HOT, CALM = ("burn", "hot"), ("burn", "calm")
+SPIN = LogCommand(int(CommandKind.SEND), *HOT, "spin", b"{}", "eve@acme", b"", 0, 0, b"")
 
 
 class Measured:
@@ -135,11 +136,19 @@ def test_the_longest_operation_is_a_single_command_and_expires_with_its_bucket()
     assert measured.work.summary().longest is None
 
 
+def test_the_slices_of_a_paused_command_count_as_one_call_of_its_handler() -> None:
+    measured = Measured()
+    measured.work.record_pause(measured.now_s - 0.5, HOT, SPIN)
+    measured.run(HOT, 0.25, {"eve@acme": 0})
+    assert measured.work.summary().handlers == {("burn", "spin"): (0.75, 1)}
+    assert measured.by(0) == {HOT: 0.75}
+
+
 def test_pauses_are_bounded_and_expire_but_their_total_does_not() -> None:
     measured = Measured()
     for key in range(5 * NAMES_MAX):
-        measured.work.record_pause(HOT, "spin")
-        measured.work.record_pause(("burn", str(key)), "spin")
+        measured.work.record_pause(measured.now_s, HOT, SPIN)
+        measured.work.record_pause(measured.now_s, ("burn", str(key)), SPIN)
     pauses = measured.work.summary().pauses
     assert pauses[HOT, "spin"] == 5 * NAMES_MAX
     assert len(pauses) <= 2 * NAMES_MAX
