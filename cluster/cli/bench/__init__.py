@@ -1,6 +1,7 @@
 """`moot bench`: the commands that run benchmarks.
 
 commands.py    `moot bench`
+neighbours.py  the output of `moot bench runaways --workload`
 peers.py       `moot bench peers`
 transfer.py    `moot bench transfer`
 rooms.py       `moot bench rooms`
