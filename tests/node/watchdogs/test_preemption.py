@@ -16,7 +16,7 @@ from cluster.node.watchdogs import gc_schedule
 from cluster.node.watchdogs.gc_schedule import GcScheduler
 from cluster.node.watchdogs.last_resort import Watchdog
 from cluster.node.watchdogs.poison import PageMarker
-from cluster.node.watchdogs.preemption import GRACE_S, SLICE_S_MAX, SLICE_S_MIN, TICK_MS, Preemption
+from cluster.node.watchdogs.preemption import GRACE_S, SLICE_S_MAX, SLICE_S_MIN, STEPS_PER_CHECK, TICK_MS, Preemption
 from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from cluster.node.watchdogs.stuck_reads import StuckReads
 from tests.documents.pauses import paused, pausing
@@ -96,7 +96,7 @@ def test_a_burst_of_short_commands_of_one_document_pauses(process):
     assert process.cpu_s() == pytest.approx(TICK_MS / 1000 + GRACE_S, abs=UNIT_US / 1e6 * 1.1)
 
 
-@pytest.mark.parametrize("steps", [0, 300])
+@pytest.mark.parametrize("steps", [0, STEPS_PER_CHECK + 1])
 @pytest.mark.parametrize(("others", "length_s"), [(0, SLICE_S_MIN), (24, 0.003), (400, SLICE_S_MAX)])
 def test_a_slice_lasts_half_as_long_as_the_other_work(process, steps, others, length_s):
     fiber = paused(process.command, 200, 0, steps)
