@@ -4,6 +4,7 @@ observer.py                  the events that checkers and the other components o
 checker.py                   base classes of checkers
 violation.py                 the exception for a violated invariant
 history.py                   the history of client calls and their responses
+busy.py                      access to documents whose commands may be paused
 
 Raft and apply:
     consensus.py             Raft's safety properties, for all replicas and their disks

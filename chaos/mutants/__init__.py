@@ -11,6 +11,7 @@ consensus.py         appending, acknowledging and committing; the order of write
 leases.py            lease-based reads
 storage.py           corruption, read errors and write ordering
 custody.py           the rule for destroying replica data
+preemption.py        splits, snapshots and reads while a command is paused
 privacy.py           information leaks that chaos/privacy/ detects without the simulator
 revocation.py        access that is decided on a stale link, in the revocation cells of chaos/privacy/
 leaks.py             information leaks to viewers, detected in seeds with two worlds
@@ -44,6 +45,7 @@ from chaos.mutants import (
     leases,
     operator_actions,
     placement,
+    preemption,
     privacy,
     reads,
     replicas,
@@ -70,6 +72,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *leases.MUTANTS,
     *storage.MUTANTS,
     *custody.MUTANTS,
+    *preemption.MUTANTS,
     *privacy.MUTANTS,
     *revocation.MUTANTS,
     *leaks.MUTANTS,

@@ -18,6 +18,7 @@ from chaos.sim.disasters.draw import draw_composed, draw_custody, draw_disasters
 from chaos.sim.disasters.episodes import EPISODES
 from chaos.sim.focused.draw import FOCUSED_MARKS, draw_focused
 from chaos.sim.large.draw import LARGE_MARKS, draw_growth, draw_large, draw_maintenance, draw_travel
+from chaos.sim.pauses import sometimes_with_pauses
 from chaos.sim.privacy.draw import draw_privacy
 from chaos.sim.privacy.paths import PAIRS
 from chaos.sim.regions import Layout, parse_layout, sometimes_in_regions
@@ -36,7 +37,7 @@ FAILURES_MAX = 20
 class Suite:
     """A family of simulator scenarios, with its generator and its coverage goals.
 
-    draw: generates a seed's scenario, without a topology.
+    draw: generates a seed's scenario, without a topology or pauses.
     option: the command-line option that selects the suite.
     marks: the rare events that its seeds should reach.
     exhaustive: whether a sweep over many seeds fails if it misses one of those events.
@@ -52,7 +53,7 @@ class Suite:
 
     def scenario(self, seed: int) -> Scenario:
         """The scenario that `moot chaos sim` runs for a seed."""
-        return self.layout(self.draw(seed))
+        return sometimes_with_pauses(self.layout(self.draw(seed)))
 
     def in_regions(self, regions: str, bandwidth: str | None = None) -> Suite:
         """This suite with the values of `--regions` and `--bandwidth`. Raises ConfigurationInvalid."""

@@ -257,6 +257,7 @@ class Scenario:
     large: the hosts, zones and joins of a cluster with dozens of nodes (`chaos.sim.large`).
     disasters: failures that only an operator can recover from. Such a run has its own workload (`chaos.sim.disasters`).
     privacy: scripts that run twice with different secrets, as the only workload (`chaos.sim.privacy`).
+    pauses: whether commands pause, as slow ones do on a real node (`chaos.sim.pauses`).
     topology: the regions of the nodes and clients, or None for a single data center (`chaos.sim.regions`).
     """
 
@@ -300,6 +301,7 @@ class Scenario:
     disasters: DisasterPlan | None = None
     privacy: PrivacyPlan | None = None
     topology: Topology | None = None
+    pauses: bool = False
 
     @property
     def nodes(self) -> int:

@@ -9,7 +9,6 @@ Read in this order:
 replica.py           the replica: step, apply, housekeeping
 apply_loop.py        the apply loop, which reads committed entries and stops at a fault
 preemption.py        finishes slow commands over several turns
-read_ahead.py        the sizes of a time slice's reads from the log
 health.py            the fault conditions of a replica, and what each one forbids
 request_tracker.py   queues client operations, and passes them to the write path or the read path
 read_server.py       decides when each read or watch runs

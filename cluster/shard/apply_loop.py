@@ -21,7 +21,7 @@ from cluster.shard.health import HealthEvent
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, Abort, Isolation, decode_entry, isolations_in
 from cluster.shard.model.parked import BusyState, DocumentBusy, ParkedState
-from cluster.shard.read_ahead import read_sizes
+from cluster.shard.persistence.read_ahead import read_sizes
 from cluster.shard.split import apply_split
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from tests.documents.handlers.linked import SOURCE, Linked
 class Memory(dict[tuple[str, str], Any]):
     """A cache of documents of one space."""
 
-    held = recovered = ()
+    held = recovered = busy = ()
     observer = SimpleNamespace(report_read_failures=lambda live, who: None)
 
     def __init__(self) -> None:
@@ -37,6 +37,8 @@ class Memory(dict[tuple[str, str], Any]):
 
     def peek(self, space: str, key: str) -> Any:
         return self.get((space, key))
+
+    peek_even_if_busy = peek
 
     find_or_halt = find = peek
 

@@ -21,7 +21,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SPLIT_MARK
 from cluster.shard.model.epochs import raise_epoch
 from cluster.shard.model.parked import ParkedState
-from cluster.shard.read_ahead import read_sizes
+from cluster.shard.persistence.read_ahead import read_sizes
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica

@@ -10,7 +10,7 @@ from collections.abc import Callable, Container
 from cluster.foundation.empty import NO_ITEMS
 from cluster.ids import LogIndex, Name
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.persistence import slicing
+from cluster.shard.persistence import busy_documents, slicing
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.eviction import WEIGHED_AT_ONCE, evict_ended, free_moved
 from cluster.shard.storage.engine import Batch
@@ -76,7 +76,7 @@ class HousekeepingPass:
     def save_due(self, cache: DocumentCache, now_ms: float, cut: LogIndex, batch: Batch, expired: Callable[[], bool]) -> bool:
         """Checkpoint the documents that are idle or have unsaved entries up to `cut`. Return False if time ran out."""
         if not self.unfinished:  # a resumed pass must not scan all unsaved documents again
-            cache.save_after_runs(cut)
+            busy_documents.save_after_runs(cache, cut)
             unsaved = cache.unsaved.values()
             due = [
                 live

@@ -33,6 +33,7 @@ def build_replica(applied=4, parked_at=0, saved=None, row=None, voters=(1, 2, 3)
     replica = Mock(**{"replica": 1, "applied": applied, "next_index": applied + 1, "health": WELL, "amnesia": None, **fields})
     replica.raft = Stub(applied_index=fields.get("handed", applied), configuration=Configuration(voters, recovered=forks))
     replica.cache.parked = {DOCUMENT: Stub(next_index=parked_at)} if parked_at else {}
+    replica.cache.busy = {}
     replica.cache.owns = lambda *name: owns
     replica.cache.record = replica.cache.read_checkpoint = lambda document: record
     replica.stored.history.last = lambda document: row and Stub(body=row)

@@ -110,3 +110,32 @@ def test_replay_gives_the_same_sums_and_begins_again_after_an_entry_that_a_check
     assert between(restarted.applier.digest, 2, 3) == between(first.applier.digest, 2, 3)
     restarted.replay(*entries(restarted)[3])
     assert restarted.applier.digest.origin == 4
+
+
+@given(entries=st.lists(st.dictionaries(st.sampled_from("abc"), st.sampled_from([b"", b"1", b"2"]))), data=st.data())
+def test_pauses_do_not_change_the_sums(entries, data) -> None:
+    plain, paused, waiting = AppliedDigest(LogIndex(0)), AppliedDigest(LogIndex(0)), []
+
+    def finish_one():
+        index, key, chain = waiting.pop(data.draw(st.integers(0, len(waiting) - 1)))
+        paused.fill(index, ("tally", key), chain, counts=bool(chain))
+
+    for index, chains in enumerate(entries, 1):
+        busy = [key for key in chains if data.draw(st.booleans())]
+        if any(chains.values()):
+            plain.add(index, b"".join(chains.values()))
+        if busy:
+            known = {("tally", key): None if key in busy else chain for key, chain in chains.items()}
+            paused.hold(index, known, counts=any(known.values()))
+            waiting += [(index, key, chains[key]) for key in busy]
+        elif any(chains.values()):
+            paused.add(index, b"".join(chains.values()))
+        while waiting and data.draw(st.booleans()):
+            finish_one()
+        finished = min([index, *[each[0] - 1 for each in waiting]])
+        assert paused.index <= finished
+        assert paused.through(finished) == plain.through(finished)
+
+    while waiting:
+        finish_one()
+    assert (paused.index, paused.total) == (plain.index, plain.total)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+from cluster.documents.runtime import NO_LINK_USES
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId, NodeId
 from cluster.raft.lineage import UNFORKED
@@ -25,6 +26,7 @@ class Documents:
     def __init__(self):
         self.all, self.unsaved, self.saved_due_ms, self.errors, self.offloading, self.wanted = {}, {}, {}, {}, {}, {}
         self.evicted, self.held, self.cold, self.used, self.touched = set(), set(), set(), [], []
+        self.busy = set()
         self.unreadable = self.unfit = ""
         self.freshness = self.totals = None
         self.interval, self.lineage = (0, 1), UNFORKED
@@ -33,6 +35,7 @@ class Documents:
     def add(self, key, space="shop", *, saved=True, pending=None, links=None, connections=None, **fields):
         instance = SimpleNamespace(pending=pending, links=links, connections=connections, has_debts=False)
         defaults = {"epoch": 1, "upgraded_index": 0, "frozen": "", "code_hash": b"code", "lifetime": None, "due_ms": None}
+        defaults |= {"alive": True, "program": SimpleNamespace(link_uses=getattr(links, "uses", NO_LINK_USES))}
         live = SimpleNamespace(id=DocumentId(space, key), instance=instance, **defaults | fields)
         self.all[live.id] = self.unsaved[live.id] = live
         if saved:
@@ -45,6 +48,8 @@ class Documents:
 
     def peek(self, *name):
         return None if name in self.evicted else self.all.get(name)
+
+    peek_even_if_busy = peek
 
     def find_or_halt(self, *name):
         if name in self.errors:

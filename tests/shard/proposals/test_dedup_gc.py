@@ -24,7 +24,7 @@ from cluster.shard.proposals.dedup_gc import DedupGC
 class Bank:
     """Documents that remember as many senders as they can. The shards of these are asked, and answer when the test says so."""
 
-    held = ()
+    held = busy = ()
 
     def __init__(self, *keys: str, senders: int = 4) -> None:
         self.asked: dict[str, Any] = {}

@@ -29,6 +29,7 @@ class Purses:
     def __init__(self, *keys: str, frozen: str = "") -> None:
         self.unsaved: dict[tuple[str, str], Any] = {}
         self.held: dict[tuple[str, str], None] = {}
+        self.busy = ()
         self.interval, self.lineage = (0, 1), UNFORKED
         self.without_code: set[str] = set()
         self.stored = {key: self.purse(key, frozen) for key in keys}
@@ -47,6 +48,8 @@ class Purses:
 
     def peek(self, space: str, key: str) -> Any:
         return self.memory.get(key)
+
+    peek_even_if_busy = peek
 
     def find_or_halt(self, space: str, key: str) -> Any:
         if key in self.without_code:

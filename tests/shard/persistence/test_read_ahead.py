@@ -2,7 +2,7 @@
 
 from itertools import islice
 
-from cluster.shard.read_ahead import read_sizes
+from cluster.shard.persistence.read_ahead import read_sizes
 
 
 def test_reads_double_up_to_their_limit():

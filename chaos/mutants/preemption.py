@@ -1,0 +1,55 @@
+"""Mutants in the handling of busy documents."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import SHORT_LOGS, Reach, only, steady
+from chaos.sim.batch import Suite
+from chaos.sim.focused.tracks import outages
+from cluster.ids import DocumentId
+from cluster.shard import preemption
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.parked import BusyState
+from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.split_data import SplitStaging
+from cluster.shard.replica import ShardReplica
+
+MUTANTS, mutant = collector()
+
+
+def _with_pauses(reach: Reach) -> Reach:
+    suite = Suite(lambda seed: replace(reach.suite.draw(seed), pauses=True), "", ())
+    return Reach(f"{reach.name}, pauses", suite, reach.admits)
+
+
+@mutant("a split does not copy the changes of a command that was paused", _with_pauses(only("ledger", "splits_ms")))
+def split_misses_a_paused_command(patch: Patch) -> None:
+    def note(staging: SplitStaging, live: LiveDocument) -> None:
+        if live.id not in staging._cache.busy:
+            mark(staging, live)
+
+    def resume_use(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> None:
+        on_change, replica.cache.on_change = replica.cache.on_change, None
+        resume(replica, busy, turn)
+        replica.cache.on_change = on_change
+
+    mark = patch.set(SplitStaging, "note", note)
+    resume = patch.set(preemption, "_resume_use", resume_use)
+
+
+@mutant("a snapshot omits the unsaved commands of a busy document", _with_pauses(steady(outages, **SHORT_LOGS)))
+def snapshot_overlooks_a_busy_document(patch: Patch) -> None:
+    patch.set(BusyState, "first_unsaved", property(lambda busy: busy.task.index))
+
+
+@mutant("a busy document is read from its checkpoint", _with_pauses(only("ledger")))
+def busy_document_read_from_disk(patch: Patch) -> None:
+    def find(cache: DocumentCache, space: str, key: str) -> LiveDocument | None:
+        found: LiveDocument | None
+        found = cache._load_stored(DocumentId(space, key)) if (space, key) in cache.busy else before(cache, space, key)
+        return found
+
+    before = patch.set(DocumentCache, "find", find)

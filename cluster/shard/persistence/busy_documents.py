@@ -1,0 +1,68 @@
+"""Withdraws a document from the cache while its commands are paused (`cluster.shard.preemption`), and returns it afterward.
+
+Invariant: a busy document is neither in `documents` nor in `unsaved`, so no pass can save or evict it. Loading it raises
+DocumentBusy, `peek` asserts that it is not busy, and `oldest_unsaved` keeps the log that its checkpoint lacks.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.documents.fibers import FIBERS
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.parked import BusyState
+from cluster.shard.scheduling.scheduler import BUSY_MAX
+
+if TYPE_CHECKING:
+    from cluster.shard.persistence.cache import DocumentCache
+
+
+def may_pause(cache: DocumentCache, live: LiveDocument) -> bool:
+    """Return whether a document may become busy. Busy documents cannot be evicted, so they get half of the budget."""
+    others = cache.reads.scheduler.busy
+    if others and 2 * (live.weighed_bytes + sum(each.live.weighed_bytes for each in others)) > cache.budget.bytes_max:
+        return False
+    return len(others) < BUSY_MAX and live.id not in cache.held
+
+
+def begin_pause(cache: DocumentCache, busy: BusyState) -> None:
+    """Withdraw a document whose run has paused from all use. It still counts toward `size_bytes`."""
+    name = busy.id
+    busy.hide()
+    busy.must_save = name in cache.slicing
+    del cache.documents[name]
+    cache.unsaved.pop(name, None)
+    cache.slicing.pop(name, None)
+    cache.busy = {**cache.busy, name: busy}
+    cache.reads.block(name)
+    cache.reads.scheduler.note_pause(busy)
+
+
+def end_run(cache: DocumentCache, busy: BusyState) -> None:
+    """Return a busy document to the cache. Its run has finished or was cancelled."""
+    name, live = busy.id, busy.live
+    cache.busy = {other: each for other, each in cache.busy.items() if each is not busy} or NO_ENTRIES
+    cache.reads.unblock(name)
+    del cache.reads.scheduler.busy[busy]
+    cache.documents = cache.documents or {}
+    cache.documents[name] = live
+    if live.first_unsaved:
+        cache.unsaved = cache.unsaved or {}
+        cache.unsaved[name] = live
+
+
+def save_after_runs(cache: DocumentCache, through: int) -> None:
+    """Have the busy documents checkpointed when their runs end, if their checkpoints lack entries up to `through`."""
+    for busy in cache.busy.values():
+        busy.must_save |= cache.writes_checkpoints and busy.first_unsaved <= through
+
+
+def cancel_runs(cache: DocumentCache) -> None:
+    """Unwind the paused runs and drop their documents. The cache must not be used again unless it is discarded."""
+    for busy in cache.busy.values():
+        busy.reveal()
+        FIBERS.cancel(busy.fiber)
+        end_run(cache, busy)
+        del cache.documents[busy.id]
+        cache.unsaved.pop(busy.id, None)

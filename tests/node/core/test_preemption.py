@@ -1,0 +1,245 @@
+"""Tests that a paused command delays only its own document, and that nothing is lost while it is paused."""
+
+import pytest
+
+from cluster.documents.fibers import FIBERS
+from cluster.documents.runaways import Runaway
+from cluster.foundation.session.operations import Consistency, Kind
+from cluster.ids import ShardId
+from cluster.shard.map.hashing import key_hash
+from cluster.shard.scheduling.scheduler import BUSY_MAX
+from tests.documents.pauses import pausing
+from tests.node.core.replicas.aborting_cluster import SHARD, A, Cluster, replica_of
+from tests.node.core.world import SHORT_LOGS, failure_of
+
+
+class PausingCluster(Cluster):
+    """A cluster in which the channel `halt` stays paused on the nodes in `holding`, and runs away on those in `failing`."""
+
+    def __init__(self, **options):
+        self.holding, self.failing = set(), set()
+        super().__init__(**options)
+
+    def _spin(self, node):
+        self.runs[node.name] += 1
+        while node.name in self.holding and FIBERS.current is not None and not FIBERS.current.cancelled:
+            FIBERS.pause()
+        if node.name in self.failing:
+            raise Runaway("time", "tally.py:7", "while True:")
+        return False
+
+    def pause(self, *nodes):
+        """Send a command to `a`, and return its client and ID once it is paused on these nodes, or on all."""
+        nodes = nodes or self.world.holders(SHARD)
+        self.holding = {node.name for node in nodes}
+        client = self.client()
+        self.session = self.new_session()
+        number = client.submit(Kind.SEND, "a", "halt", **self.session)
+        self.world.run_until(lambda: all(A in replica_of(node).cache.busy for node in nodes))
+        return client, number
+
+    def finish(self):
+        """Let the command finish, and return the numbers in `a`."""
+        self.holding = set()
+        self.world.run_until(lambda: not any(node.core.context.scheduler.busy for node in self.world.others() if node.up))
+        return self.settle()
+
+    def end_pause_after(self, slices):
+        """Make the command finish by itself, for callers that do not return before that."""
+
+        class Countdown(set):
+            def __contains__(self, name):
+                return next(left, None) is not None
+
+        left = iter(range(slices))
+        self.holding = Countdown()
+
+
+@pytest.fixture(autouse=True)
+def _fibers():
+    with pausing():
+        yield
+
+
+def test_a_neighbour_is_served_while_the_operations_of_a_busy_document_wait_in_order():
+    cluster = PausingCluster()
+    cluster.add("a", 1)
+    viewer = cluster.client()
+    viewer.call(Kind.WATCH, "a")
+    client, paused = cluster.pause()
+    write = client.submit(Kind.SEND, "a", "add", {"amount": 2}, **cluster.new_session())
+    read = client.submit(Kind.READ, "a")
+    stale_reader = cluster.world.client(cluster.followers[0].name)
+    stale = stale_reader.submit(Kind.READ, "a", consistency=Consistency.ANY)
+
+    for amount in range(1, 9):
+        assert cluster.add("b", amount).failure is None
+    assert cluster.client().result(Kind.READ, "b")["numbers"] == list(range(9))
+    assert [each["index"] for each in cluster.client().result(Kind.LIST, "", "", b"")["documents"]] == [2, 9]
+    assert (client.replies, stale_reader.replies, viewer.deltas[-1].index) == ({}, {}, 2)
+
+    assert cluster.finish() == [0, 1, 2]
+    assert [client.reply_to(each).index for each in (paused, write)] == [3, 4]
+    assert min(client.reply_to(read).index, stale_reader.reply_to(stale).index) >= 3
+    assert viewer.deltas[-1].index == 4
+    assert set(cluster.runs.values()) == {1}
+
+
+def test_the_rest_of_an_entry_is_answered_at_once_and_the_digests_stay_equal():
+    cluster = PausingCluster()
+    cluster.holding = {cluster.leader.name}
+    client = cluster.client()
+    sent = [("a", "add", {"amount": 1}), ("b", "add", {"amount": 9}), ("a", "halt", None), ("a", "add", {"amount": 2})]
+    operations = [client.operation(Kind.SEND, *each) for each in sent]
+    client.submit_all(*operations)
+    assert client.reply_to(operations[1].id).failure is None
+    cluster.add("b", 10)
+    cluster.world.run(2_000)
+    assert list(client.replies) == [operations[1].id]
+
+    assert cluster.finish() == [0, 1, 2]
+    digests = [replica_of(node).digest for node in cluster.world.holders(SHARD)]
+    assert len({(each.origin, each.index, each.total) for each in digests}) == 1
+    assert not any(node.core.replica_set.divergences.compares for node in cluster.world.others())
+
+
+def test_a_follower_waits_at_the_next_command_of_a_busy_document():
+    cluster = PausingCluster()
+    slow = cluster.followers[0]
+    cluster.pause(slow)
+    cluster.add("b", 1)
+    cluster.add("a", 1)
+    cluster.add("b", 2)
+    cluster.world.run(1_000)
+    replica = replica_of(slow)
+    assert (replica.cache.get("tally", "b").index, replica.apply_waits, replica.health.cause) == (2, False, "")
+    assert cluster.finish() == [0, 1]
+
+
+def test_a_crash_during_a_pause_loses_no_unsaved_command():
+    cluster = PausingCluster(nodes=1, compaction=SHORT_LOGS)
+    cluster.add("a", 1)
+    cluster.pause()
+    for amount in range(3 * SHORT_LOGS.every_entries):
+        cluster.add("b", amount)
+    cluster.world.run(2_000)
+    cluster.holding = set()
+    cluster.world.restart_all(lose_unsynced=False)
+    assert cluster.settle() == [0, 1]
+
+
+def test_a_checkpoint_that_becomes_due_during_a_run_is_written_when_it_ends():
+    cluster = PausingCluster(nodes=1, compaction=SHORT_LOGS)
+    cluster.add("a", 1)
+    client, paused = cluster.pause()
+    for amount in range(3 * SHORT_LOGS.every_entries):
+        cluster.add("b", amount)
+    cluster.holding = set()
+    client.reply_to(paused)
+    assert A not in replica_of(cluster.leader).cache.unsaved
+
+
+def test_a_snapshot_waits_for_the_run():
+    cluster = PausingCluster(compaction=SHORT_LOGS)
+    away, other = cluster.followers
+    away.crash()
+    for amount in range(3 * SHORT_LOGS.every_entries):
+        cluster.add("b", amount)
+    cluster.add("a", 1)
+    cluster.pause(cluster.leader, other)
+    away.boot()
+    cluster.world.reconnect()
+    cluster.world.run(2_000)
+    assert cluster.finish() == [0, 1]
+
+
+def test_a_split_waits_for_the_run_and_moves_its_result():
+    cluster = PausingCluster()
+    cluster.add("a", 1)
+    client, paused = cluster.pause()
+    cluster.world.tell_system("split", {"shard": SHARD, "at": key_hash(*A)})
+    cluster.world.run(2_000)
+    assert not any(ShardId(2) in node.core.replicas for node in cluster.world.others())
+
+    cluster.holding = set()
+    assert client.reply_to(paused).index == 3
+    cluster.world.run_until(lambda: all(ShardId(2) in node.core.replicas for node in cluster.world.others()))
+    reply = client.insist(Kind.SEND, "a", "add", {"amount": 2}, **cluster.new_session())
+    assert (reply.index, client.result(Kind.READ, "a")["numbers"]) == (4, [0, 1, 2])
+
+
+def test_a_new_leader_finishes_the_run_before_it_serves_and_a_retry_finds_the_response():
+    cluster = PausingCluster()
+    cluster.pause()
+    cluster.world.cut_off(cluster.leader.name)
+    cluster.world.run_until(lambda: any(replica_of(node).leads for node in cluster.followers))
+    cluster.world.run(1_000)
+    assert not any(replica_of(node).request_tracker.led_term for node in cluster.followers)
+
+    cluster.world.reconnect()
+    cluster.finish()
+    assert cluster.client().insist(Kind.SEND, "a", "halt", **cluster.session).index == 2
+    assert set(cluster.runs.values()) == {1}
+
+
+def test_a_command_that_runs_away_after_a_pause_is_aborted():
+    cluster = PausingCluster()
+    cluster.add("a", 1)
+    cluster.pause()
+    cluster.add("b", 1)
+    cluster.failing, cluster.holding = cluster.holding, set()
+    reply = cluster.client().insist(Kind.SEND, "a", "halt", **cluster.session)
+    assert (failure_of(reply).reason, reply.epoch) == ("BUDGET_EXCEEDED", 1)
+    assert cluster.finish() == [0, 1]
+
+
+@pytest.mark.parametrize(("follower_fails", "reason"), [(True, "BUDGET_EXCEEDED"), (False, None)])
+def test_a_follower_finishes_a_paused_command_before_it_answers_the_leaders_query(follower_fails, reason):
+    cluster = PausingCluster()
+    cluster.pause()
+    names = {node.name for node in cluster.world.others()}
+    cluster.failing = names if follower_fails else {cluster.leader.name}
+    cluster.holding.remove(cluster.leader.name)
+    cluster.world.run_until(lambda: A in replica_of(cluster.leader).cache.parked)
+    cluster.failing.discard(cluster.leader.name)
+    cluster.end_pause_after(2_000)
+
+    reply = cluster.client().insist(Kind.SEND, "a", "halt", **cluster.session)
+    assert (reply.failure and reply.failure.reason, reply.epoch) == (reason, 1)
+    cluster.finish()
+
+
+def test_saving_all_checkpoints_finishes_the_run_and_responds():
+    cluster = PausingCluster(nodes=1)
+    client, paused = cluster.pause()
+    cluster.end_pause_after(5)
+    cluster.leader.core.replica_set.save_records(SHARD)
+    cache = replica_of(cluster.leader).cache
+    assert (cache.busy, cache.oldest_unsaved()) == ({}, None)
+    assert client.reply_to(paused).index == 2
+
+
+def test_the_state_of_a_busy_document_cannot_be_used():
+    cluster = PausingCluster(nodes=1)
+    cache = replica_of(cluster.leader).cache
+    live = cache.get(*A)
+    cluster.pause()
+    for use in (live.record, lambda: cache.peek(*A)):
+        with pytest.raises(AssertionError, match="busy document"):
+            use()
+
+
+def test_only_so_many_documents_are_paused():
+    cluster = PausingCluster(nodes=1)
+    keys = [f"k{number}" for number in range(BUSY_MAX + 2)]
+    client = cluster.client()
+    client.create(*keys)
+    cluster.leader.skip_slow_start("halt")
+    cluster.holding = {cluster.leader.name}
+    operations = [client.operation(Kind.SEND, key, "halt") for key in keys]
+    client.submit_all(*operations)
+    cluster.world.run_until(lambda: cluster.runs[cluster.leader.name] == len(keys))
+    assert len(cluster.leader.core.context.scheduler.busy) == BUSY_MAX
+
+    cluster.finish()
+    assert [client.reply_to(each.id).failure for each in operations] == [None] * len(keys)
