@@ -7,6 +7,8 @@ import math
 import pytest
 
 from cluster.errors import CodeMissing, StaleRoute, StorageDamaged
+from cluster.ids import DocumentId
+from cluster.shard.model.parked import DocumentBusy
 from cluster.shard.persistence import pending_work as walk_module
 from cluster.shard.persistence.pending_work import LATER_MS, PendingWorkScanner
 from tests.shard.parts import Parts
@@ -85,3 +87,18 @@ def test_corruption_is_recorded_and_the_scan_continues_later(parts: Parts) -> No
     walk = PendingWorkScanner(parts.cache, damaged, list)
     assert walk.take(0.0) == []
     assert (parts.cache.unreadable, walk.due_ms) == ("a page of the index", LATER_MS)
+
+
+def test_only_a_busy_document_is_visited_again(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+    def find(cache: object, space: str, key: str) -> object:
+        if key == "d":
+            raise DocumentBusy(DocumentId(space, key))
+        return found(space, key)
+
+    found = parts.cache.find_or_halt
+    monkeypatch.setattr(type(parts.cache), "find_or_halt", find)
+    walk = PendingWorkScanner(parts.cache, index, list)
+    assert [keys(walk.take(0.0)) for _ in range(3)] == ["c", "e", ""]
+    monkeypatch.undo()
+    assert [keys(walk.take(LATER_MS)) for _ in range(2)] == ["d", ""]
+    assert walk.due_ms == math.inf
