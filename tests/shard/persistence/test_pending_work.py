@@ -100,5 +100,5 @@ def test_only_a_busy_document_is_visited_again(parts: Parts, monkeypatch: pytest
     walk = PendingWorkScanner(parts.cache, index, list)
     assert [keys(walk.take(0.0)) for _ in range(3)] == ["c", "e", ""]
     monkeypatch.undo()
-    assert [keys(walk.take(LATER_MS)) for _ in range(2)] == ["d", ""]
+    assert [keys(walk.take(now_ms)) for now_ms in (LATER_MS, 2 * LATER_MS)] == ["d", ""]
     assert walk.due_ms == math.inf
