@@ -2,6 +2,7 @@
 
 import threading
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,7 +10,10 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.fibers import FIBERS
+from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked
 from cluster.documents.runtime import Code, Settings
+from cluster.documents.wasm import long_calls
+from cluster.documents.wasm.guest import CallOutcome, read_nothing
 from cluster.documents.wasm.long_calls import LONG_CALLS, repeat_here
 from cluster.ids import DocumentId
 from cluster.node.watchdogs.wasm_threads import THREADS_MAX, WasmThreads
@@ -86,6 +90,20 @@ def test_a_module_has_the_same_outcomes(threads, monkeypatch, module):
     with pausing():
         assert interleave([partial(play, Auction(module), script) for _ in range(2)]) == [expected] * 2
     assert bool(wasm_threads()) == (module is PUPPET)
+
+
+def test_a_first_attempt_that_overran_its_fuel_leaves_no_trace():
+    def call(fuel):
+        charge_checked(10 * CHECKED_PER_STEP)  # as a read may
+        return CallOutcome(b"1", fuel=min(fuel, LONG_CALLS.quick_fuel + 7))
+
+    def metered():
+        METER.begin(1_000, 10)
+        guest = SimpleNamespace(call_fresh=lambda request, fuel, read: call(fuel))
+        return long_calls.call(call, guest, b"", 10**9, read_nothing), METER.end()
+
+    with pausing():
+        assert FIBERS.run(metered) == metered()
 
 
 @pytest.mark.parametrize("channel", ["spin", "poll"])

@@ -113,6 +113,8 @@ def test_the_guard_adds_up_the_slices_of_a_run(process, units, grown, limit):
     def between():
         process.command(0)
         process.use(12, -MIB)
+        while process.preemption._ticks:  # the guard's next look falls between the slices
+            process.use()
 
     with pytest.raises(Interrupt, match=limit):
         process.finish(paused(process.command, units, grown), between)
@@ -126,7 +128,7 @@ def test_the_last_resort_adds_up_only_the_slices_of_a_command(process):
         charge(25_000)  # 200 ms
         pause_point()
         own_units = 0
-        while process.watchdog.check() is None:
+        while process.watchdog.check() is None and own_units < 10_000:
             own_units += 1
             process.use()
             pause_point()
