@@ -6,6 +6,7 @@ A fiber can pause wherever author code runs, and at each `pause_point` and `pace
 import ast
 import importlib
 import inspect
+import re
 from functools import cache, reduce
 from pathlib import Path
 
@@ -13,20 +14,7 @@ import cluster.documents
 from cluster.documents.pause_marks import _PAUSES_BELOW
 
 ROOT = Path(cluster.documents.__file__).parent
-MUTATORS = {
-    "add",
-    "append",
-    "appendleft",
-    "clear",
-    "discard",
-    "extend",
-    "insert",
-    "pop",
-    "remove",
-    "set",
-    "setdefault",
-    "update",
-}
+MUTATORS = re.compile("add|append|appendleft|clear|discard|extend|insert|pop|popleft|remove|set|setdefault|update")
 
 UNPAUSABLE = """
 deploy.loader:BundleLoader.load state.values.frozen:frozen_type state.values.record:record_type_of
@@ -76,7 +64,7 @@ def changed_by(function):
             yield root_of(node)
         elif isinstance(node, ast.Global):
             yield from node.names
-        elif isinstance(node, ast.Call) and getattr(node.func, "attr", "") in MUTATORS:
+        elif isinstance(node, ast.Call) and MUTATORS.fullmatch(getattr(node.func, "attr", "")):
             yield root_of(node.func)
         elif isinstance(node, ast.Call) and node.args and ast.unparse(node.func) in ("next", "setattr", "type.__setattr__"):
             yield root_of(node.args[0])
