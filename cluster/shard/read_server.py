@@ -356,6 +356,7 @@ class ReadServer:
         """Give the read-only code that the scheduler has queued one time slice."""
         fanout = self._replica.fanout
         fanout.reads.run(turn, caught_up=not self.waiting.answerable(self._replica.applied))
+        self._tell_outbox_relay(turn, self._replica.stepped_ms)
         caught_up, fanout.caught_up = fanout.caught_up, NO_ITEMS
         if caught_up and (admission := self._replica.proposer.proposals.admission) is not None:
             for name in caught_up:
