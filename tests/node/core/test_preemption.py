@@ -1,6 +1,5 @@
 """Tests that a paused command delays only its own document, and that nothing is lost while it is paused."""
 
-import msgspec
 import pytest
 
 from cluster.documents.fibers import FIBERS
@@ -8,7 +7,7 @@ from cluster.documents.runaways import Runaway
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import ShardId
 from cluster.shard.map.hashing import key_hash
-from cluster.shard.model.outbox_queries import WAITS_CHANNEL, PendingQuery
+from cluster.shard.model.outbox_queries import WAITS_CHANNEL, PendingQuery, encode
 from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.scheduling.scheduler import BUSY_MAX
 from tests.documents.pauses import pausing
@@ -253,7 +252,7 @@ def test_a_leaders_query_of_its_own_busy_document_is_answered_after_the_run():
     cluster.pause()
     replies = []
     relay = replica_of(cluster.leader).leader_tasks.get(OutboxRelay)
-    query = msgspec.json.encode(PendingQuery((1, 1, 0)))
+    query = encode(PendingQuery((1, 1, 0)))
     relay._ask(Kind.READ, "tally/a", "tally/b", WAITS_CHANNEL, query, lambda reply, now_ms: replies.append(reply))
     cluster.add("b", 1)
     cluster.world.run(100)
