@@ -370,12 +370,12 @@ class NodeCore:
     @property
     def busy(self) -> bool:
         """Whether the next turn has work even if nothing arrives."""
-        return self.goes_on or self.tasks.poll() == -math.inf
+        return self._schedule.busy or bool(self.context.scheduler.busy) or self.tasks.poll() == -math.inf
 
     @property
     def goes_on(self) -> bool:
-        """Whether any replica can make progress now without new input."""
-        return self._schedule.busy or bool(self.context.scheduler.busy)
+        """Whether any replica can make progress now without new input. A paused run waits for the next turn."""
+        return self._schedule.busy
 
     @property
     def calls_for_turn(self) -> bool:
