@@ -13,9 +13,8 @@ Invariants
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from cluster.ids import LogIndex
 from cluster.shard.apply.purges import is_purge
 from cluster.shard.faults import parking
 from cluster.shard.messages.ready import ReadyBuilder
@@ -26,6 +25,9 @@ from cluster.shard.persistence import slicing
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
 
+SLICES_ALONE: Final = 5
+"""The slices per turn while no other document is in use. An idle turn takes half as long as a slice."""
+
 
 def concerns_all(payload: bytes) -> bool:
     """Whether an entry waits for all busy documents: a new term, a configuration, a split, a purge or an isolation."""
@@ -34,17 +36,13 @@ def concerns_all(payload: bytes) -> bool:
     return payload[0] == EXTENDED_MARK and bool(isolations_in(payload) or is_purge(decode_entry(payload)))
 
 
-def finished_through(replica: ShardReplica) -> LogIndex:
-    """Return the last entry before the oldest one whose commands are paused."""
-    return LogIndex(min([replica.applied, *[busy.task.index - 1 for busy in replica.cache.busy.values()]]))
-
-
 def advance(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:
     """Give a busy document a time slice, and return whether its run has ended. Raises the errors of `Applier.apply`."""
     scheduler = replica.services.scheduler
     if busy.id not in replica.proposer.proposals.paused:
         busy.task.answers = False  # the clients were answered when leadership ended
-    if not replica.applier.resume(busy, turn):
+    is_alone = len(scheduler.busy) == 1 and scheduler.lane.active_until_ms(busy.id) < scheduler.clock()
+    if not any(replica.applier.resume(busy, turn) for _ in range(SLICES_ALONE if is_alone else 1)):
         del scheduler.busy[busy]
         scheduler.note_pause(busy)
         return False

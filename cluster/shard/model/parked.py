@@ -111,11 +111,6 @@ class BusyState:
         return self.task.shard
 
     @property
-    def channel(self) -> str:
-        """The handler of the paused command."""
-        return self.task.command.channel
-
-    @property
     def first_unsaved(self) -> LogIndex:
         """The oldest entry that the document's stored checkpoint is missing."""
         return LogIndex(self.live.first_unsaved or self.task.index)

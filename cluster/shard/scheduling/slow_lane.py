@@ -68,13 +68,17 @@ class SlowLane:
         self._ran_ms, self._paused_until_ms, self._read = now_ms, now_ms + PAUSE * took_ms, read
         self._offered_ms = None
 
+    def active_until_ms(self, besides: Name | None) -> float:
+        """Return until when the clients of other documents count as active."""
+        return (self._cheap_before_ms if self._cheap == besides else self._cheap_ms) + ACTIVE_MS
+
     @property
     def opens_ms(self) -> float:
         """When the next expensive run may start."""
         # A document's commands wait for its own views anyway, so they are no reason to pause those.
-        active_ms = self._cheap_before_ms if self._cheap == self._read else self._cheap_ms
+        active_until_ms = self.active_until_ms(self._read)
         rests_until_ms = max(self._usage.level_ms - SHARE_LEVEL_MS, self._paused_until_ms)
-        return max(min(rests_until_ms, active_ms + ACTIVE_MS), self._ran_ms + PAUSE_MS_MIN, self._reserved[1])
+        return max(min(rests_until_ms, active_until_ms), self._ran_ms + PAUSE_MS_MIN, self._reserved[1])
 
     @property
     def first(self) -> Hashable:
