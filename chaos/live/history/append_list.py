@@ -2,6 +2,12 @@
 
 from cluster import Command, Document, anyone, field, on
 
+SLOW_EVERY = 16
+SLOW_ROUNDS = 300_000
+"""Some appends take long enough to be paused."""
+UNFINISHED = -1
+"""No client appends this, so a read that sees a paused command fails the check."""
+
 
 class AppendList(Document, version=1, on_missing="create"):
     """An append-only list of numbers. It is created on first use, so a lost document reads as an empty list."""
@@ -12,4 +18,7 @@ class AppendList(Document, version=1, on_missing="create"):
 
     @on.message
     def append(self, ctx: Command, element: int) -> None:
-        self.elements.append(element)
+        self.elements.append(UNFINISHED)
+        for _ in range(SLOW_ROUNDS if element % SLOW_EVERY == 0 else 0):
+            pass
+        self.elements[-1] = element
