@@ -44,7 +44,6 @@ from cluster.shard.messages.divergence import (
     VerdictItem,
 )
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.parked import DocumentBusy
 from cluster.shard.persistence import holds
 from cluster.shard.replica import ShardReplica
 
@@ -115,7 +114,7 @@ class DivergenceDetector:
             state = self._states[shard]
             if state.comparison is not None:
                 due = min(due, state.comparison.until_ms)
-            elif state.postponed is not None:
+            elif state.postponed is not None and not self._replicas[shard].cache.busy:
                 return 0.0
             if state.examined is not None:
                 arrived = state.examined.awaits_apply and self._replicas[shard].finished >= state.examined.settled
@@ -197,9 +196,6 @@ class DivergenceDetector:
             marks = divergence.marks_of(replica, [name for name in names if name not in known])
         except StorageDamaged as error:
             replica.found_unreadable(error.message, turn)
-            return
-        except DocumentBusy:
-            state.postpone(since, through)
             return
         except (CodeMissing, ApplyHalted):
             return
@@ -520,7 +516,7 @@ class DivergenceDetector:
             if state.unanswered < COMPARISONS_MAX:
                 state.postpone(state.comparison.since, state.comparison.through)
             state.comparison = None
-        if state.comparison is None and state.postponed is not None:
+        if state.comparison is None and state.postponed is not None and not replica.cache.busy:
             since, through = state.postponed
             state.postponed = None
             self._compare(replica, state, since, through, now_ms, turn)

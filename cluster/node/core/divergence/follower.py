@@ -50,7 +50,7 @@ class FollowerComparer:
         """Whether any pending query can be answered or dropped now."""
         for (shard, _), question in self._waiting.items():
             replica = self._replicas.get(shard)
-            if replica is None or not replica.health.may_compare or _asked_through(question) <= replica.finished:
+            if replica is None or not replica.health.may_compare or _can_answer(replica, question):
                 return True
         return False
 
@@ -76,9 +76,7 @@ class FollowerComparer:
             del self._waiting[(question.shard, type(question))]  # a corrupt replica's state is not evidence
             return
         node = replica.members.node_of(question.sender)
-        if _asked_through(question) > replica.finished or node is None:
-            return
-        if any(name in replica.cache.busy for name in _asked_about(question)):
+        if not _can_answer(replica, question) or node is None:
             return
         del self._waiting[(question.shard, type(question))]
         if isinstance(question, CompareRequest):
@@ -112,13 +110,9 @@ class FollowerComparer:
         turn.send_after_sync(node, HealedItem(replica.id, replica.replica, verdict.sender, *name, chain))
 
 
-def _asked_through(question: DivergenceQuery) -> LogIndex:
-    """Return the index that a replica must have applied before it can answer."""
-    return question.applied if isinstance(question, CompareRequest) else question.settled
-
-
-def _asked_about(question: DivergenceQuery) -> list[Name]:
-    """Return the documents whose state the answer needs."""
+def _can_answer(replica: ShardReplica, question: DivergenceQuery) -> bool:
+    """Return whether a replica has applied the entries that a query covers, and none of the query's documents is busy."""
+    busy = replica.cache.busy
     if isinstance(question, CompareRequest):
-        return [(mark.space, mark.key) for mark in question.marks]
-    return [(question.space, question.key)]
+        return question.applied <= replica.finished and not any((mark.space, mark.key) in busy for mark in question.marks)
+    return question.settled <= replica.finished and (question.space, question.key) not in busy

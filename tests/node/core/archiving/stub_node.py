@@ -116,7 +116,7 @@ class Cache(dict):
 
     def __init__(self, interval):
         self.interval, self.generation, self.written_through, self.newest_saved = interval, 0, 0, 0
-        self.wanted, self.offloading, self.held, self.parked = {}, {}, {}, {}
+        self.wanted, self.offloading, self.held, self.parked, self.busy = {}, {}, {}, {}, {}
         self.doubts, self.purged = SimpleNamespace(documents={}), SimpleNamespace(through=0, changed=0)
 
     def owns(self, space, key):
@@ -130,7 +130,7 @@ class Cache(dict):
             raise live
         return live
 
-    find_even_if_cold = peek
+    find_even_if_cold = peek_even_if_busy = peek
 
 
 class Stored:

@@ -30,11 +30,16 @@ from cluster.shard.messages.divergence import (
 )
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.persistence.holds import NO_DOUBTS
+from cluster.shard.replica import ShardReplica
 from tests.node.core.snapshot.stubs import Stub, make_replica, take_sent, work_for
 
 NAME = ("board", "a")
 SIDES = (Side(b"A", ("n1", "n2")), Side(b"B", ("n3",)))
 REPORT = Divergence(1, *NAME, 1, 4, 40, 0, "", ("state",), "", SIDES, ("n1", "n2"), "n1", False, Resolution.HEALING, 0, 2)
+
+
+class _Replica(Stub):
+    finished = ShardReplica.finished
 
 
 class Leader:
@@ -44,6 +49,7 @@ class Leader:
         self.live = live = Stub(id=NAME, chain=b"A", epoch=1, index=9, uncut_epoch=1, record=bytes)
         self.replica = replica = make_replica(serves=True, leads=True, applied=50, time_ms=0, leader_node="n1")
         replica.cache = Stub(get=lambda *name: live, owns=lambda *name: True, doubts=NO_DOUBTS, copied_through=0)
+        replica.__class__, replica.cache.busy = _Replica, {}
         replica.cache.held, replica.cache.parked, replica.cache.touch_watched = {}, {}, len
         replica.digest = Stub(first=0, through=lambda index: 0, retell=bool)
         vars(replica.raft).update(last_index=50, commit_index=50, progress={2: 50, 3: 50})
@@ -431,3 +437,30 @@ def test_a_follower_takes_a_repair_only_from_its_current_leader(leader, obstacle
     assert leader.receive(verdict, HealedItem) == [HealedItem(1, 1, 2, *NAME, b"B")] * (obstacle == "none")
     rights = {"none": [("n1", "n2", "n3")], "damaged": [report.right], "refused": [report.right]}
     assert [each.right for each in leader.reports.all()] == rights.get(obstacle, [])
+
+
+def test_a_sum_is_checked_only_once_the_paused_commands_before_it_have_finished(leader):
+    leader.replica.cache.busy = {NAME: Stub(task=Stub(index=50))}
+    assert leader.report_sum(50) == []
+
+    leader.replica.cache.busy = {}
+    leader.detector.housekeep(leader.replica, 0, leader.turn)
+    assert len(leader.run(0, CompareRequest)) == 2
+
+
+def test_a_comparison_waits_for_a_document_that_is_busy_with_a_later_entry(leader):
+    leader.replica.cache.busy = {NAME: Stub(task=Stub(index=50))}
+    assert leader.report_sum(49) == []
+
+    leader.replica.cache.busy = {}
+    assert len(leader.run(0, CompareRequest)) == 2
+
+
+def test_a_follower_gives_evidence_only_after_the_documents_run(leader, monkeypatch):
+    vars(leader.replica).update(serves=False, leads=False, leader_node=None)
+    monkeypatch.setattr(divergence, "give_evidence", lambda replica, request: "evidence")
+    leader.replica.cache.busy = {NAME: Stub(task=Stub(index=50))}
+    assert leader.receive(EvidenceRequest(1, 2, 1, 1, *NAME, 40, b"B", 1, 1, []), str) == []
+
+    leader.replica.cache.busy = {}
+    assert leader.run(0, str) == ["evidence"]

@@ -35,7 +35,7 @@ class Node:
         self.progress, self.outcomes, self.kind = NOT_APPLIED, [], CommandKind.SEND
         raft = Stub(term=TERM, last_index=6, commit_index=6, term_of=lambda index: TERM, configuration=Configuration((1, 2, 3)))
         self.replica = Mock(id=1, replica=1, raft=raft, health=WELL, leads=True, applied=INDEX - 1, next_index=INDEX)
-        self.replica.configure_mock(recent_leaders=(TERM, 1), may_campaign=False, cache=Mock(parked={}))
+        self.replica.configure_mock(recent_leaders=(TERM, 1), may_campaign=False, cache=Mock(parked={}, busy={}))
         self.replica.isolations = Mock(newest=None, has=lambda *_: False, find=lambda *_: None, promise=self.promise)
         self.replica.handle = lambda event, *_: self.outcomes.extend(event.payloads)
         self.context = Mock(node="n1", replicas={1: self.replica}, connected={"n2", "n3"}, turn=ReadyBuilder())

@@ -202,7 +202,8 @@ def start_evictor(monkeypatch, sizes, watched=()):
     context, budget = make_context(), Stub(bytes_max=100, target_bytes=90, overrun_bytes=150, newest="newest", passes=[])
     budget.used_bytes, budget.end_pass, budget.spared = sum(sizes), budget.passes.append, set()
     for shard, size in enumerate(sizes):
-        cache = Stub(size_bytes=size, peek=lambda space, key, size=size: Stub(weighed_bytes=size) if key == "a" else None)
+        cache = Stub(size_bytes=size)
+        cache.peek_even_if_busy = lambda space, key, size=size: Stub(weighed_bytes=size) if key == "a" else None
         fanout = Stub(documents=[("chat", "a"), ("chat", "unloaded")] * (shard in watched))
         context.replicas[shard] = make_replica(shard, cache=cache, fanout=fanout)
 
