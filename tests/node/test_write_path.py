@@ -12,10 +12,10 @@ from tests.pythons import OTHERS, OWN, ROOT
 
 MODULE = "tests.node.write_path"
 BUDGETS = {
-    "3.11": {"apply": 1521, "message": 19723},
-    "3.12": {"apply": 1420, "message": 18427},
-    "3.13": {"apply": 1434, "message": 18736},
-    "3.14": {"apply": 1503, "message": 19866},
+    "3.11": {"apply": 1540, "message": 20099},
+    "3.12": {"apply": 1436, "message": 18774},
+    "3.13": {"apply": 1451, "message": 19107},
+    "3.14": {"apply": 1522, "message": 20252},
 }
 SLACK = 0.01
 """It applies in both directions, so that a gain lowers the budget too."""

@@ -31,10 +31,10 @@ class _Untouchable:
 @pytest.mark.slow
 def test_an_analysis_shares_no_state_with_running_handlers(monkeypatch: pytest.MonkeyPatch) -> None:
     codes = [bundle.from_path(path).encode() for path in EXAMPLES]
+    gc.collect()  # or the modules and documents of earlier tests might go meanwhile
     for name, module in sys.modules.copy().items():
         if name.startswith("cluster.") and "METER" in vars(module):
             monkeypatch.setattr(module, "METER", _Untouchable())
-    gc.collect()  # or the modules of earlier tests might go meanwhile
     modules, lines = dict(sys.modules), dict(linecache.cache)
     assert [analyse(code).findings for code in codes] == [[]] * len(codes)
     assert (sys.modules, linecache.cache) == (modules, lines)
