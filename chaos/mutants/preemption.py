@@ -8,6 +8,7 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SHORT_LOGS, Reach, only, steady
 from chaos.sim.batch import Suite
 from chaos.sim.focused.tracks import outages
+from cluster.foundation.session.operations import Operation
 from cluster.ids import DocumentId
 from cluster.shard import preemption
 from cluster.shard.messages.ready import ReadyBuilder
@@ -15,6 +16,7 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.parked import BusyState
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.split_data import SplitStaging
+from cluster.shard.reads.reader import DeferredReads, Reader
 from cluster.shard.replica import ShardReplica
 
 MUTANTS, mutant = collector()
@@ -52,4 +54,9 @@ def busy_document_read_from_disk(patch: Patch) -> None:
         found = cache._load_stored(DocumentId(space, key)) if (space, key) in cache.busy else before(cache, space, key)
         return found
 
+    def start_code(reader: Reader, live: LiveDocument, operation: Operation, unanswered: DeferredReads) -> None:
+        if live.id not in reader._cache.busy:
+            ask_scheduler(reader, live, operation, unanswered)
+
     before = patch.set(DocumentCache, "find", find)
+    ask_scheduler = patch.set(Reader, "_start_code", start_code)

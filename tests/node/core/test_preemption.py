@@ -260,3 +260,14 @@ def test_a_leaders_query_of_its_own_busy_document_is_answered_after_the_run():
 
     cluster.finish()
     assert [reply.failure for reply in replies] == [None]
+
+
+def test_the_log_budget_truncates_what_it_can_instead_of_waiting_for_a_run():
+    cluster = PausingCluster(nodes=1)
+    replica = replica_of(cluster.leader)
+    cluster.add("b", 1)
+    kept = replica.applied + 1
+    cluster.add("a", 1)
+    cluster.pause()
+    assert replica.shrink_log(replica.applied, cluster.leader.clock_ms, cluster.leader.core.context.turn)
+    assert (replica.log.snapshot.index, replica.cache.busy[A].must_save) == (kept - 1, True)
