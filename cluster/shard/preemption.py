@@ -7,8 +7,7 @@ waits at a later entry that has a command for it, and at one that concerns all d
 Invariants
 - Nothing uses the state of a busy document (`DocumentCache`), and no read-only code of it runs (`ReadScheduler`).
 - The log is retained from its oldest unsaved entry, and is not archived or covered by a snapshot beyond `ShardReplica.settled`.
-- A new leader serves only after the runs of earlier terms have finished, so no paused command has been acknowledged to a client
-  of this replica.
+- A new leader serves only after the runs of earlier terms have finished, so none of its paused commands is acknowledged.
 """
 
 from __future__ import annotations

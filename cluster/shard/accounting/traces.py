@@ -280,6 +280,10 @@ class Traces:
 
     # -- applied -----------------------------------------------------------------------------------------------------
 
+    def is_new(self, location: tuple[ShardId, LogIndex], entry: Entry) -> bool:
+        """Return whether an entry's spans have yet to be recorded, unlike those of an entry that is replayed."""
+        return entry.now_ms >= self.since_ms and location[1] > self._applied.get(location[0], 0)
+
     def record_applied(
         self,
         location: tuple[ShardId, LogIndex],
@@ -289,15 +293,14 @@ class Traces:
         began_ms: float,
         *,
         leads: bool,
-        was_paused: bool = False,
+        was_new: bool = False,
     ) -> None:
         """Record the spans of an applied entry. `rows` has its executed commands, grouped by document.
 
-        was_paused: whether the commands finish after the rest of their entry, which has already been recorded.
+        was_new: the result of `is_new` when the commands paused. The rest of their entry has been recorded since.
         """
         shard, index = location
-        is_new = entry.now_ms >= self.since_ms and (was_paused or index > self._applied.get(shard, 0))
-        if is_new and not was_paused:
+        if is_new := self.is_new(location, entry):
             self._applied[shard] = index
 
         contexts = {offset: context for offset, context in entry.traces or () if len(context) == CONTEXT_BYTES}
@@ -306,7 +309,7 @@ class Traces:
                 parent, number = contexts[offset], ran.offsets.index(offset)
                 own = self._within("moot.apply", parent, location, offset)
                 command, outcome = ran.commands[number], ran.outcomes[number]
-                if is_new:
+                if is_new or was_new:
                     self._note(
                         "moot.apply",
                         parent,

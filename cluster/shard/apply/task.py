@@ -37,6 +37,7 @@ class Task(Struct):
     blamed: the interrupted commands, whose senders are charged for the time.
     skipped: whether some commands have not run on this replica, so that the entry's effect is unknown.
     answers: whether the clients of `origins` still wait for their responses.
+    was_new: see `Traces.record_applied`.
     spent_ms: how long each document's code has run.
     offset: the offset of the command that is running or ran last.
     """
@@ -61,6 +62,7 @@ class Task(Struct):
     blamed: list[tuple[LiveDocument, ExecutedBatch]] = []
     skipped: bool = False
     answers: bool = True
+    was_new: bool = False
     spent_ms: dict[Name, float] = {}
     refused_here: bool = False
     offset: int | None = None

@@ -34,12 +34,12 @@ def take_spans(traces):
     return [(span.name, span.error) for span in spans]
 
 
-def apply(traces, index, now_ms=100, code=Code.OK, context=CONTEXT, *, leads=False, sends=False):
+def apply(traces, index, now_ms=100, code=Code.OK, context=CONTEXT, *, leads=False, sends=False, was_new=False):
     """Apply an entry whose second command, at position 8 of its document, is traced."""
     commands, live = [make_command()] * 2, SimpleNamespace(id=A, sends=sends, due_ms=None, instance=None)
     ran = ExecutedBatch(1, 7, now_ms, b"", [0, 1], commands, [Outcome(Code.OK, b""), Outcome(code, b"")])
     entry = Entry(SEMANTICS, now_ms, b"", commands, traces=[(1, context)])
-    traces.record_applied((1, index), entry, [b""] * 2, [(live, ran)], 0.0, leads=leads)
+    traces.record_applied((1, index), entry, [b""] * 2, [(live, ran)], 0.0, leads=leads, was_new=was_new)
     return take_spans(traces)
 
 
@@ -87,6 +87,15 @@ def test_a_replayed_entry_gets_no_span(traces):
     assert apply(traces, 1, code=Code.FAILED) == [("moot.apply", "FAILED")]
     assert (apply(traces, 1), apply(traces, 2, context=b"short"), apply(traces, 3)) == ([], [], [("moot.apply", "")])
     assert (traces.busy, traces.shown) == (False, {})
+
+
+def test_a_paused_command_gets_a_span_after_later_entries_unless_it_is_replayed(traces):
+    entry = Entry(SEMANTICS, 100, b"", [])
+    for expected in ([("moot.apply", "")], []):
+        was_new = traces.is_new((1, 1), entry)
+        apply(traces, 2)
+        assert apply(traces, 1, was_new=was_new) == expected
+        assert apply(traces, 2) == []
 
 
 @pytest.mark.parametrize("watched", [[], [A]])

@@ -130,7 +130,7 @@ def test_the_tombstone_of_an_ended_document_is_timed_unless_it_is_erased() -> No
 @pytest.mark.parametrize("leads", [False, True])
 def test_every_replica_traces_but_only_the_leader_charges(monkeypatch: pytest.MonkeyPatch, leads: bool) -> None:
     parts, traced = with_tally(), []
-    monkeypatch.setattr(Traces, "record_applied", lambda _, place, *__, leads, was_paused: traced.append((place, leads)))
+    monkeypatch.setattr(Traces, "record_applied", lambda _, place, *__, leads, was_new: traced.append((place, leads)))
     for traces in (None, [(0, b"context")]):
         apply(parts, Entry(SEMANTICS, 1_000, bytes(32), [parts.add("a", 1)], traces=traces), leads=leads)
     assert (traced, parts.usage.spaces["tally"].steps) == ([((SHARD, 3), leads)], (3 if leads else 1) * (MESSAGE_STEPS + 1))
