@@ -45,6 +45,7 @@ def end_run(cache: DocumentCache, busy: BusyState) -> None:
     cache.busy = {other: each for other, each in cache.busy.items() if each is not busy} or NO_ENTRIES
     cache.reads.unblock(name)
     del cache.reads.scheduler.busy[busy]
+    cache.reads.scheduler.granted = None  # it may refer to this document, whose memory must be freed with it
     cache.documents = cache.documents or {}
     cache.documents[name] = live
     if live.first_unsaved:

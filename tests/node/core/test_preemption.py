@@ -8,6 +8,7 @@ from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import ShardId
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.outbox_queries import WAITS_CHANNEL, PendingQuery, encode
+from cluster.shard.persistence import busy_documents
 from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.scheduling.scheduler import BUSY_MAX
 from tests.documents.pauses import pausing
@@ -271,3 +272,28 @@ def test_the_log_budget_truncates_what_it_can_instead_of_waiting_for_a_run():
     cluster.pause()
     assert replica.shrink_log(replica.applied, cluster.leader.clock_ms, cluster.leader.core.context.turn)
     assert (replica.log.snapshot.index, replica.cache.busy[A].must_save) == (kept - 1, True)
+
+
+def test_busy_documents_get_half_of_the_cache_unless_there_is_only_one():
+    cluster = PausingCluster(nodes=1)
+    cache = replica_of(cluster.leader).cache
+    a, b = cache.get(*A), cache.get("tally", "b")
+    cluster.pause()
+    needed = 2 * (a.weighed_bytes + b.weighed_bytes)
+    for bytes_max, expected in [(needed, True), (needed - 1, False)]:
+        cache.budget.bytes_max = bytes_max
+        assert busy_documents.may_pause(cache, b) == expected
+
+    cluster.holding = set()
+    cluster.world.run_until(lambda: not cache.busy)
+    cache.budget.bytes_max = 1
+    assert busy_documents.may_pause(cache, b)
+
+
+def test_a_discarded_run_is_not_kept_alive_by_its_unused_time_slice():
+    cluster = PausingCluster(nodes=1)
+    cluster.pause()
+    scheduler = cluster.leader.core.context.scheduler
+    scheduler.grant_slice()
+    replica_of(cluster.leader).cache.discard()
+    assert (scheduler.busy, scheduler.granted, FIBERS.paused) == ({}, None, {})
