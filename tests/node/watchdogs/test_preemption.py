@@ -88,6 +88,8 @@ def process(tmp_path):
 def test_short_work_never_pauses(process):
     for _ in range(100):
         FIBERS.run(process.command, 7)
+    assert process.cpu_us > 10 * TICK_MS * 1000, "many ticks have found a command running"
+    assert not FIBERS.paused
 
 
 def test_a_burst_of_short_commands_of_one_document_pauses(process):
@@ -105,7 +107,9 @@ def test_a_slice_lasts_half_as_long_as_the_other_work(process, steps, others, le
 
 
 def test_the_guard_does_not_charge_a_run_for_the_work_between_its_slices(process):
-    process.finish(paused(process.command, 600), lambda: process.use(100, MIB))
+    slices = process.finish(paused(process.command, 600), lambda: process.use(100, MIB))
+    assert sum(slices) < 1_200 * UNIT_US / 1e6 < process.cpu_s(), "the node has used a time that interrupts one run"
+    assert process.resident > 100 * MIB, "it has also grown by more than the limit"
 
 
 @pytest.mark.parametrize(("units", "grown", "limit"), [(1_200, 0, "time"), (600, MIB, "memory")])
