@@ -60,10 +60,12 @@ def heal(world: World) -> None:
         if any(family in (Family.LOG, Family.META, Family.HISTORY) for family, _ in node.disk.rotten):
             node.kill(1.0)
             node.lost = node.lost or "its log is rotten: taken out by the operator"
+            world.note("gone", node.name, node.lost)
         node.restart()
     world.run_until(world.now_ms + OPERATOR_MS)
     for node in world.nodes.values():
         if node.up and node.wiped and not takes_part(world, node):
             node.kill(1.0)
             node.lost = "its peers shut it out: taken out by the operator"
+            world.note("gone", node.name, node.lost)
     world.operator.give_up()
