@@ -16,7 +16,8 @@ from chaos.sim.restored_roles import has_restored_roles
 from cluster.documents.execution.copied_state import disarm
 from cluster.documents.runtime import Outcome
 from cluster.foundation.session.table import SessionTable
-from cluster.shard.apply import imports, incarnations, repairs
+from cluster.shard.apply import imports, repairs
+from cluster.shard.apply import run as run_module
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
@@ -99,7 +100,7 @@ def limits_not_logged(patch: Patch) -> None:
     checker="purges",
 )
 def pin_ignored(patch: Patch) -> None:
-    patch.set(incarnations, "has_ended", lambda live, epoch: not live.alive)
+    patch.set(run_module, "has_ended", lambda live, epoch: not live.alive)
 
 
 @mutant("a restore leaves the overdue alarms of roles to the cluster", only(where=has_restored_roles), checker="restored roles")

@@ -67,7 +67,7 @@ EXCEPTIONS = {
     "history that an isolation or a heal replaces": {"StoredShard.replace_history", "take_over"},
     "history older than `history_days`": {"HistoryRetention._cut_next", "HistoryTruncator._begin"},
     "erased and purged documents": {
-        *("Applier._remember", "StoredShard.write_history", "put"),
+        *("store_rows", "StoredShard.write_history", "put"),
         *("DocumentCache.purge", "Sweeper._free", "drop_purged"),
     },
     "cold documents": {"drop_packed", "put_back"},

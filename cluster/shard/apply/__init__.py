@@ -1,14 +1,14 @@
 """Turns committed entries into document states, responses, events and history, identically on every replica.
 
-applier.py       applies one entry: loads its documents, stores their history and responds to clients
+applier.py       applies one entry: loads its documents, runs or resumes their commands and responds to clients
 runner.py        runs the commands that an entry has for one document
+recording.py     stores the history and the checkpoints that an entry has produced
 task.py          the working state of an entry while it is applied
 kinds.py         the table of command kinds that leaders, apply and replay share
-run.py           the inputs of a command that is about to run
+run.py           the inputs of a command, and the checks that it reaches the intended document
 drafts.py        builds commands from client operations on the leader
 answers.py       converts outcomes and session verdicts into responses
-incarnations.py  keeps a write from reaching another document with the same key, or a text edit another history
-aborts.py        the effect of a command that the log aborts or isolates
+aborts.py        the effect of a command that is interrupted, or that the log aborts or isolates
 deliveries.py    deduplicates messages between documents
 upgrades.py      upgrades a document to newer code
 repairs.py       applies an operator's patch to a document

@@ -22,12 +22,16 @@ import msgspec
 from msgspec import Struct
 
 from cluster.documents.runtime import Program
-from cluster.errors import StorageDamaged
+from cluster.errors import StorageDamaged, Unavailable
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Reply
 from cluster.foundation.session.table import SessionTable
 from cluster.ids import DocumentId, Principal
+from cluster.shard.apply.task import Task
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument, decode_record
 from cluster.shard.model.entries import CommandKind, LogCommand
+from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.storage.checkpoints import NOT_WAITING
 from cluster.shard.storage.history import StoredCommands
 
@@ -156,3 +160,16 @@ def reload(live: LiveDocument, body: bytes, program: Program) -> bool:
     live.code_revision = 0
     live.rested = True  # its history may have been truncated in the meantime
     return True
+
+
+def refuse(live: LiveDocument, offsets: list[int], task: Task, cache: DocumentCache) -> None:
+    """Reject the commands of a cold document, and request that it be loaded.
+
+    The leader normally loads a document before it logs a command for it. The exception is a creation, for which it does
+    not inspect the document. Logs of releases before 0.4 may also have other commands of the leader here.
+    """
+    cache.want(live.id)
+    failure = failure_of(Unavailable(f"{live.id} is being loaded from the archive; retry shortly", retry_after_ms=50))
+    if task.origins is not None:
+        for offset in offsets:
+            task.replies[offset] = Reply(task.origins[offset][1], live.epoch, live.index, b"", failure)

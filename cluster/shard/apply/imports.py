@@ -21,8 +21,7 @@ from cluster.documents.runtime import Code, Outcome, Settings
 from cluster.documents.state.blob_store import files_of
 from cluster.errors import CodeMissing, DocumentExists, InvalidRequest, TooLarge, UploadLost
 from cluster.ids import DocumentId
-from cluster.shard.apply import incarnations
-from cluster.shard.apply.run import Run
+from cluster.shard.apply.run import Run, begin_incarnation
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument
@@ -120,7 +119,7 @@ def check(live: LiveDocument, run: Run) -> None:
 def run(live: LiveDocument, run: Run) -> Outcome:
     """Create the document. The command takes the index after the exported position."""
     order, program = order_of(run.payload), run.program(run.command.code_hash)
-    incarnations.begin(live, run, program, program.load(live.id, order.state), order.index)
+    begin_incarnation(live, run, program, program.load(live.id, order.state), order.index)
     live.imported = order.digest
     live.frozen = FREEZE_AFTER_POISON if order.frozen else ""
     return Outcome(Code.OK, b"null", writes=live.imported)

@@ -27,14 +27,13 @@ from cluster.shard.apply import (
     forks,
     heals,
     imports,
-    incarnations,
     purges,
     repairs,
     thaws,
     upgrades,
 )
 from cluster.shard.apply.kinds import copied_state
-from cluster.shard.apply.run import Run
+from cluster.shard.apply.run import Run, is_stale
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.deduplication import DedupEntry, DedupTable
@@ -164,7 +163,7 @@ def test_a_pin_is_valid_in_the_epochs_of_its_incarnation(parts: Parts) -> None:
     live = parts.live("a")
     live.created_epoch, live.epoch = 1_002, 1_004
     for is_exact, valid in [(False, [1_002, 1_003, 1_004]), (True, [1_004])]:
-        assert [epoch for epoch in range(1_000, 1_007) if not incarnations.is_stale(live, (epoch, is_exact))] == valid
+        assert [epoch for epoch in range(1_000, 1_007) if not is_stale(live, (epoch, is_exact))] == valid
 
 
 def test_a_document_expires_only_after_a_whole_period_without_viewers(parts: Parts) -> None:
