@@ -2,9 +2,6 @@
 
 Clients do not notice a transfer that stays open, or data that is never deleted. But the former blocks later transfers, and the
 latter escapes erasure.
-
-The only exception is a retired copy that is short of witnesses because a node is gone. Few runs replace that node's replicas,
-and until then the copy must stay (`cluster.node.core.replicas.custody`).
 """
 
 from __future__ import annotations
@@ -13,8 +10,6 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import Checker
-from cluster.ids import SYSTEM_SHARD, ShardId
-from cluster.shard.messages.copies import Label
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
@@ -31,7 +26,7 @@ class Completion(Checker):
             return []  # a mechanism may wait for the faulty node
         nodes = self.world.running()
         found = [f"{node.name} still has {what}" for node in nodes for what in self._unfinished(node)]
-        return found or [f"{node.name} still stores {what}" for node in nodes for what in _leftovers(node, self._kept(node))]
+        return found or [f"{node.name} still stores {what}" for node in nodes for what in _leftovers(node)]
 
     def _unfinished(self, node: SimulatedNode) -> Iterator[str]:
         core = node.core
@@ -55,38 +50,13 @@ class Completion(Checker):
         held = (node.core.replicas.get(replica.id) for node in self.world.running())
         return any(other is not None and other.stored.lacking is None for other in held)
 
-    def _kept(self, node: SimulatedNode) -> set[ShardId]:
-        """The storage IDs of the retired copies that a node must keep because another node is gone."""
-        if not any(other.gone for other in self.world.nodes.values()):
-            return set()
-        return {
-            storage_id
-            for storage_id, record in node.core.replica_set.custody._aside.retired_copies()
-            if any(self._lacks_witnesses(node, label) for label in record.labels or ())
-        }
 
-    def _lacks_witnesses(self, node: SimulatedNode, label: Label) -> bool:
-        """Whether some hashes of a label have no running replica on its node, and too few on the others.
-
-        This counts the replicas, not their responses, so a witness that wrongly stays silent excuses nothing.
-        """
-        shards = [each.shard for each in self.world.splits.shard_map.overlapping(label.start, label.end)]
-        wanted = node.core.metadata.current.placement.replication_factor
-        for shard in shards if label.end else [SYSTEM_SHARD]:
-            holders = [other for other in self.world.running() if shard in other.core.replicas]
-            if node not in holders and len(holders) < wanted:
-                return True
-        return False
-
-
-def _leftovers(node: SimulatedNode, kept: set[ShardId]) -> Iterator[str]:
-    """The data that belongs neither to a node's replicas nor to the retired copies with the storage IDs in `kept`."""
+def _leftovers(node: SimulatedNode) -> Iterator[str]:
+    """The data that belongs to none of a node's replicas."""
     for family in (Family.LOG, Family.RECORDS, Family.HISTORY, Family.WAITS):
         for key in node.disk.keys(family):
             shard = keys.shard_of(family, key)
             assert shard is not None
-            if shard in kept:
-                continue
             replica = node.core.replicas.get(shard)
             if replica is None or not _belongs(replica, family, key):
                 yield f"{key!r} in {family.value} of shard {shard}"

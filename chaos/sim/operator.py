@@ -48,11 +48,16 @@ class OperatorTask:
 
 @dataclass(slots=True)
 class _Move:
-    """A replica move in progress, with its latest status (`why`)."""
+    """A replica move in progress, with its latest status (`why`).
+
+    leaving: None if the move only adds a replica.
+    needs: the nodes whose loss ends the move.
+    """
 
     shard: ShardId
-    leaving: NodeId
+    leaving: NodeId | None
     joining: NodeId
+    needs: tuple[NodeId, ...]
     why: str = "not begun"
 
 
@@ -74,6 +79,10 @@ class Operator:
         else:
             self._begin(errand)
 
+    def replace_lost(self, shard: ShardId, lost: NodeId | None, joining: NodeId) -> None:
+        """Start moving the replica of a node that is gone. lost: None if the shard has already removed that replica."""
+        self._start(_Move(shard, lost, joining, needs=(joining,)))
+
     def voters(self, shard: ShardId) -> list[NodeId]:
         """The nodes from which `OperatorTask.leaving` selects."""
         newest = self._world.consensus.configurations.newest(shard)
@@ -85,9 +94,14 @@ class Operator:
         others = [name for name in self._world.names if name not in members]
         if not others:
             return
-        move = _Move(shard, members[errand.leaving % len(members)], others[errand.joining % len(others)])
-        self._moves[shard] = move
-        self._world.note("moves", f"shard {shard}", f"from {move.leaving} to {move.joining}")
+        leaving = members[errand.leaving % len(members)]
+        joining = others[errand.joining % len(others)]
+        self._start(_Move(shard, leaving, joining, needs=(leaving, joining)))
+
+    def _start(self, move: _Move) -> None:
+        assert move.shard not in self._moves, "moves of the same shard run sequentially"
+        self._moves[move.shard] = move
+        self._world.note("moves", f"shard {move.shard}", f"from {move.leaving} to {move.joining}")
         self._step(move)
 
     def _leader(self, shard: ShardId) -> SimulatedNode | None:
@@ -167,10 +181,10 @@ class Operator:
         self._waiting.clear()
 
     def unfinished(self) -> list[str]:
-        """Moves in progress between nodes that still exist."""
+        """Moves in progress that still have the nodes they need."""
         nodes = self._world.nodes
         for move in list(self._moves.values()):
-            if nodes[move.joining].gone or nodes[move.leaving].gone:
+            if any(nodes[name].gone for name in move.needs):
                 del self._moves[move.shard]
         return [f"shard {move.shard} moves from {move.leaving} to {move.joining}: {move.why}" for move in self._moves.values()]
 

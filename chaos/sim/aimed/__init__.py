@@ -6,4 +6,5 @@ draw.py         generates the scenario of a seed
 world.py        reports the steps of nodes and of the archive
 triggers.py     counts steps, and fires triggers
 actions.py      injects a fault, or starts another mechanism, at a step
+lost_nodes.py   replaces the replicas of lost nodes, so that retired copies can be deleted
 """

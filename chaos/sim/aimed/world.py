@@ -10,6 +10,7 @@ from chaos.checkers.equal_histories import EqualHistories
 from chaos.checkers.observer import Observer
 from chaos.checkers.polling import Polling
 from chaos.sim.aimed import steps
+from chaos.sim.aimed.lost_nodes import LostNodes
 from chaos.sim.aimed.steps import Step
 from chaos.sim.aimed.triggers import Triggers
 from chaos.sim.bounds import Bound
@@ -92,7 +93,7 @@ class AimedWorld(World):
 
     def _observers(self) -> tuple[Observer, ...]:
         self.late_deployment.needed = "deployment" in self.plan.mechanisms
-        return (*super()._observers(), self.triggers, self.polling, Completion(self), EqualHistories(self))
+        return (*super()._observers(), self.triggers, self.polling, LostNodes(self), Completion(self), EqualHistories(self))
 
     def send(self, node: SimulatedNode, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
         sent = list(steps.of_frame("sent", node.name, receiver, lane, frame))
