@@ -44,7 +44,7 @@ def split_misses_a_paused_command(patch: Patch) -> None:
 
 @mutant("a snapshot omits the unsaved commands of a busy document", _with_pauses(steady(outages, **SHORT_LOGS)))
 def snapshot_overlooks_a_busy_document(patch: Patch) -> None:
-    patch.set(BusyState, "first_unsaved", property(lambda busy: busy.task.index))
+    patch.set(BusyState, "first_unsaved", property(lambda busy: busy.lacked))
 
 
 @mutant("a busy document is read from its checkpoint", _with_pauses(only("ledger")))

@@ -1,8 +1,9 @@
-"""Finishes the commands that have paused, one time slice per turn, while their shard goes on without them.
+"""Finishes the commands and reads that have paused, one time slice per turn, while their shard goes on without them.
 
 A document is busy from the first pause of its commands in an entry until they have finished. It lacks exactly that entry: apply
 waits at a later entry that has a command for it, and at one that concerns all documents. The leader holds such commands back
 (`cluster.shard.scheduling.permits`). Documents are independent of each other, so their relative order does not matter.
+A paused read makes its document busy in the same way, but leaves it without a missing entry.
 
 Invariants
 - Nothing uses the state of a busy document (`DocumentCache`), and no read-only code of it runs (`ReadScheduler`).
@@ -18,7 +19,7 @@ from cluster.shard.apply.purges import is_purge
 from cluster.shard.faults import parking
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, decode_entry, isolations_in
-from cluster.shard.model.parked import BusyState
+from cluster.shard.model.parked import BusyCommand, BusyRead, BusyState
 from cluster.shard.persistence import slicing
 
 if TYPE_CHECKING:
@@ -38,14 +39,40 @@ def concerns_all(payload: bytes) -> bool:
 def advance(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:
     """Give a busy document a time slice, and return whether its run has ended. Raises the errors of `Applier.apply`."""
     scheduler = replica.services.scheduler
-    if busy.id not in replica.proposer.proposals.paused:
-        busy.task.answers = False  # the clients were answered when leadership ended
     is_alone = len(scheduler.busy) == 1 and scheduler.lane.active_until_ms(busy.id) < scheduler.clock()
-    if not any(replica.applier.resume(busy, turn) for _ in range(SLICES_ALONE if is_alone else 1)):
+    if not any(_resume(replica, busy, turn) for _ in range(SLICES_ALONE if is_alone else 1)):
         del scheduler.busy[busy]
         scheduler.note_pause(busy)
         return False
 
+    if isinstance(busy, BusyCommand):
+        _end_commands(replica, busy, turn)
+    elif isinstance(busy, BusyRead):
+        _end_read(replica, busy, turn)
+    scheduler.notified[replica.id] = None
+    return True
+
+
+def _resume(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:
+    if isinstance(busy, BusyRead):
+        return replica.fanout.paused_reads.resume(busy)
+    assert isinstance(busy, BusyCommand), "there is no other kind of run"
+    if busy.id not in replica.proposer.proposals.paused:
+        busy.task.answers = False  # the clients were answered when leadership ended
+    return replica.applier.resume(busy, turn)
+
+
+def _end_read(replica: ShardReplica, busy: BusyRead, turn: ReadyBuilder) -> None:
+    replica.fanout.paused_reads.finish(busy, turn)
+    if (again := replica.cache.busy.get(busy.id)) is not None:  # the rest of the read has paused
+        again.must_save |= busy.must_save
+        return
+    _resume_use(replica, busy, turn)
+    if (admission := replica.proposer.proposals.admission) is not None:
+        admission.resume(busy.id)
+
+
+def _end_commands(replica: ShardReplica, busy: BusyCommand, turn: ReadyBuilder) -> None:
     turn.complete = len(turn.batch.operations)  # clients receive responses, so the history must include the commands
     if busy.task.skipped:
         replica.digest.restart(replica.applied)
@@ -54,8 +81,6 @@ def advance(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:
     replica.proposer.finish_paused(busy, turn)
     if not replica.applier.interrupted:
         _resume_use(replica, busy, turn)
-    scheduler.notified[replica.id] = None
-    return True
 
 
 def _resume_use(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> None:

@@ -45,7 +45,8 @@ ALLOWED = {
         "shard.reads.fanout._difference": "the patch between two views of one viewer",
         "shard.reads.presence": "a view or patch with what connections show",
         "shard.reads.reader._with_code": "an HTTP response or a static file, with the name of its code",
-        "shard.reads.reader.Reader._read": "a file that the reader's view names",
+        "shard.reads.reader._show": "an HTTP response, or a file that the reader's view names",
+        "shard.reads.reader.Reader._read": "such a file, with a part of its contents",
     },
     "Stateless": {
         "router.sessions.session": "the id of a connection",

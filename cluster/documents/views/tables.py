@@ -22,6 +22,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final
 
+from cluster.documents.meter import paced
 from cluster.documents.state import Changes, Window
 from cluster.documents.state.journal import Path
 from cluster.documents.state.patches.differences import ObjectChange, diff_at
@@ -190,7 +191,7 @@ class TablePart:
         source = self._source
         return {
             source.wire(name): source.kind.row.to_json(rows[name]) if source.redactor is None else value
-            for name, value in shown.items()
+            for name, value in paced(shown.items())
         }
 
     def copy(self) -> TablePart:

@@ -1,4 +1,4 @@
-"""Withdraws a document from the cache while its commands are paused (`cluster.shard.preemption`), and returns it afterward.
+"""Withdraws a document from the cache while its work is paused (`cluster.shard.preemption`), and returns it afterward.
 
 Invariant: a busy document is neither in `documents` nor in `unsaved`, so no pass can save or evict it. Loading it raises
 DocumentBusy, `peek` asserts that it is not busy, and `oldest_unsaved` keeps the log that its checkpoint lacks.

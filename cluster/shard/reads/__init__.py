@@ -3,6 +3,7 @@
 reader.py           serves reads, and queues them until leadership is confirmed
 public_files.py     serves public pages and their assets
 fanout.py           sends deltas to viewers
+paused_reads.py     runs gates, policies and views in fibers, and finishes those that pause
 rounds.py           the progress of serving one document's viewers
 subscribers.py      sends exported values to the documents that link to them
 items.py            serves queries about messages between documents

@@ -83,6 +83,12 @@ class DeferredRound:
     again: bool = False
     withheld: dict[StreamKey, tuple[list[int], list[Reply]]] = field(default_factory=dict)
 
+    def current_round(self, watched: WatchedDocument) -> Round:
+        """Return the round at the document's position, starting it if necessary."""
+        if self.round is None or self.round.position != (watched.live.epoch, watched.live.index):
+            self.round = Round(watched)
+        return self.round
+
     def release(self, stream: StreamKey, turn: ReadyBuilder) -> None:
         """Send the withheld replies of a stream."""
         for reply in self.withheld.pop(stream)[1]:
