@@ -77,6 +77,7 @@ MARKS: dict[str, str] = {
     "heals": "a diverged document got a new epoch because a replica was outvoted",
     "divergences_undecided": "a diverged document was frozen because a voter was down or could not vote on its state",
     "elections": "a leader was elected",
+    "reads_paused": "a gate, policy or view paused while its shard went on",
     "commands_paused": "a command paused while its shard went on",
     "feeds_told": "a feed delivered a document's change to a client",
     "erasures": "a document or its history was erased",
