@@ -1,4 +1,4 @@
-"""Mutants in the handling of busy documents."""
+"""Mutants in the handling of busy documents and paused loads."""
 
 from __future__ import annotations
 
@@ -49,9 +49,9 @@ def snapshot_overlooks_a_busy_document(patch: Patch) -> None:
 
 @mutant("a busy document is read from its checkpoint", _with_pauses(only("ledger")))
 def busy_document_read_from_disk(patch: Patch) -> None:
-    def find(cache: DocumentCache, space: str, key: str) -> LiveDocument | None:
+    def find(cache: DocumentCache, space: str, key: str, waits: bool = False) -> LiveDocument | None:
         found: LiveDocument | None
-        found = cache._load_stored(DocumentId(space, key)) if (space, key) in cache.busy else before(cache, space, key)
+        found = cache._load_stored(DocumentId(space, key)) if (space, key) in cache.busy else before(cache, space, key, waits)
         return found
 
     def start_code(reader: Reader, live: LiveDocument, operation: Operation, unanswered: DeferredReads) -> None:
@@ -60,3 +60,13 @@ def busy_document_read_from_disk(patch: Patch) -> None:
 
     before = patch.set(DocumentCache, "find", find)
     ask_scheduler = patch.set(Reader, "_start_code", start_code)
+
+
+@mutant("a document that is being loaded is taken for a new one", _with_pauses(only("ledger", cache_bytes_max=1)))
+def loading_document_taken_for_new(patch: Patch) -> None:
+    def load(cache: DocumentCache, document: DocumentId, waits: bool = False) -> LiveDocument:
+        is_paused = waits and document in cache.loads and cache.loads[document].fiber is not None
+        found: LiveDocument = LiveDocument(document) if is_paused else before(cache, document, waits)
+        return found
+
+    before = patch.set(DocumentCache, "_load", load)

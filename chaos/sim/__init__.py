@@ -36,7 +36,7 @@ Faults:
     injector.py             starts and ends faults
     starvation.py           withholds one kind of message from a node
     buggify.py              makes nodes do routine work early, late or in small pieces
-    pauses.py               pauses commands, as a node does with slow ones
+    pauses.py               pauses commands and loads, as a node does with slow ones
     bounds.py               shrinks limits that only thousands of shards or documents would otherwise reach
     divergence.py           documents whose replicas diverge on purpose
     faulty_leader.py        a leader that stays faulty after everything else is healed

@@ -79,6 +79,7 @@ MARKS: dict[str, str] = {
     "elections": "a leader was elected",
     "reads_paused": "a gate, policy or view paused while its shard went on",
     "commands_paused": "a command paused while its shard went on",
+    "loads_paused": "the load of a document paused",
     "feeds_told": "a feed delivered a document's change to a client",
     "erasures": "a document or its history was erased",
     "users_identified": "users presented verified claims while nodes crashed",

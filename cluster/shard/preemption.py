@@ -15,12 +15,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from cluster.errors import StorageDamaged
+from cluster.ids import Name
 from cluster.shard.apply.purges import is_purge
 from cluster.shard.faults import parking
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, decode_entry, isolations_in
 from cluster.shard.model.parked import BusyCommand, BusyRead, BusyState
-from cluster.shard.persistence import slicing
+from cluster.shard.persistence import loads, slicing
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
@@ -39,8 +41,7 @@ def concerns_all(payload: bytes) -> bool:
 def advance(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:
     """Give a busy document a time slice, and return whether its run has ended. Raises the errors of `Applier.apply`."""
     scheduler = replica.services.scheduler
-    is_alone = len(scheduler.busy) == 1 and scheduler.lane.active_until_ms(busy.id) < scheduler.clock()
-    if not any(_resume(replica, busy, turn) for _ in range(SLICES_ALONE if is_alone else 1)):
+    if not any(_resume(replica, busy, turn) for _ in _slices(replica, busy.id)):
         del scheduler.busy[busy]
         scheduler.note_pause(busy)
         return False
@@ -81,6 +82,26 @@ def _end_commands(replica: ShardReplica, busy: BusyCommand, turn: ReadyBuilder) 
     replica.proposer.finish_paused(busy, turn)
     if not replica.applier.interrupted:
         _resume_use(replica, busy, turn)
+
+
+def advance_load(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
+    """Give a time slice to the node's next load, if it belongs to this replica."""
+    load = loads.next_load(replica.cache.budget)
+    if load is None or load.shard != replica.id:
+        return
+    try:
+        for _ in _slices(replica, load.id):
+            if loads.advance(replica.cache, load, now_ms):
+                return
+    except StorageDamaged as error:
+        replica.found_unreadable(error.message, turn)
+
+
+def _slices(replica: ShardReplica, document: Name) -> range:
+    scheduler = replica.services.scheduler
+    paused = len(scheduler.busy) + len(replica.cache.budget.loads)
+    is_alone = paused == 1 and scheduler.lane.active_until_ms(document) < scheduler.clock()
+    return range(SLICES_ALONE if is_alone else 1)
 
 
 def _resume_use(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> None:

@@ -6,6 +6,7 @@ housekeeping.py        the periodic pass that writes due checkpoints and measure
 eviction.py            evicts the least recently used documents
 holds.py               holds documents while their replicas are compared
 busy_documents.py      withdraws a document from the cache while its commands are paused
+loads.py               loads large documents in time slices
 slicing.py             spreads the encoding of a large checkpoint over many turns
 slice_budget.py        the rows and bytes that one slice of a task may read
 read_ahead.py          the sizes of a time slice's reads from the log

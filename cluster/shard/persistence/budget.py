@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from cluster.shard.persistence.loads import Load
 
 EVICTED_SHARE: Final = 1 / 16
 """The fraction of the budget that one eviction pass frees. Finding many LRU documents costs the same as finding one."""
@@ -11,7 +14,7 @@ OVERRUN_BYTES: Final = 16 << 20
 PINNED_EXCESS_BYTES: Final = 64 << 20
 """How far watched documents, which cannot be evicted, may exceed the budget before watches of other large ones are refused."""
 SLICE_BYTES: Final = 128 << 10
-"""The size of the largest state that is encoded in one turn, which takes a few milliseconds."""
+"""The size of the largest state that is encoded or loaded in one turn, which takes a few milliseconds."""
 
 
 class CacheBudget:
@@ -23,9 +26,21 @@ class CacheBudget:
     newest: the document that was loaded last.
     read_bytes: what the caches have read and loaded so far, even in vain. See `DocumentCache.begin_slice`.
     slice_bytes: see SLICE_BYTES.
+    loads: the large documents that are being loaded, in the order of their next time slices.
+    loaded_bytes: the size of the largest such document since the last pass. It may exceed `overrun_bytes` during the next.
     """
 
-    __slots__ = ("bytes_max", "newest", "overrun_bytes", "pinned_bytes", "read_bytes", "slice_bytes", "used_bytes")
+    __slots__ = (
+        "bytes_max",
+        "loaded_bytes",
+        "loads",
+        "newest",
+        "overrun_bytes",
+        "pinned_bytes",
+        "read_bytes",
+        "slice_bytes",
+        "used_bytes",
+    )
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max
@@ -35,6 +50,8 @@ class CacheBudget:
         self.read_bytes = 0
         self.slice_bytes = SLICE_BYTES
         self.newest: tuple[str, str] | None = None
+        self.loads: dict[Load, None] = {}
+        self.loaded_bytes = 0
 
     @property
     def target_bytes(self) -> float:
@@ -49,4 +66,5 @@ class CacheBudget:
     def end_pass(self, pinned_bytes: int) -> None:
         """Record that a pass has evicted what it could. Only further growth makes another one urgent."""
         self.pinned_bytes = pinned_bytes
+        self.loaded_bytes = 0
         self.overrun_bytes = max(self.bytes_max, self.used_bytes) + OVERRUN_BYTES

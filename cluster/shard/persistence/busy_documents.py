@@ -12,6 +12,7 @@ from cluster.documents.fibers import FIBERS
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.parked import BusyState
+from cluster.shard.persistence import loads
 from cluster.shard.scheduling.scheduler import BUSY_MAX
 
 if TYPE_CHECKING:
@@ -60,7 +61,9 @@ def save_after_runs(cache: DocumentCache, through: int) -> None:
 
 
 def cancel_runs(cache: DocumentCache) -> None:
-    """Unwind the paused runs and drop their documents. The cache must not be used again unless it is discarded."""
+    """End the paused runs and loads, and drop their documents. The cache must not be used again unless it is discarded."""
+    for name in list(cache.loads):
+        loads.drop(cache, name)
     for busy in cache.busy.values():
         busy.reveal()
         FIBERS.cancel(busy.fiber)

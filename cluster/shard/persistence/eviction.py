@@ -6,6 +6,7 @@ Each pass sorts the documents, in steps. Keeping them sorted would instead cost 
 from __future__ import annotations
 
 import heapq
+import math
 from array import array
 from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -14,7 +15,7 @@ from operator import itemgetter
 
 from cluster.ids import Name
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.persistence import slicing
+from cluster.shard.persistence import loads, slicing
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.slice_budget import BYTES_MAX
 from cluster.shard.storage.engine import Batch
@@ -42,10 +43,11 @@ def evict(
     expired: Callable[[], bool],
     kept_bytes: float = 0.0,
     spared: Name | None = None,
+    now_ms: float = math.inf,
 ) -> bool:
     """Evict documents until the node has room, or only `kept_bytes` are left. Return False if time ran out.
 
-    pinned, spared: the watched documents and one other, which are not evicted.
+    pinned, spared: the watched documents and one other, which are not evicted. Nor are those that a load has reserved.
     """
     budget, documents = cache.budget, cache.documents
     current = cache.eviction = cache.eviction or EvictionPass(least_recently_used(documents))
@@ -62,6 +64,8 @@ def evict(
         name = current.leaving.pop()
         live = documents.get(name)
         if live is None or name in pinned or name == spared or (live.first_unsaved and not cache.writes_checkpoints):
+            continue
+        if loads.is_reserved(cache, live, now_ms):
             continue
         while live.first_unsaved and not (slicing.is_memory_short(cache, live) or slicing.prepare(cache, live)):
             if expired():

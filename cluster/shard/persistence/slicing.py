@@ -32,7 +32,7 @@ def holds_log(cache: DocumentCache, index: int) -> bool:
 def is_memory_short(cache: DocumentCache, live: LiveDocument) -> bool:
     """Whether the caches have grown so far that the eviction of this document cannot wait for its slices."""
     own_bytes = 0 if live.sliced_dump is None else live.sliced_dump.memory_bytes
-    return cache.budget.used_bytes - own_bytes > cache.budget.overrun_bytes
+    return cache.budget.used_bytes - own_bytes - cache.budget.loaded_bytes > cache.budget.overrun_bytes
 
 
 def postpone(cache: DocumentCache, live: LiveDocument) -> bool:

@@ -473,7 +473,7 @@ def test_operations_that_are_rejected_pay_for_their_reads(monkeypatch: pytest.Mo
 
 
 def make_loading_fail(monkeypatch: pytest.MonkeyPatch, method: str, error: Exception) -> None:
-    def load(cache: DocumentCache, space: str, key: str) -> None:
+    def load(cache: DocumentCache, space: str, key: str, waits: bool = False) -> None:
         raise error.with_traceback(None)
 
     monkeypatch.setattr(DocumentCache, method, load)

@@ -479,7 +479,7 @@ class DictType(StateType):
         if type(plain) is not dict:
             raise expected(self.name, plain)
         keys = self.key.from_plains(list(plain))
-        return Dict(self, dict(zip(keys, self.value.from_plains(list(plain.values())), strict=True)))
+        return Dict(self, dict(zip(paced(keys), self.value.from_plains(list(plain.values())), strict=True)))
 
     def plain_to_json(self, plain: Any) -> dict[str, Any]:
         wire_key, value_json = self.key.wire_key, self.value.plain_to_json

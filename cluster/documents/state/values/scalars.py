@@ -20,7 +20,7 @@ from cluster.documents.edition_rules import (
     FIRST_FORMAT,
     SUB_MILLISECOND_TIMES,
 )
-from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked
+from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked, paced
 from cluster.documents.portable.iso_8601 import datetime_from
 from cluster.documents.state.types import KeyType, Schema, StateType, Use, check_encodable, expected
 from cluster.errors import InvalidName
@@ -110,7 +110,7 @@ class IntType(ScalarType, KeyType):
         raise ValueError("an integer must fit in 64 bits")
 
     def from_plains(self, plains: list[Any]) -> list[int]:
-        if set(map(type, plains)) <= {int} and plains and min(plains) >= INT_MIN and max(plains) <= INT_MAX:
+        if set(map(type, paced(plains))) <= {int} and plains and min(plains) >= INT_MIN and max(plains) <= INT_MAX:
             return plains
         return super().from_plains(plains)
 

@@ -69,7 +69,8 @@ class Evictor:
             replica, done = context.replicas.get(shard), True
             if replica is not None and not (replica.health.failed or replica.health.damaged):
                 with context.work_for(replica):
-                    done = evict(replica.cache, context.turn.batch, replica.fanout.documents, expired, kept_bytes, self._spared)
+                    watched = replica.fanout.documents
+                    done = evict(replica.cache, context.turn.batch, watched, expired, kept_bytes, self._spared, now_ms)
                 context.replica_changed(replica, now_ms)
             if not done:
                 return False

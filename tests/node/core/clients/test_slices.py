@@ -29,11 +29,11 @@ class Backlog:
         self.visited = []
         find = DocumentCache.find
 
-        def find_if_compiled(cache, space, key):
+        def find_if_compiled(cache, space, key, waits=False):
             self.visited.append(key)
             if key in self.without_code:
                 raise CodeMissing("it is being compiled")
-            return find(cache, space, key)
+            return find(cache, space, key, waits)
 
         monkeypatch.setattr(DocumentCache, "find", find_if_compiled)
         monkeypatch.setattr(slice_budget, "ROWS_MAX", ROWS)

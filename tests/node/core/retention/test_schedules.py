@@ -207,7 +207,7 @@ def start_evictor(monkeypatch, sizes, watched=()):
         fanout = Stub(documents=[("chat", "a"), ("chat", "unloaded")] * (shard in watched))
         context.replicas[shard] = make_replica(shard, cache=cache, fanout=fanout)
 
-    def evict(cache, batch, pinned, expired, kept_bytes, spared):
+    def evict(cache, batch, pinned, expired, kept_bytes, spared, now_ms):
         freed = 0 if pinned else min(cache.size_bytes - kept_bytes, budget.used_bytes - budget.target_bytes)
         cache.size_bytes, budget.used_bytes = cache.size_bytes - freed, budget.used_bytes - freed
         budget.spared.add(spared)
