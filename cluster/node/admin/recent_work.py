@@ -160,6 +160,7 @@ def _handlers(found: Summary) -> list[Row]:
 def _paused(core: NodeCore, found: Summary) -> list[Row]:
     """Return the documents that are paused now, followed by those that were paused most often."""
     now = {(busy.id, busy.channel) for busy in core.context.scheduler.busy}
+    now |= {(load.id, "-load") for load in core.context.cache_budget.loads}
     shown = nlargest(HANDLERS_SHOWN_MAX, {*now, *found.pauses}, key=lambda each: (each in now, found.pauses[each], each))
     return [
         {

@@ -20,6 +20,7 @@ from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.message_chains import LoopingDocument
+from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.proposals.asks import Progress, StalledAsk
 from cluster.shard.scheduling.scheduler import Scheduler
 
@@ -50,7 +51,9 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     for key in ("once", "hot", "hot", "hot"):
         scheduler.backoffs.record_exhaustion(("burn", key), "eve@acme", "ring", 0.0, 100.0)
     core = SimpleNamespace(
-        context=SimpleNamespace(work=work, scheduler=scheduler, chains=SimpleNamespace(looping=lambda: looping)),
+        context=SimpleNamespace(
+            work=work, scheduler=scheduler, cache_budget=CacheBudget(0), chains=SimpleNamespace(looping=lambda: looping)
+        ),
         metadata=SimpleNamespace(current=SimpleNamespace(access=access), find_space=lambda name: space),
         routing=SimpleNamespace(shard_of=lambda space, key: 2),
         replicas=dict.fromkeys((1, 2), SimpleNamespace(time_ms=0, leader_tasks=SimpleNamespace(find=lambda kind: asks))),
