@@ -349,7 +349,7 @@ def test_notifications_are_consumed_by_the_turn_that_they_wake():
 def test_an_overrun_of_the_cache_or_the_log_wakes_the_tasks(excess_bytes, log_due, woken):
     node = LoneNode()
     node.context.cache_budget, node.core.tasks.log_budget = (
-        Mock(used_bytes=9 + excess_bytes, overrun_bytes=9),
+        Mock(used_bytes=9 + excess_bytes, loads={}, overrun_bytes=9),
         Mock(is_due=log_due),
     )
     node.context.schedule.parts_called = False
