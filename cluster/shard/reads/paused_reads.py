@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from cluster.documents.fibers import FIBERS, Paused, pausable
 from cluster.documents.meter import METER
@@ -56,8 +56,7 @@ class PausedReads:
         finished = self._finished
         if finished is not None and finished.call == (function, arguments):
             self._finished = None
-            result: T = finished.fiber.outcome()
-            return result
+            return cast(T, finished.fiber.outcome())
 
         replica = self.replica
         if replica is None or not FIBERS.enabled or self._is_prevented or not _may_pause(replica, live):
@@ -66,7 +65,7 @@ class PausedReads:
         scheduler = replica.services.scheduler
         began_ms = scheduler.clock()
         try:
-            return FIBERS.run(read_only, function, arguments)
+            return cast(T, FIBERS.run(read_only, function, arguments))
         except Paused as paused:
             spent_ms = scheduler.charged_ms(scheduler.clock() - began_ms)
             busy = BusyRead(live, paused.fiber, replica.id, spent_ms, who, (function, arguments))

@@ -180,6 +180,22 @@ def test_a_neighbour_is_served_while_commands_wait_for_a_paused_read(monkeypatch
     assert (json.loads(client.reply_to(read).payload)["total"], books.runs) == (1, 1)
 
 
+def test_a_queue_of_reads_that_pause_neither_starves_a_command_nor_stops_apply(monkeypatch):
+    with pausing():
+        books = Books(monkeypatch, nodes=3)
+        client = books.client()
+        reads = [client.submit(Kind.READ, "a", space=SPACE, principal=f"user{number}@acme") for number in range(6)]
+        books.world.run_until(lambda: A in books.replica.cache.busy)
+        write = client.submit(Kind.SEND, "a", "add", {"cents": 5}, space=SPACE)
+
+        def is_answered():
+            assert not any(busy.blocks_apply for busy in books.replica.cache.busy.values())
+            return write in client.replies
+
+        books.world.run_until(is_answered)
+        assert [client.reply_to(each).index for each in reads] == [2, 3, 3, 3, 3, 3]
+
+
 def test_the_result_of_a_paused_read_goes_to_nobody_else(monkeypatch, fibers):
     books = Books(monkeypatch)
     alice, bob = books.client(), books.client()

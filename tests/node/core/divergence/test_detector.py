@@ -440,7 +440,7 @@ def test_a_follower_takes_a_repair_only_from_its_current_leader(leader, obstacle
 
 
 def test_a_sum_is_checked_only_once_the_paused_commands_before_it_have_finished(leader):
-    leader.replica.cache.busy = {NAME: Stub(task=Stub(index=50))}
+    leader.replica.cache.busy = {NAME: Stub(lacked=50)}
     assert leader.report_sum(50) == []
 
     leader.replica.cache.busy = {}
@@ -449,7 +449,7 @@ def test_a_sum_is_checked_only_once_the_paused_commands_before_it_have_finished(
 
 
 def test_a_comparison_waits_for_a_document_that_is_busy_with_a_later_entry(leader):
-    leader.replica.cache.busy = {NAME: Stub(task=Stub(index=50))}
+    leader.replica.cache.busy = {NAME: Stub(lacked=50)}
     assert leader.report_sum(49) == []
 
     leader.replica.cache.busy = {}
@@ -459,7 +459,7 @@ def test_a_comparison_waits_for_a_document_that_is_busy_with_a_later_entry(leade
 def test_a_follower_gives_evidence_only_after_the_documents_run(leader, monkeypatch):
     vars(leader.replica).update(serves=False, leads=False, leader_node=None)
     monkeypatch.setattr(divergence, "give_evidence", lambda replica, request: "evidence")
-    leader.replica.cache.busy = {NAME: Stub(task=Stub(index=50))}
+    leader.replica.cache.busy = {NAME: Stub(lacked=50)}
     assert leader.receive(EvidenceRequest(1, 2, 1, 1, *NAME, 40, b"B", 1, 1, []), str) == []
 
     leader.replica.cache.busy = {}
