@@ -41,7 +41,7 @@ def concerns_all(payload: bytes) -> bool:
 def advance(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:
     """Give a busy document a time slice, and return whether its run has ended. Raises the errors of `Applier.apply`."""
     scheduler = replica.services.scheduler
-    if not any(_resume(replica, busy, turn) for _ in _slices(replica, busy.id)):
+    if not _resume(replica, busy, turn, len(_slices(replica, busy.id))):
         del scheduler.busy[busy]
         scheduler.note_pause(busy)
         return False
@@ -54,13 +54,13 @@ def advance(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:
     return True
 
 
-def _resume(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:
+def _resume(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder, slices: int) -> bool:
     if isinstance(busy, BusyRead):
-        return replica.fanout.paused_reads.resume(busy)
+        return replica.fanout.paused_reads.resume(busy, slices)
     assert isinstance(busy, BusyCommand), "there is no other kind of run"
     if busy.id not in replica.proposer.proposals.paused:
         busy.task.answers = False  # the clients were answered when leadership ended
-    return replica.applier.resume(busy, turn)
+    return replica.applier.resume(busy, turn, slices)
 
 
 def _end_read(replica: ShardReplica, busy: BusyRead, turn: ReadyBuilder) -> None:

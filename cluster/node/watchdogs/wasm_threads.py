@@ -12,6 +12,7 @@ from collections.abc import Callable
 from queue import Empty, SimpleQueue
 from typing import Final
 
+from cluster.documents.fibers import FIBERS
 from cluster.documents.meter import Fault, pause_point
 from cluster.documents.wasm.guest import CallOutcome, ReadState, Unreadable
 from cluster.documents.wasm.long_calls import Call
@@ -28,10 +29,15 @@ STOP_S: Final = 2.0
 
 
 class _Exchange:
-    """One call, and the messages between its thread and its fiber."""
+    """One call, and the messages between its thread and its fiber.
+
+    cpu_s: the thread's CPU time for the call, once it has ended.
+    waited_s: how long the fiber has waited for the thread within its time slices.
+    """
 
     def __init__(self, call: Call) -> None:
         self.call = call
+        self.cpu_s = self.waited_s = 0.0
         self.is_cancelled = False
         self.to_fiber: SimpleQueue[tuple[str, str] | CallOutcome | BaseException] = SimpleQueue()
         self.to_thread: SimpleQueue[tuple[bytes, int] | BaseException] = SimpleQueue()
@@ -39,10 +45,21 @@ class _Exchange:
     def run(self) -> None:
         try:
             if not self.is_cancelled:
-                self.to_fiber.put(self.call(self._read))
+                began_s = time.thread_time()
+                outcome = self.call(self._read)
+                self.cpu_s = time.thread_time() - began_s
+                self.to_fiber.put(outcome)
         except BaseException as error:
             drop_frames(error)
             self.to_fiber.put(error)
+
+    def receive(self) -> tuple[str, str] | CallOutcome | BaseException:
+        """Return the thread's next message. Raises Empty after `WAIT_S`."""
+        began_s = time.monotonic()
+        try:
+            return self.to_fiber.get(timeout=WAIT_S)
+        finally:
+            self.waited_s += time.monotonic() - began_s
 
     def _read(self, field: str, key: str) -> tuple[bytes, int]:
         self.to_fiber.put((field, key))
@@ -87,11 +104,12 @@ class WasmThreads:
         while True:
             pause_point()
             try:
-                message = exchange.to_fiber.get(timeout=WAIT_S)
+                message = exchange.receive()
             except Empty:
                 self._pause()
                 continue
             if isinstance(message, CallOutcome):
+                FIBERS.charge_thread(1000 * max(0.0, exchange.cpu_s - exchange.waited_s))
                 return message
             if isinstance(message, BaseException):
                 raise type(message)(*message.args)

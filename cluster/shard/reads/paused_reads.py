@@ -73,15 +73,15 @@ class PausedReads:
         replica.fanout.defer_round(live.id)
         raise ReadPaused(live.id)
 
-    def resume(self, busy: BusyRead) -> bool:
-        """Run a paused read for one time slice, and return whether it has finished."""
+    def resume(self, busy: BusyRead, slices: int) -> bool:
+        """Run a paused read for some time slices, and return whether it has finished."""
         assert self.replica is not None, "only the reads of a replica pause"
         scheduler = self.replica.services.scheduler
         work = self.replica.fanout.work
         began_s = work.clock()
         began_ms = scheduler.clock()
         exhaustions = METER.exhaustions
-        finished = busy.resume()
+        finished = busy.resume(slices)
         busy.spent_ms += scheduler.charged_ms(scheduler.clock() - began_ms)
         busy.exhausted |= METER.exhaustions != exhaustions
         work.read(began_s, busy.id, str(busy.who))

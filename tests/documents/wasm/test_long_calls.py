@@ -1,6 +1,7 @@
 """Tests that a call which is repeated for being long has the same outcome, on this thread or on another."""
 
 import threading
+import time
 from functools import partial
 from types import SimpleNamespace
 
@@ -117,3 +118,20 @@ def test_threads_are_bounded_and_cancelled_calls_release_them(program, threads, 
         assert len(wasm_threads()) == THREADS_MAX
     with pausing():
         assert interleave([partial(play, Bank(program), SCRIPT[:3])]) == [play(Bank(program), SCRIPT[:3])]
+
+
+def test_the_cpu_time_of_a_thread_is_added_to_its_paused_fiber(threads, monkeypatch):
+    monkeypatch.setattr(time, "thread_time", iter([0.0, 3_600.0]).__next__)
+    may_end = threading.Event()
+
+    def call(read):
+        assert may_end.wait(60)
+        return CallOutcome(b"1")
+
+    with pausing():
+        fiber = paused(threads.repeat, call, read_nothing)
+        may_end.set()
+        while not FIBERS.resume(fiber):
+            pass
+    assert fiber.outcome() == CallOutcome(b"1")
+    assert 3_500_000 < fiber.threads_ms < 3_600_000, "the waits of the fiber are charged as its own time"

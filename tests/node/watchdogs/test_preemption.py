@@ -244,3 +244,12 @@ def test_the_real_timer_pauses_and_interrupts_and_a_process_can_exit_with_a_paus
         [sys.executable, "-c", REAL_TIMER, tmp_path], capture_output=True, text=True, timeout=60, check=False
     )
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "time 1\n", "")
+
+
+def test_several_slices_run_without_a_switch(process):
+    fiber = paused(process.command, 200)
+    began_s = process.cpu_s()
+    switches = FIBERS.slices
+    assert not FIBERS.resume(fiber, 5)
+    assert process.cpu_s() - began_s == pytest.approx(5 * SLICE_S_MIN, abs=5 * UNIT_US / 1e6)
+    assert FIBERS.slices == switches + 1
