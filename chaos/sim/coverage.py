@@ -78,6 +78,7 @@ MARKS: dict[str, str] = {
     "divergences_undecided": "a diverged document was frozen because a voter was down or could not vote on its state",
     "elections": "a leader was elected",
     "reads_paused": "a gate, policy or view paused while its shard went on",
+    "validations_paused": "the leader paused the validation of a large message",
     "commands_paused": "a command paused while its shard went on",
     "loads_paused": "the load of a document paused",
     "feeds_told": "a feed delivered a document's change to a client",

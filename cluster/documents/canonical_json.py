@@ -20,6 +20,7 @@ from typing import Final, NoReturn
 
 import msgspec
 
+from cluster.documents.meter import paced, pause_point
 from cluster.errors import InvalidPayload, TooLarge
 
 INTEGER_MAX: Final = 2**53 - 1
@@ -30,6 +31,7 @@ _AS_ZEROS: Final = bytes.maketrans(b"123456789", b"0" * 9)
 _NOT_DIGITS: Final = bytes(set(range(256)) - set(b"0123456789"))
 _STRING: Final = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
+_NOT_BRACKETS_OR_QUOTES: Final = _NOT_BRACKETS.replace(b'"', b"")
 _LEVELS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 """Maps each bracket to its change in nesting depth, as a signed byte: +1 or -1."""
 
@@ -117,7 +119,7 @@ def conversion_steps(value: object) -> int:
         item = pending.pop()
         inside = item.values() if isinstance(item, dict) else item if isinstance(item, list) else ()
         steps += ARRAY_STEPS + VALUE_STEPS * len(inside)
-        pending += [each for each in inside if each.__class__ is list or each.__class__ is dict]
+        pending += [each for each in paced(inside) if each.__class__ is list or each.__class__ is dict]
     return steps
 
 
@@ -135,9 +137,9 @@ def in_range(value: object) -> bool:
             if not -INTEGER_MAX <= item <= INTEGER_MAX:
                 return False
         elif isinstance(item, dict):
-            pending.extend(item.values())
+            pending.extend(paced(item.values()))
         elif isinstance(item, list):
-            pending.extend(item)
+            pending.extend(paced(item))
     return True
 
 
@@ -145,12 +147,15 @@ def _check_nesting(payload: bytes, depth_max: int) -> None:
     """Raise TooLarge if brackets are nested too deeply. Avoids a Python loop over the bytes, which would block the node."""
     if payload.count(b"[") + payload.count(b"{") <= depth_max:
         return
+    if b'\\"' not in payload:  # every quote then delimits a string, and most strings can be dropped without a search
+        payload = payload.translate(None, _NOT_BRACKETS_OR_QUOTES).replace(b'""', b"")
     levels = _STRING.sub(b"", payload).translate(_LEVELS, _NOT_BRACKETS)
     if max(accumulate(memoryview(levels).cast("b")), default=0) > depth_max:
         raise TooLarge(f"the payload is nested more than {depth_max} levels deep")
 
 
 def _object_of_pairs(pairs: list[tuple[str, object]]) -> dict[str, object]:
+    pause_point()
     found = dict(pairs)
     if len(found) != len(pairs):
         seen: set[str] = set()

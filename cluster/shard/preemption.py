@@ -41,7 +41,7 @@ def concerns_all(payload: bytes) -> bool:
 def advance(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:
     """Give a busy document a time slice, and return whether its run has ended. Raises the errors of `Applier.apply`."""
     scheduler = replica.services.scheduler
-    if not _resume(replica, busy, turn, len(_slices(replica, busy.id))):
+    if not _resume(replica, busy, turn, _slices(replica, busy.id)):
         del scheduler.busy[busy]
         scheduler.note_pause(busy)
         return False
@@ -90,18 +90,18 @@ def advance_load(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> No
     if load is None or load.shard != replica.id:
         return
     try:
-        for _ in _slices(replica, load.id):
+        for _ in range(_slices(replica, load.id)):
             if loads.advance(replica.cache, load, now_ms):
                 return
     except StorageDamaged as error:
         replica.found_unreadable(error.message, turn)
 
 
-def _slices(replica: ShardReplica, document: Name) -> range:
+def _slices(replica: ShardReplica, document: Name) -> int:
     scheduler = replica.services.scheduler
     paused = len(scheduler.busy) + len(replica.cache.budget.loads)
     is_alone = paused == 1 and scheduler.lane.active_until_ms(document) < scheduler.clock()
-    return range(SLICES_ALONE if is_alone else 1)
+    return SLICES_ALONE if is_alone else 1
 
 
 def _resume_use(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 from collections.abc import Callable
 from typing import Any
@@ -158,3 +159,12 @@ def test_a_missing_channel_is_reported_as_unknown(check: Callable[[str, bytes], 
     for name in ("gone", "open", "gate", "_moot_root"):
         with pytest.raises(UnknownChannel):
             check(name, b"{}")
+
+
+def test_brackets_in_strings_do_not_count_as_nesting():
+    texts = ["".join(each) for size in range(4) for each in itertools.product('[]"\\a', repeat=size)]
+    for first, second in itertools.product(texts, texts[:31]):
+        payload = canonical_json.encode({first: [second, [first]], "last": []})
+        assert canonical_json.parse(payload, bytes_max=100, depth_max=3)[first][0] == second
+        with pytest.raises(TooLarge):
+            canonical_json.parse(payload, bytes_max=100, depth_max=2)

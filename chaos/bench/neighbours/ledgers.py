@@ -54,6 +54,15 @@ class SummedLedger(Ledger, version=1):
         return sum_by_region(self.orders)
 
 
+class BulkLedger(Ledger, version=1):
+    """A ledger that takes many rows in one message."""
+
+    @on.message
+    def replace(self, ctx: Command, orders: list[Order]) -> None:
+        for order in orders:
+            self.orders.put(order)
+
+
 class PublicLedger(Document):
     """A ledger that shows every row."""
 

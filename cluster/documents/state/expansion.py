@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from cluster.documents import canonical_json
-from cluster.documents.meter import ALLOWANCE_PER_STEP, METER
+from cluster.documents.meter import ALLOWANCE_PER_STEP, METER, paced
 from cluster.documents.runtime import Settings
 from cluster.documents.state.blob_store import inner_types, sent_form
 from cluster.documents.state.json_coercion import coerce_json, item_type
@@ -128,7 +128,7 @@ def _omitted(kind: StateType, value: Any) -> Expansion:
 def _parts(kind: StateType, value: Any) -> Iterator[Typed]:
     """Yield the members or elements of a value with their types."""
     if not isinstance(value, dict):
-        yield from ((item_type(kind, index), each) for index, each in enumerate(value))
+        yield from ((item_type(kind, index), each) for index, each in enumerate(paced(value)))
     elif isinstance(kind, MembersType):
         yield from zip(map(kind.fields.get, value), value.values(), strict=True)
     elif isinstance(kind, TableType):

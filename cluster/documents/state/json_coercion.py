@@ -27,6 +27,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from cluster.documents.canonical_json import encode
+from cluster.documents.meter import paced
 from cluster.documents.state.types import MembersType, OptionalType, StateType, prefix_error
 from cluster.documents.state.values.blob import UPLOAD_MEMBERS, BlobType
 from cluster.documents.state.values.dicts import DictType
@@ -80,7 +81,7 @@ def coerce_json(kind: StateType | None, value: Any) -> Any:
 
     if isinstance(value, dict):
         key = kind.key if isinstance(kind, DictType) else None
-        members = {_key(key, name): _member(kind, name, each) for name, each in value.items()}
+        members = {_key(key, name): _member(kind, name, each) for name, each in paced(value.items())}
         if len(members) != len(value):
             raise ValueError("the dictionary has a duplicate key")
         if isinstance(kind, BlobType) and members.keys() == set(UPLOAD_MEMBERS):
@@ -88,7 +89,7 @@ def coerce_json(kind: StateType | None, value: Any) -> Any:
         return members
 
     if isinstance(value, list):
-        return [_inside(f"[{index}]", item_type(kind, index), each) for index, each in enumerate(value)]
+        return [_inside(f"[{index}]", item_type(kind, index), each) for index, each in enumerate(paced(value))]
     if isinstance(value, str):
         return _string(kind, value)
     return _number(kind, value) if isinstance(value, float) else value

@@ -39,9 +39,9 @@ from cluster.shard.scheduling.permits import NEXT_ENTRY, SLOW_LANE, Job, Wait
 from cluster.shard.scheduling.scheduler import Claimant, Scheduler, handler_of
 
 SLICE_MS: Final = EXPENSIVE_MS
-"""The work budget of one entry, which a single long command may exceed.
+"""The work budget of one batch, which a single long command may exceed. The batcher may divide it into several entries.
 
-The next entry is proposed while this one is applied.
+The next batch is proposed while this one is applied.
 """
 CHEAP_MS: Final = 1.0
 CHEAP_SHARE: Final = 0.25
@@ -476,6 +476,11 @@ class Admission:
             flow.batches.append((number, stream, [operation]))
             self._count(flow, [operation], 1)
         return flow is not None
+
+    @property
+    def taken_ms_max(self) -> float:
+        """The most time that the commands which have just been admitted are expected to take."""
+        return self._taken_ms / CHEAP_SHARE
 
     def record_proposed(self, last: LogIndex) -> None:
         """Record that the commands of the last `take` were appended to the log, up to index `last`."""

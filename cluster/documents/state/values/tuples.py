@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.documents.edition_rules import EXTENDED_FIELD_TYPES, SHARED_IMMUTABLES
-from cluster.documents.meter import METER, uncounted
+from cluster.documents.meter import METER, paced, uncounted
 from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.node import check_depth, check_immutable
 from cluster.documents.state.schema_definitions import Definitions
@@ -116,7 +116,7 @@ class TupleType(_ArrayType):
         check_depth(depth)
         if type(value) is not list:
             raise expected(f"an array ({self.name})", value)
-        return tuple([self.item.from_json(item, depth + 1) for item in value])
+        return tuple([self.item.from_json(item, depth + 1) for item in paced(value)])
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"type": "array", "items": self.item.json_schema(definitions)}
