@@ -33,6 +33,8 @@ LARGE_BYTES: Final = 256 * 1024
 class ReadPaused(DocumentBusy):
     """Raised to the caller whose own work has made a document busy."""
 
+    reason = DocumentBusy.reason
+
 
 @pausable
 def read_only(function: Callable[..., T], arguments: tuple[Any, ...]) -> T:
