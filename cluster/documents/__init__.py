@@ -20,6 +20,7 @@ portable/             replacements for interpreter behaviour that differs betwee
 wasm/                 documents compiled to WebAssembly
 typescript/           the library and build tool for documents written in TypeScript
 edition_rules.py      the named rules of each edition, with the first bundle format that has them
+verdicts.py           the results of other documents' policies, and the caller whose results code may use
 meter.py              the execution budget of the running command
 fibers.py             lets long work on one document pause, and resume in a later turn
 pause_marks.py        marks the functions below which a fiber may pause

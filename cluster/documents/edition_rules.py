@@ -378,3 +378,8 @@ STRICT_PROJECT_KEYS: Final = 7
 
 CLAIMS_PER_DEPLOYMENT: Final = 8
 """With a pin, an upgrade or rollback empties `-identities`, because it may reset the fields that those claims have set."""
+SHARED_POLICIES: Final = 8
+"""With a pin, code can use `read.policy_of`, and a policy accepts the option `shared_with`.
+
+A command's verdicts are logged with log version 8. Subscriptions gain the field `for_code` in peer version 8.
+"""

@@ -20,7 +20,7 @@ from cluster.ids import Name
 from cluster.shard.apply.purges import is_purge
 from cluster.shard.faults import parking
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, decode_entry, isolations_in
+from cluster.shard.model.entries import EXTENDED_MARKS, SPLIT_MARK, decode_entry, isolations_in
 from cluster.shard.model.parked import BusyCommand, BusyRead, BusyState
 from cluster.shard.persistence import loads, slicing
 
@@ -35,7 +35,7 @@ def concerns_all(payload: bytes) -> bool:
     """Whether an entry waits for all busy documents: a new term, a configuration, a split, a purge or an isolation."""
     if not payload or payload[0] == SPLIT_MARK:
         return True
-    return payload[0] == EXTENDED_MARK and bool(isolations_in(payload) or is_purge(decode_entry(payload)))
+    return payload[0] in EXTENDED_MARKS and bool(isolations_in(payload) or is_purge(decode_entry(payload)))
 
 
 def advance(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> bool:

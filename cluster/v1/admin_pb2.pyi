@@ -4855,6 +4855,26 @@ class HistoryCommand(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class VerdictsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.bool
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     POSITION_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
     SENDER_FIELD_NUMBER: _builtins.int
@@ -4870,6 +4890,7 @@ class HistoryCommand(_message.Message):
     STATE_BYTES_MAX_FIELD_NUMBER: _builtins.int
     ASKS_BYTES_MAX_FIELD_NUMBER: _builtins.int
     STARTS_CHAIN_FIELD_NUMBER: _builtins.int
+    VERDICTS_FIELD_NUMBER: _builtins.int
     kind: Global___CommandKind.ValueType
     """The kind of command."""
     sender: _builtins.str
@@ -4904,6 +4925,10 @@ class HistoryCommand(_message.Message):
     def position(self) -> _documents_pb2.Position:
         """The position of the command."""
 
+    @_builtins.property
+    def verdicts(self) -> _containers.ScalarMap[_builtins.str, _builtins.bool]:
+        """The results of other documents' policies for the sender, by `space.policy/key`. An empty space means the document's own."""
+
     def __init__(
         self,
         *,
@@ -4922,10 +4947,11 @@ class HistoryCommand(_message.Message):
         state_bytes_max: _builtins.int = ...,
         asks_bytes_max: _builtins.int = ...,
         starts_chain: _builtins.bool = ...,
+        verdicts: _abc.Mapping[_builtins.str, _builtins.bool] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "asks_bytes_max", b"asks_bytes_max", "chain", b"chain", "channel", b"channel", "code", b"code", "code_hash", b"code_hash", "kind", b"kind", "payload", b"payload", "position", b"position", "seed", b"seed", "sender", b"sender", "starts_chain", b"starts_chain", "state_bytes_max", b"state_bytes_max", "steps_max", b"steps_max", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "asks_bytes_max", b"asks_bytes_max", "chain", b"chain", "channel", b"channel", "code", b"code", "code_hash", b"code_hash", "kind", b"kind", "payload", b"payload", "position", b"position", "seed", b"seed", "sender", b"sender", "starts_chain", b"starts_chain", "state_bytes_max", b"state_bytes_max", "steps_max", b"steps_max", "time_ms", b"time_ms", "verdicts", b"verdicts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -7,7 +7,8 @@ channels.py        handlers with the schemas of their parameters; views and expo
 routes.py          routes requests to `@read.http` and `@on.http` handlers
 scopes.py          resolves the policy of a scoped index to its space
 links.py           subscriptions to the exports of other documents
-link_uses.py       the links that each operation and export can read
+roles.py           the policies that a class takes from other documents
+link_uses.py       the links and roles that each operation and export can read
 reachability.py    the definitions that a function can reach
 aggregates.py      queries that combine the exports of all documents of a class
 overrides.py       detects overrides of fields and handlers that expose more than they appear to

@@ -15,7 +15,8 @@ class ClassSource:
 
     written: the attributes of `self` that its methods assign.
     decorators: the number of `on` and `read` decorators on each method, by name.
-    allows: for each `name = call(..., allow=Class.policy)`, the text `Class.policy` by name.
+    allows: for each `name = call(..., allow=Class.policy)` or `name = read.policy_of(Class.policy, ...)`, the text
+    `Class.policy` by name.
     """
 
     written: frozenset[str] = frozenset()
@@ -37,6 +38,9 @@ def _allows_in(body: ast.ClassDef) -> Iterator[tuple[str, str]]:
     for part in body.body:
         match part:
             case ast.Assign([ast.Name(name)], ast.Call() as call) | ast.AnnAssign(ast.Name(name), _, ast.Call() as call):
-                for keyword in call.keywords:
-                    if keyword.arg == "allow" and isinstance(keyword.value, ast.Attribute):
-                        yield name, ".".join(ast.unparse(keyword.value).split(".")[-2:])  # without the class's module
+                policies = [keyword.value for keyword in call.keywords if keyword.arg == "allow"]
+                if isinstance(call.func, ast.Attribute) and call.func.attr == "policy_of":
+                    policies = call.args[:1]
+                for policy in policies:
+                    if isinstance(policy, ast.Attribute):
+                        yield name, ".".join(ast.unparse(policy).split(".")[-2:])  # without the class's module

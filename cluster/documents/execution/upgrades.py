@@ -28,6 +28,7 @@ from cluster.documents.runtime import NO_RENAMES, Code, Invocation, Outcome, Ren
 from cluster.documents.state import Record
 from cluster.documents.state.node import Node, hand_out
 from cluster.documents.state.old_state import OldStateTypes
+from cluster.documents.verdicts import NO_CALLER
 from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.ids import DocumentId
 
@@ -93,7 +94,7 @@ def upgrade(
             else:
                 hook.function(document, ctx)
 
-    outcome = instance.run_channel(program.upgrade_channel(run_all), invocation)
+    outcome = instance.run_channel(program.upgrade_channel(run_all), invocation, NO_CALLER)
     if outcome.code is not Code.OK:
         return None, outcome if outcome.code is Code.FAILED else _refuse_upgrade(
             invocation, _explain_failure(outcome), outcome.steps

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from cluster.documents.fibers import FIBERS
 from cluster.foundation.empty import NO_ENTRIES
+from cluster.ids import Name, Principal
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.parked import BusyState
 from cluster.shard.persistence import loads
@@ -52,6 +53,21 @@ def end_run(cache: DocumentCache, busy: BusyState) -> None:
     if live.first_unsaved:
         cache.unsaved = cache.unsaved or {}
         cache.unsaved[name] = live
+    for who, source in busy.withdrawn:
+        _drop_verdict(live, who, source)
+
+
+def withdraw_verdict(cache: DocumentCache, name: Name, who: Principal, source: str) -> None:
+    """Take a viewer's verdict from a document. A paused run may be using it, so a busy document loses it when that ends."""
+    if (busy := cache.busy.get(name)) is not None:
+        busy.withdrawn.add((who, source))
+    elif (live := cache.peek(*name)) is not None:  # one that is still loading has no verdicts
+        _drop_verdict(live, who, source)
+
+
+def _drop_verdict(live: LiveDocument, who: Principal, source: str) -> None:
+    if live.instance is not None and live.instance.roles is not None:
+        live.instance.roles.set_verdict(who, source, None)
 
 
 def save_after_runs(cache: DocumentCache, through: int) -> None:

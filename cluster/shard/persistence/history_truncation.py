@@ -19,12 +19,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId
 from cluster.shard.model.document import STUB_FORMAT, LiveDocument, decode_head, decode_record
-from cluster.shard.model.entries import CHAIN_MARK_BYTES, FirstRow, decode_first_row, decode_row, encode_row, row_time_ms
+from cluster.shard.model.entries import (
+    CHAIN_MARK_BYTES,
+    FirstRow,
+    as_first_row,
+    decode_first_row,
+    decode_row,
+    encode_row,
+    row_time_ms,
+)
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore, StoredCommands
@@ -94,7 +102,7 @@ class HistoryTruncator:
 
     def _begin(self, document: DocumentId, boundary: StoredCommands, record: bytes, batch: Batch) -> None:
         self._history.cut_before(batch, document, boundary)
-        self._put(document, boundary, FirstRow(**asdict(decode_row(boundary.body)), record=record), batch)
+        self._put(document, boundary, as_first_row(decode_row(boundary.body), record=record), batch)
 
     def _wake(self, live: LiveDocument, batch: Batch) -> bool:
         """Copy the stored checkpoint into the first row before it is replaced, if the history depends on it.

@@ -14,16 +14,14 @@ from __future__ import annotations
 import dataclasses
 from contextlib import suppress
 
-from msgspec.structs import asdict
-
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
 from cluster.shard.model.entries import (
     CHAIN_MARK_BYTES,
     CommandKind,
-    FirstRow,
     HistoryRow,
+    as_first_row,
     decode_row,
     encode_row,
     is_cut,
@@ -103,7 +101,7 @@ def encode_restored_row(row: StoredCommands, record: bytes, *, is_first: bool = 
     if _begins(plain):
         return row.body
     behind = record if stands_at(record, row) else b""
-    return encode_row(FirstRow(**asdict(plain), record=behind) if is_first else FirstRow(**asdict(plain), later=behind))
+    return encode_row(as_first_row(plain, record=behind) if is_first else as_first_row(plain, later=behind))
 
 
 def as_first(body: bytes) -> bytes:
@@ -112,7 +110,7 @@ def as_first(body: bytes) -> bytes:
     The peer restored it while this replica, which has deleted the earlier rows, was offline.
     """
     row = decode_row(body)
-    return body if is_cut(body) or _begins(row) else encode_row(FirstRow(**asdict(row), record=b""))
+    return body if is_cut(body) or _begins(row) else encode_row(as_first_row(row, record=b""))
 
 
 def _begins(row: HistoryRow) -> bool:

@@ -3,7 +3,8 @@
 A paused read makes its document busy, although the document lacks no entry. Its caller queues itself as the document's first
 task (`ReadScheduler.defer_first`). When the run ends, that task is called at once, and gets the result if it repeats the call.
 
-Invariant: a result is used only in the turn in which its run ends, and before anything else uses the document.
+Invariant: a result is used only in the turn in which its run ends, and before anything else uses the document. It is not
+used if its viewer has lost a verdict meanwhile.
 """
 
 from __future__ import annotations
@@ -97,7 +98,8 @@ class PausedReads:
         cache = self.replica.cache
         busy_documents.end_run(cache, busy)
         cache.observer.report_read_failures(busy.live, busy.who)
-        self._finished = busy
+        if all(who != busy.who for who, _ in busy.withdrawn):
+            self._finished = busy
         try:
             cache.reads.end_pause(busy, turn)
         finally:

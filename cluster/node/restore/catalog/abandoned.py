@@ -18,7 +18,7 @@ from cluster.shard.archive.hints import IsolationHint
 from cluster.shard.archive.logs import LogPart
 from cluster.shard.archive.names import BaseName
 from cluster.shard.model.entries import (
-    EXTENDED_MARK,
+    EXTENDED_MARKS,
     SPLIT_MARK,
     Entry,
     Isolation,
@@ -28,7 +28,7 @@ from cluster.shard.model.entries import (
     with_isolations,
 )
 
-_MARK = bytes((EXTENDED_MARK,))
+_MARKS = tuple(bytes((mark,)) for mark in sorted(EXTENDED_MARKS))
 
 
 class AbandonedRun(NamedTuple):
@@ -54,7 +54,7 @@ class AbandonedRun(NamedTuple):
 def abandoned_runs(part: LogPart, run: Run) -> Iterator[AbandonedRun]:
     """Yield the ranges that unsafe isolations in `run` abandon. Raises StorageDamaged."""
     for index, payload in enumerate(run.payloads, run.first_index):
-        if payload[:1] == _MARK:
+        if payload[:1] in _MARKS:
             for isolation in isolations_in(payload):
                 if isolation.epoch and isolation.index < index:
                     timeline = part.lineage.until(LogIndex(index)).timeline
@@ -74,7 +74,7 @@ def carrying(run: Run, isolations: Iterable[Isolation]) -> Run:
 def is_same_entry(one: bytes, other: bytes) -> bool:
     """Whether two archived entries are equal, ignoring attached isolations. Raises StorageDamaged."""
     marks = {payload[0] if payload else SPLIT_MARK for payload in (one, other)}
-    if EXTENDED_MARK not in marks or SPLIT_MARK in marks:
+    if EXTENDED_MARKS.isdisjoint(marks) or SPLIT_MARK in marks:
         return one == other
     fields = len(Entry.__struct_fields__)
     return astuple(decode_entry(one))[:fields] == astuple(decode_entry(other))[:fields]
