@@ -13,8 +13,9 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.node.restore.catalog.catalog import Catalog
 from cluster.node.restore.catalog.log_dates import is_clearly_later
 from cluster.node.restore.catalog.overlaps import may_have_survived
-from cluster.node.restore.catalog.source import LogLineage, RestoreSource
+from cluster.node.restore.catalog.source import ArchivedSplit, LogLineage, RestoreSource
 from cluster.shard.archive.names import BaseName, LogName, parse_base_name, parse_log_name
+from cluster.shard.map.map import Shard
 
 
 class UnreadableObject(NamedTuple):
@@ -74,7 +75,9 @@ def _beyond(
             yield name
 
 
-def hidden_from_restore(catalog: Catalog, sources: Mapping[ShardId, RestoreSource]) -> dict[ShardId, str]:
+def hidden_from_restore(
+    catalog: Catalog, sources: Mapping[ShardId, RestoreSource], shards: Iterable[Shard]
+) -> dict[ShardId, str]:
     """Return, by shard, an unreadable object that may contain later entries up to the target time.
 
     A shard that ends before a gap has already given up those entries, and entries after a consistent cut are reported with the
@@ -115,7 +118,34 @@ def hidden_from_restore(catalog: Catalog, sources: Mapping[ShardId, RestoreSourc
     for shard, name in _bases_of_survivors(catalog, restored):
         if shard not in catalog.mapped:
             hidden.setdefault(shard, name)
+    for each in shards:
+        if each.shard not in catalog.before_gaps:
+            for shard, name in _bases_of_successors(catalog, each, sources[each.shard]):
+                hidden.setdefault(shard, name)
     return hidden
+
+
+def _bases_of_successors(catalog: Catalog, shard: Shard, source: RestoreSource) -> Iterator[tuple[ShardId, str]]:
+    """Yield the unreadable bases, each with its shard, of omitted shards that took over hashes of `shard` in a later timeline.
+
+    If another shard ends before a gap, the plan falls back on shards that a recovery abandoned. They have no gap of their own.
+    """
+    for name in sorted(catalog.problems):
+        base = parse_base_name(name)
+        if base is None or base.shard in catalog.mapped:
+            continue
+        for split in catalog.divisions.get(base.shard, ()):
+            start, end = split.interval
+            is_later = min(split.timeline, base.timeline) > source.lineage.timeline
+            if is_later and start < shard.end and shard.start < end and not _follows_target(catalog, split):
+                yield base.shard, name
+
+
+def _follows_target(catalog: Catalog, split: ArchivedSplit) -> bool:
+    """Whether a split follows an entry that is later than the target time."""
+    timeline = catalog.timelines.get((split.shard, split.timeline))
+    later = None if timeline is None else timeline.later_than(catalog.at_ms)
+    return later is not None and later.last <= split.at
 
 
 def _bases_of_survivors(catalog: Catalog, sources: Sequence[RestoreSource]) -> Iterator[tuple[ShardId, str]]:

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.node.restore.catalog.abandoned import is_same_entry
 from cluster.node.restore.catalog.catalog import Archive, Catalog
-from cluster.node.restore.catalog.source import Base, LogSegment, RestoreSource, last_unlogged
+from cluster.node.restore.catalog.source import Base, LogLineages, LogSegment, RestoreSource, last_unlogged
 from cluster.node.restore.catalog.timeline_order import abandoned_until_ms
 from cluster.node.restore.planning.consistency import (
     OmittedEntries,
@@ -183,6 +183,8 @@ class _Audit:
         shared = _last_shared(source, end.lineage)
         if hashes.source_start < end.start:  # the logs part at a split, or at a recovery that loaded both shards from one log
             shared = min(shared, name.point - 1, *[fork for fork in source.lineage.forks if fork > source.point])
+        if name.shard == hashes.source_shard:
+            shared = _last_agreed(self._catalog.timelines, source, base, shared)
         if end.through <= shared or self._is_abandoned(name.shard, name.timeline, end.now_ms, hashes):
             return None
         unlogged = last_unlogged(self._catalog.timelines, self._catalog.divisions, base)
@@ -285,3 +287,23 @@ def _branches(lineage: Lineage) -> set[tuple[LogIndex, int]]:
 def _last_shared(source: RestoreSource, lineage: Lineage) -> int:
     """Return the last index of a restore source before it diverges from a lineage."""
     return min([source.last, *[fork - 1 for fork, _ in _branches(source.lineage) ^ _branches(lineage)]])
+
+
+def _last_agreed(timelines: LogLineages, source: RestoreSource, base: Base, shared: int) -> int:
+    """Return the last index up to `shared` at which a source has the same entry as a base of its shard.
+
+    A shared lineage does not prove that. Before its fork, a timeline may have a survivor's uncommitted entries in place of the
+    committed ones in the base. Two logs are equal up to any entry that has the same index and term in both.
+    """
+    name, end = base
+    ends = {term: last for term, (_, last) in timelines[name.shard, name.timeline].terms.items()}
+    ends[end.term] = max(end.through, ends.get(end.term, end.through))
+    for number, timeline in timelines.of(name.shard).items():
+        is_later = number > name.timeline and number in source.lineage.numbers
+        index = LogIndex(min(shared, end.through))
+        if is_later and timeline.term_of(index) is not None:
+            common = [min(last, ends[term]) for term, (_, last) in timeline.terms.items() if term in ends]
+            agreed = max([timeline.inherited or 0, *common])
+            if agreed < index:
+                shared = agreed
+    return shared
