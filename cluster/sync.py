@@ -306,12 +306,14 @@ class Client(BlockingClient[asynchronous.Client]):
         """List the documents of a space as (key, position) pairs, fetching pages as needed. Raises ClusterError."""
         return self._iterate(self._inner.list(space, prefix, page_size))
 
-    def aggregate(self, space: str, name: str) -> Counted:
+    def aggregate(self, space: str, name: str, where: Mapping[str, Any] | None = None) -> Counted:
         """Query an aggregate over all documents of a space, by its class name. The result's `value` holds the measures.
+
+        where: the scope of a scoped measure, which is queried alone: `aggregate("games", "Board.best", {"club": "chess"})`.
 
         The result reflects every write that was acknowledged before the call. Raises ClusterError.
         """
-        return self._wait(self._inner.aggregate(space, name))
+        return self._wait(self._inner.aggregate(space, name, where))
 
     def find(
         self,
@@ -355,6 +357,8 @@ class Client(BlockingClient[asynchronous.Client]):
         The view has the same fields as the result of `aggregate` or `find`: `complete`, and either `value` or `rows` and
         `next`. The arguments are those of `find`; change them with `Watch.show`, as in `watch.show({"limit": 40})`. The first
         view reflects every write that was acknowledged before the call. Rapid changes are coalesced.
+
+        A scoped measure takes the name and `where` that `aggregate` does.
         """
         return Watch(
             self._call(

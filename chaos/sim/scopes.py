@@ -1,4 +1,4 @@
-"""Dismisses agents who watch a scoped index, while the team's leader crashes or is partitioned from their gateway.
+"""Dismisses agents who watch a scoped index and measure, while the team's leader crashes or is cut off from their gateway.
 
 This phase follows the final checks of the other workloads, so it does not change their scenarios.
 """
@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from chaos.checkers.scopes import ScopedRows
 from chaos.checkers.violation import Violation
-from chaos.documents import helpdesk
+from chaos.documents import helpdesk, scoreboard
 from chaos.sim.clients import SessionClient
 from chaos.sim.faulty_leader import FOR_EVER_MS
 from chaos.sim.purges import allows_extra_phase
@@ -36,6 +37,8 @@ TICKETS: Final = ("t0", "t1", "t2", "t3")
 NAMESAKE: Final = ("tickets", TEAM[1])
 """Another team's ticket. It inherits the policy and never dismisses an agent, so it must not decide."""
 INDEX, PAGE = "Tickets.queue", {"where": {"team": TEAM[1]}}
+MEASURES: Final = ("Scores.total", "Scores.best", "Scores.per_number")
+RIVAL_SCORE: Final = -1_000
 FIRST_NUMBER: Final = 700
 """The first client number of the agents."""
 WATCH: Final = 1
@@ -48,10 +51,12 @@ def has_scopes(scenario: Scenario) -> bool:
 
 
 class _Agent(SessionClient):
-    """A client session that watches the team's tickets."""
+    """A client session that watches the team's tickets, or a measure of its scores."""
 
-    def __init__(self, world: World, number: int, checker: ScopedRows) -> None:
-        super().__init__(world, FIRST_NUMBER + number)
+    def __init__(self, world: World, number: int, query: str, checker: ScopedRows) -> None:
+        super().__init__(world, FIRST_NUMBER + 2 * number + (query != INDEX))
+        self.query = query
+        self.space = "tickets" if query == INDEX else "scores"
         self.principal = f"agent{number}@sim"
         self.is_denied = False
         self._page: Any = {"rows": []}
@@ -61,14 +66,19 @@ class _Agent(SessionClient):
         self.move_to(gateway)
         self.start()
         self.watching[TEAM] = WATCH
-        self._step(WatchOpened(WATCH, "tickets", "", arguments=msgspec.json.encode(PAGE), query=INDEX))
+        self._step(WatchOpened(WATCH, self.space, "", arguments=msgspec.json.encode(PAGE), query=self.query))
 
     def close_page(self) -> None:
         self.watching.clear()
         self._step(WatchClosed(WATCH))
 
     def sees(self, number: int) -> bool:
-        """Whether the page shows this number for every ticket."""
+        """Whether the page shows this number for every ticket or score."""
+        if self.query != INDEX:
+            best = [{"document": key, "value": {"number": number}} for key in reversed(TICKETS)]
+            results = {"total": number * len(TICKETS), "best": best, "per_number": {str(number): len(TICKETS)}}
+            name = self.query.partition(".")[2]
+            return bool(self._page.get("value") == {name: results[name]})
         return [row["value"]["number"] for row in self._page["rows"]] == [number] * len(TICKETS)
 
     def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | WatchEnded]) -> None:
@@ -96,11 +106,15 @@ class Scopes:
     def run(self) -> None:
         """Run the phase. Raises Violation."""
         self._world.dismiss_workloads()
-        self._deploy("teams", "Team")
-        self._deploy("tickets", "Ticket")
+        self._deploy("teams", helpdesk, "Team")
+        self._deploy("tickets", helpdesk, "Ticket")
+        self._deploy("scores", scoreboard, "Score")
         self._write(Kind.CREATE, TEAM)
         for key in (*TICKETS, NAMESAKE[1]):
             self._write(Kind.CREATE, ("tickets", key), team=TEAM[1] if key in TICKETS else "rival")
+        for key in TICKETS:
+            self._write(Kind.CREATE, ("scores", key), team=TEAM[1])
+        self._write(Kind.CREATE, ("scores", "rival"), team=f"{TEAM[1]}2", number=RIVAL_SCORE)
 
         for number, fault in enumerate(self._source.sample(("crash", "one way", "both ways"), 3), 1):
             self._dismiss(number, fault)
@@ -108,9 +122,12 @@ class Scopes:
 
     def _dismiss(self, number: int, fault: str) -> None:
         world = self._world
-        dismissed, colleague = agents = [_Agent(world, 2 * number + each, self._checker) for each in range(2)]
+        queries = (INDEX, MEASURES[number - 1])
+        dismissed = [_Agent(world, 2 * number, query, self._checker) for query in queries]
+        colleague = [_Agent(world, 2 * number + 1, query, self._checker) for query in queries]
+        agents = dismissed + colleague
         for document in (TEAM, NAMESAKE):
-            self._write(Kind.SEND, document, "appoint", agents=[each.principal for each in agents])
+            self._write(Kind.SEND, document, "appoint", agents=[dismissed[0].principal, colleague[0].principal])
         gateway = self._source.choice(world.running()).name
         for agent in agents:
             agent.open_page(world.routers.names[0] if world.routers.names and fault == "crash" else gateway)
@@ -118,19 +135,25 @@ class Scopes:
         world.run_until(world.now_ms + self._source.choice((0.0, 5_000.0)))  # the shard may become quiescent
 
         links = self._inject(fault, gateway)
-        self._write(Kind.SEND, TEAM, "appoint", agents=[colleague.principal])
+        self._write(Kind.SEND, TEAM, "appoint", agents=[colleague[0].principal])
         world.run_until(world.now_ms + GRACE_MS + world.scenario.limits.election_timeout_ms)
-        self._checker.revoked(dismissed.principal, number)
+        self._checker.revoked(dismissed[0].principal, number)
         for key in TICKETS:
             self._write(Kind.SEND, ("tickets", key), "put", number=number)
-        reply = self._call(Operation(0, Kind.QUERY, "tickets", "", dismissed.principal, INDEX, msgspec.json.encode(PAGE)))
-        if reply.failure is None:
-            self._checker.received(dismissed.principal, msgspec.json.decode(reply.payload))
+            self._write(Kind.SEND, ("scores", key), "put", number=number)
+        for agent in dismissed:
+            reply = self._call(
+                Operation(0, Kind.QUERY, agent.space, "", agent.principal, agent.query, msgspec.json.encode(PAGE))
+            )
+            if reply.failure is None:
+                self._checker.received(agent.principal, msgspec.json.decode(reply.payload))
 
         for link in links:
             world.network.mend(link)
-        self._await("the denial and the colleague's update", lambda: dismissed.is_denied and colleague.sees(number))
-        colleague.close_page()
+        self._await("the denials", lambda: all(each.is_denied for each in dismissed))
+        self._await("the colleague's updates", lambda: all(each.sees(number) for each in colleague))
+        for agent in colleague:
+            agent.close_page()
 
     def _inject(self, fault: str, gateway: NodeId) -> list[tuple[NodeId, NodeId]]:
         """Apply a fault to the team's leader, and return the links that it has cut."""
@@ -148,8 +171,8 @@ class Scopes:
             world.network.cut(link, FOR_EVER_MS)
         return links
 
-    def _deploy(self, space: str, name: str) -> None:
-        world, bundle = self._world, from_path(Path(f"{helpdesk.__file__}:{name}")).encode()
+    def _deploy(self, space: str, module: ModuleType, name: str) -> None:
+        world, bundle = self._world, from_path(Path(f"{module.__file__}:{name}")).encode()
         world.operate("deploy", Kind.SEND, msgspec.json.encode({"space": space, "bundle": bundle}), lambda reply: None)
         self._await("the deployment", lambda: all(node.core.metadata.find_space(space) for node in world.running()))
 

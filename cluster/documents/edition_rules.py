@@ -376,6 +376,11 @@ STRICT_PROJECT_KEYS: Final = 7
 
 # Edition 0.8
 
+SCOPED_MEASURES: Final = 8
+"""With a pin, every measure accepts the options `scope` and `allow`, also in manifests.
+
+Nodes and routers of release 0.7 cannot load such code, and leaders answer only queries under the latest code.
+"""
 CLAIMS_PER_DEPLOYMENT: Final = 8
 """With a pin, an upgrade or rollback empties `-identities`, because it may reset the fields that those claims have set."""
 SHARED_POLICIES: Final = 8

@@ -16,7 +16,8 @@ from cluster.documents import sent_values
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.calls import Requests
 from cluster.documents.runtime import HTTP_CHANNEL
-from cluster.documents.views.indexes import PAGE_SIZE_MAX, IndexQuery, Order
+from cluster.documents.views.indexes import PAGE_SIZE_MAX, IndexQuery, Order, Scope
+from cluster.documents.views.scoped_measures import ScopedMeasure
 from cluster.documents.views.terms import SearchFields
 from cluster.errors import PermissionDenied
 from cluster.foundation.session.failures import error_of
@@ -82,6 +83,8 @@ class Reader:
             yield "keys", sorted(each.key for each in self._node.documents if each.space == space and self._exists(each))
         for name, aggregate in program.aggregates.items():
             yield f"result of {name}", self._read(Kind.QUERY, DocumentId(space, ""), name)
+            for scoped in aggregate.scoped.values():
+                yield f"result of {scoped.name}", self._scoped_results(space, scoped)
             for order in aggregate.indexes.values():
                 yield f"rows of {order.name}", (rows := self._index(space, order))
                 if order.search.names:
@@ -97,8 +100,19 @@ class Reader:
     def _index(self, space: str, order: Order) -> list[Any]:
         if order.scope is None:
             return self._rows(space, order.name, {})
-        keys = sorted(each.key for each in self._node.documents if each.space == (order.scope.space or space))
+        keys = self._scope_keys(space, order.scope)
         return [row | {"scope": key} for key in keys for row in self._rows(space, order.name, {order.owners: key})]
+
+    def _scoped_results(self, space: str, scoped: ScopedMeasure) -> dict[str, Any]:
+        results = {}
+        for key in self._scope_keys(space, scoped.scope):
+            question = sent_values.encode_arguments(IndexQuery({scoped.field: key}))
+            if result := self._read(Kind.QUERY, DocumentId(space, ""), scoped.name, question):
+                results[key] = result.get("value", result)
+        return results
+
+    def _scope_keys(self, space: str, scope: Scope) -> list[str]:
+        return sorted(each.key for each in self._node.documents if each.space == (scope.space or space))
 
     def _rows(self, space: str, index: str, where: dict[str, str]) -> list[Any]:
         rows, after = [], ""

@@ -666,19 +666,23 @@ class AggregateRequest(_message.Message):
 
     SPACE_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
+    PAGE_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The space whose documents are aggregated."""
     name: _builtins.str
-    """The name of the aggregate's class."""
+    """The name of the aggregate's class. For a scoped measure, a dot and its name follow, as in `Leaderboard.best`."""
+    page: _builtins.bytes
+    """For a scoped measure, the scope in the form of `FindRequest.page`, such as `{"where": {"club": "chess"}}`."""
     def __init__(
         self,
         *,
         space: _builtins.str = ...,
         name: _builtins.str = ...,
+        page: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "page", b"page", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -699,7 +703,7 @@ class AggregateResponse(_message.Message):
     complete: _builtins.bool
     """Whether all documents run the latest code deployed for them. It is false for some time after a deployment."""
     documents: _builtins.int
-    """The number of documents included in the result, or 0 if an index with `of` hides it."""
+    """The number of documents included in the result, or 0 if `of` or `scope` hides it."""
     left_out: _builtins.int
     """The number of documents that are omitted, either because their code does not declare the aggregate's export yet, or because
     computing the export failed. At most 1 if `documents` is hidden.
@@ -1980,8 +1984,8 @@ class Watch(_message.Message):
     query: _builtins.str
     """If set, the watch is a live query instead of a subscription to a document. The value names either an aggregate of the
     space, such as `Boards`, or an index of an aggregate, such as `Boards.mine`. The key in `Operation.document` must then be
-    empty. For an index, `arguments` specifies the page, as in `FindRequest.page`. The view has the fields of AggregateResponse
-    or FindResponse.
+    empty. For an index, `arguments` specifies the page, as in `FindRequest.page`. A scoped measure is named and
+    specified like an index. The view has the fields of AggregateResponse or FindResponse.
     """
     @_builtins.property
     def resume_after(self) -> Global___Position:

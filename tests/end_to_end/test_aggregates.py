@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import json
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
 from msgspec import to_builtins
 
+import chaos.documents
 import cluster.examples.leaderboard
 import cluster.examples.market
 from chaos.live.processes import LiveCluster
-from cluster.errors import InvalidRequest
+from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.foundation.command_errors import Exit
 from tests.end_to_end.clusters import run_moot
 
@@ -86,3 +90,38 @@ async def test_a_watched_page_continues_after_a_leader_was_killed(live: LiveClus
             assert longer.view == to_builtins(found)
         async with client.query("watched", "Market") as totals:
             assert (await anext(totals)).view == to_builtins(await client.aggregate("watched", "Market"))
+
+
+async def test_a_scoped_measure_reaches_only_those_whom_the_scope_admits(live: LiveCluster) -> None:
+    def get_total(query: str) -> bytes:
+        with closing(HTTPConnection("127.0.0.1", live.running()[0].http_port, timeout=60)) as connection:
+            connection.request("GET", f"/scores/any/-aggregate/Scores/total?as=ann@acme&{query}")
+            return connection.getresponse().read()
+
+    file, acme = Path(chaos.documents.__file__).with_name("scoreboard.py"), {"team": "acme"}
+    await live.deploy("teams", Path(f"{file}:Team"))
+    await live.deploy("scores", Path(f"{file}:Score"))
+    async with live.client(principal="ann@acme") as client:
+        await client.create("teams", "acme")
+        await client.send("teams", "acme", "appoint", {"agents": ["ann@acme"]})
+        for number, team in enumerate(("rival", "acme", "acme"), 1):
+            await client.create("scores", f"s{number}", {"team": team, "number": number})
+
+        assert (await client.aggregate("scores", "Scores.total", acme)).value == {"total": 5}
+        shown = await run_moot(live, "space", "aggregate", "scores", "Scores.played", "team=acme", "--as", "ann@acme")
+        assert (shown.code, shown.json["value"]) == (Exit.DONE, {"played": 2})
+        assert json.loads(await asyncio.to_thread(get_total, "team=acme"))["value"] == {"total": 5}
+        assert b"PERMISSION_DENIED" in await asyncio.to_thread(get_total, "team=rival")
+        assert b"set only team" in await asyncio.to_thread(get_total, "team=acme&limit=1")
+        with pytest.raises(InvalidRequest, match="`aggregate` for a scoped measure"):
+            await client.find("scores", "Scores.best", acme)
+        with pytest.raises(InvalidRequest, match=r"AGGREGATE\.MEASURE"):
+            await client.aggregate("scores", "Scores", acme)
+
+        async with client.query("scores", "Scores.total", acme) as watch:
+            assert (await anext(watch)).view["value"] == {"total": 5}
+            await client.send("scores", "s1", "move", acme)
+            assert (await anext(watch)).view["value"] == {"total": 6}
+            await client.send("teams", "acme", "appoint", {"agents": []})
+            with pytest.raises(PermissionDenied):
+                await anext(watch)

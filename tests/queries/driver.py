@@ -11,7 +11,7 @@ import msgspec
 from cluster.foundation.session.operations import Kind
 from tests.queries.consumers import LiveQuery, Mirror
 from tests.queries.model import comparable
-from tests.queries.notes import KEYS, Query, draw_code, draw_note, draw_query
+from tests.queries.notes import KEYS, SCOPED, Query, draw_code, draw_note, draw_query
 from tests.queries.sites import SPACE
 
 EXTRA_CHECKS_MAX = 200
@@ -45,6 +45,7 @@ class Driver:
         """Start new consumers."""
         self.mirrors = [Mirror(self.site, public=public) for public in (False, True)]
         self.live = [LiveQuery(self.site, Query())]
+        self.live_scoped = []
 
     def log(self, *step):
         print(f"{self.site.world.now_ms:8.0f} ms", *step)
@@ -54,6 +55,9 @@ class Driver:
         name = self.random.choice(self.code.indexes)
         query = draw_query(self.random, name)
         return query if self.model.result(self.code, query)["rows"] else draw_query(self.random, name)
+
+    def draw_scoped(self):
+        return draw_query(self.random, self.random.choice(self.code.scoped))
 
     def draw_edit(self, key):
         """Draw a note's next value, which often differs in one field only."""
@@ -108,9 +112,10 @@ class Driver:
 
     def deploy(self, code):
         self.log("deploy", code)
-        for live in [each for each in self.live if each.query.index not in ("", *code.indexes)]:
-            self.live.remove(live)
-            live.close()
+        for queries in (self.live, self.live_scoped):
+            for live in [each for each in queries if each.query.index not in ("", *code.declared)]:
+                queries.remove(live)
+                live.close()
         self.site.deploy(code)
         for mirror in self.mirrors:
             mirror.redeployed |= code != replace(self.code, revision=code.revision)
@@ -132,7 +137,7 @@ class Driver:
             (self.check_paging, {"after"}),
             (self.check_race, {"race"}),
             (self.check_feeds, {"removal in the full feed", "removal in the public feed"}),
-            (self.check_live, {"live page", "live measures"}),
+            (self.check_live, {"live page", "live measures", "live scoped measure"}),
         ):
             for _ in range(EXTRA_CHECKS_MAX):
                 if not (unseen := kinds - set(+self.seen)):
@@ -154,8 +159,10 @@ class Driver:
         return result
 
     def check_everything(self):
-        """Compare the measures, all rows of one index, and a few random pages."""
+        """Compare the measures, each scoped one for some team, all rows of one index, and a few random pages."""
         self.check_result(Query())
+        for name in self.code.scoped:
+            self.check_result(draw_query(self.random, name))
         drawn = self.draw_query()
         scope = {name: value for name, value in drawn.page["where"].items() if name == "team"}
         whole = replace(drawn, page={"where": scope, "reverse": False, "limit": len(KEYS)})
@@ -174,7 +181,9 @@ class Driver:
 
     def check_race(self):
         """A query reflects the writes that were acknowledged before it began, and each other one wholly or not at all."""
-        client, query = self.site.client, Query() if self.random.random() < 0.3 else self.draw_query()
+        client = self.site.client
+        (draw,) = self.random.choices((Query, self.draw_scoped, self.draw_query), (3, 2, 7))
+        query = draw()
         found = [row["document"] for row in self.model.result(self.code, query).get("rows", ())]
         writes = {key: self.draw_edit(key) for key in self.random.sample(found + self.random.sample(list(self.notes), 3), 3)}
         sent, asked = {}, {}
@@ -216,32 +225,36 @@ class Driver:
     def check_live(self):
         """Every live query reaches the current result. The oldest page is then replaced."""
         world = self.site.world
-        for live in self.live:
+        for live in self.live + self.live_scoped:
             expected, patches = self.model.result(self.code, live.query), live.patches
             deadline_ms = world.now_ms + LIVE_WITHIN_MS
             while live.read() != expected and world.now_ms < deadline_ms:
                 world.run(10)
             assert live.read() == expected, f"live {live.query}"
-            self.seen["live page" if live.query.index else "live measures"] += live.patches > patches
+            kind = "scoped measure" if live.query.index in SCOPED else "page" if live.query.index else "measures"
+            self.seen[f"live {kind}"] += live.patches > patches
 
         if len(self.live) > LIVE_PAGES:
             self.live.pop(1).close()
         self.live.append(LiveQuery(self.site, self.draw_query()))
+        if len(self.live_scoped) >= LIVE_PAGES:
+            self.live_scoped.pop(0).close()
+        self.live_scoped.append(LiveQuery(self.site, self.draw_scoped()))
 
     def check_upgrading(self, old, intact):
-        """Compare each index while some notes may still run the `old` code, and return whether the upgrades have ended.
+        """Compare each query while some notes may still run the `old` code, and return whether the upgrades have ended.
 
-        intact: the indexes that must have all their rows meanwhile. Any other may omit rows until it is complete.
+        intact: the indexes and scoped measures that must have all notes meanwhile. Others may omit some until complete.
         """
         old = replace(old, shows_labels=old.shows_labels and self.code.shows_labels)
         complete = True
-        for name in ["", *self.code.indexes]:
-            query = draw_query(self.random, name).asking(limit=len(KEYS)) if name else Query()
+        pages = [draw_query(self.random, name).asking(limit=len(KEYS)) for name in self.code.indexes]
+        for query in [Query(), *pages, *(draw_query(self.random, name) for name in self.code.scoped)]:
             result, expected = self.site.ask(query), self.model.result(self.code, query)
             complete &= result["complete"]
-            if result["complete"] or name in intact:
+            if result["complete"] or query.index in intact:
                 assert comparable(result) == expected, query
-            elif name:
+            elif query in pages:
                 rows, allowed = result["rows"], expected["rows"] + self.model.result(old, query)["rows"]
                 assert [row for row in rows if row not in allowed] == [], query
                 assert len({row["document"] for row in rows}) == len(rows), query

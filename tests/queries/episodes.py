@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.queries.notes import INDEXES, KEYS, MEASURES, PERMANENT, Query, draw_query, secret_of
+from tests.queries.notes import INDEXES, KEYS, MEASURES, PERMANENT, SCOPED, Query, draw_query, secret_of
 
 ERASED_WITHIN_MS = 60_000
 
@@ -66,23 +66,23 @@ def edit_comment(driver):
 
 
 def add_index(driver):
-    _add(driver, INDEXES, intact=driver.code.indexes)
+    _add(driver, [INDEXES], intact=driver.code.indexes + driver.code.scoped)
 
 
 def add_measure(driver):
-    _add(driver, MEASURES, intact=())
+    _add(driver, [MEASURES, SCOPED], intact=driver.code.scoped)
 
 
-def _add(driver, names, intact):
+def _add(driver, kinds, intact):
     declared = driver.code.declared
-    added = driver.random.choice([name for name in names if name not in declared])
-    _upgrade(driver, replace(driver.code, declared=declared | {added}), intact)
+    added = {driver.random.choice([name for name in names if name not in declared]) for names in kinds}
+    _upgrade(driver, replace(driver.code, declared=declared | added), intact)
 
 
 def remove_index_and_measure(driver):
     code = driver.code
-    removed = {driver.random.choice(sorted(set(names) - PERMANENT)) for names in (code.indexes, code.measures)}
-    _upgrade(driver, replace(code, declared=code.declared - removed), intact=code.indexes)
+    removed = {driver.random.choice(sorted(set(names) - PERMANENT)) for names in (code.indexes, code.measures, code.scoped)}
+    _upgrade(driver, replace(code, declared=code.declared - removed), intact=code.indexes + code.scoped)
 
 
 def change_export(driver):

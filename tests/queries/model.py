@@ -7,7 +7,7 @@ import sqlite3
 from contextlib import contextmanager
 from decimal import Decimal
 
-from tests.queries.notes import INDEXES, VALUES
+from tests.queries.notes import INDEXES, SCOPED, VALUES
 
 # SQLite has no decimals, so `price` is in thousandths, and `places` is the number of decimal places as written.
 SCHEMA = """
@@ -95,6 +95,10 @@ class Model:
             measures = {name: self._measure(code, name) for name in code.measures}
             return {"documents": measures["notes"], "value": measures}
 
+        if query.index in SCOPED:
+            value = self._measure(code, SCOPED[query.index], "team = ?", [query.page["where"]["team"]])
+            return {"documents": 0, "value": {query.index: value}}
+
         conditions = list(_conditions(query, after))
         direction = "DESC" if query.page["reverse"] else "ASC"
         order = ", ".join(f"{name} {direction}" for name in (*INDEXES[query.index].by, "key"))
@@ -107,14 +111,14 @@ class Model:
         listed = " OR ".join(_is_in(each) for each in map(INDEXES.get, code.indexes) if not (each.personal or each.scoped))
         return {row["document"]: row["value"] for row in self._rows(code, f"WHERE {listed}" if public else "")}
 
-    def _measure(self, code, name):
+    def _measure(self, code, name, condition="TRUE", values=()):
         if name in TOPS:
-            return self._rows(code, f"ORDER BY {TOPS[name]} LIMIT 2")
+            return self._rows(code, f"WHERE {condition} ORDER BY {TOPS[name]} LIMIT 2", values)
         if name in GROUPS:
             by, of = GROUPS[name]
-            groups = self._select(code, f"{by}, {SCALARS[of]}", f"WHERE {by} IS NOT NULL GROUP BY {by}")
+            groups = self._select(code, f"{by}, {SCALARS[of]}", f"WHERE {condition} AND {by} IS NOT NULL GROUP BY {by}", values)
             return {str(group): value for group, value in groups}
-        return self._select(code, SCALARS[name])[0][0]
+        return self._select(code, SCALARS[name], f"WHERE {condition}", values)[0][0]
 
     def _rows(self, code, clauses, values=()):
         return [{"document": row["key"], "value": _visible(code, row)} for row in self._select(code, "*", clauses, values)]

@@ -63,10 +63,15 @@ MEASURES = {
     "ranks_per_due": 'measure.group("due", measure.sum("rank"))',
     "prices_per_rank": 'measure.group("rank", measure.sum("price"))',
 }
-PERMANENT = frozenset({"mine", "agenda", "queue", "notes"})
+SCOPED = {
+    f"team_{name}": name
+    for name in ("notes", "ranks", "prices", "first_due", "dearest", "lowest", "per_title", "prices_per_rank")
+}
+"""The scoped measures, each with the measure that it computes for one team."""
+PERMANENT = frozenset({"mine", "agenda", "queue", "notes", "team_notes"})
 """What every version declares. The public feed needs an index without `of`."""
 
-SOURCE = """# moot: edition = "0.7"
+SOURCE = """# moot: edition = "0.8"
 # Revision {code.revision}
 from decimal import Decimal
 
@@ -153,15 +158,22 @@ class Code:
         return [name for name in MEASURES if name in self.declared]
 
     @property
+    def scoped(self):
+        return [name for name in SCOPED if name in self.declared]
+
+    @property
     def source(self):
         lines = [f"    {name} = {INDEXES[name].source}\n" for name in self.indexes]
         lines += [f"    {name} = {MEASURES[name]}\n" for name in self.measures]
+        for name in self.scoped:
+            call = f'{MEASURES[SCOPED[name]][:-1]}, scope="team", allow=Team.is_agent)'
+            lines.append(f"    {name} = {call.replace('(, ', '(')}\n")
         return SOURCE.format(code=self, labels="public" if self.shows_labels else "private") + "".join(lines)
 
 
 @dataclass(frozen=True)
 class Query:
-    """A query for one page of an index, or for the measures if `index` is empty."""
+    """A query for one page of an index, for a scoped measure, or for the other measures if `index` is empty."""
 
     index: str = ""
     who: str = USERS[0]
@@ -181,9 +193,9 @@ def secret_of(key):
 
 
 def draw_code(random):
-    """Draw a first version, which lacks two indexes and two measures."""
-    optional = [[name for name in names if name not in PERMANENT] for names in (INDEXES, MEASURES)]
-    return Code(frozenset([*INDEXES, *MEASURES]).difference(*(random.sample(names, 2) for names in optional)))
+    """Draw a first version, which lacks two indexes, two measures and two scoped ones."""
+    optional = [[name for name in names if name not in PERMANENT] for names in (INDEXES, MEASURES, SCOPED)]
+    return Code(frozenset([*INDEXES, *MEASURES, *SCOPED]).difference(*(random.sample(names, 2) for names in optional)))
 
 
 def draw_note(random, key):
@@ -200,7 +212,11 @@ def draw_note(random, key):
 
 
 def draw_query(random, name):
-    """Draw a query for the first page of an index."""
+    """Draw a query for the first page of an index, or for a scoped measure."""
+    if name in SCOPED:
+        team = random.choice(list(TEAMS))
+        return Query(name, random.choice(TEAMS[team]), {"where": {"team": team}})
+
     index = INDEXES[name]
     fixed = random.randint(0, len(index.by)) if random.random() < 0.4 else 0
     where = {each: random.choice(VALUES[each]) for each in index.by[:fixed]}

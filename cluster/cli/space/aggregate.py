@@ -25,7 +25,10 @@ OUTDATED: Final = "some documents do not have the newest code yet, or have a sta
 def aggregate(
     cluster: Cluster,
     name: SpaceName,
-    wanted: Annotated[str, typer.Argument(help="Class name of the aggregate.", metavar="AGGREGATE")],
+    wanted: Annotated[
+        str, typer.Argument(help="Class name of the aggregate, or a scoped measure such as Board.best.", metavar="AGGREGATE")
+    ],
+    where: Annotated[list[str] | None, typer.Argument(help="The scope of a scoped measure.", metavar="[FIELD=KEY]")] = None,
     watch: Follow = False,
     who: AsPrincipal = "",
 ) -> None:
@@ -39,13 +42,16 @@ def aggregate(
     Example: moot space aggregate games Leaderboard
     """
     checked_space(name)
+    scope = dict(_field_and_value(each) for each in where or ())
 
     async def ask() -> None:
         async with cluster.client(who) as client:
             if not watch:
-                _show_counted(await client.aggregate(name, wanted), print_json, name, wanted)
+                _show_counted(await client.aggregate(name, wanted, scope), print_json, name, wanted)
                 return
-            async with client.query(name, wanted) as changes:
+            if scope or "." in wanted:
+                await client.aggregate(name, wanted, scope)  # a watch would accept an index, and ignore a needless scope
+            async with client.query(name, wanted, scope) as changes:
                 async for change in changes:
                     _show_counted(Counted(**change.view), print_line, name, wanted)
 

@@ -106,6 +106,8 @@ def show(cluster: Cluster, name: SpaceName) -> None:
         say(f"\naggregate {aggregate}: {', '.join(measures)}", hint=f"moot space aggregate {name} {aggregate}")
     for index, ordered_by in schema.get("indexes", {}).items():
         say(f"\nindex {index}: {', '.join((*ordered_by, 'key'))}", hint=f"moot space find {name} {index}")
+    for measure, scope in schema.get("scopedMeasures", {}).items():
+        say(f"\nmeasure {measure}: for each {scope}", hint=f"moot space aggregate {name} {measure} {scope}=KEY")
     for refusal, description in schema.get("refusals", {}).items():
         out.print(Text(f"refuses with {refusal}: {description['description']}", style="dim"))
 

@@ -4,7 +4,7 @@ import type { LiveDocument } from "../moot.js";
 import type { CreationOf, EventsOf, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
 
 export * from "../moot.js";
-export type { Listed, Measured, ViewOf } from "./outside.js";
+export type { Listed, Measured, MeasuredInScope, ViewOf } from "./outside.js";
 
 /**
  * A typed handle to a document. After `import type * as module from "../auction"`, write `const auction: Live<typeof module> =

@@ -57,8 +57,10 @@ type Result<W, E> = E extends Measure<infer K, infer B, infer O>
   : never;
 /** The results of an aggregate's measures. A is the aggregate's type, such as `typeof module.Board`. */
 export type Measured<A> = A extends Aggregate<infer W, infer M>
-  ? { readonly [K in keyof M as M[K] extends Measure<"index", any> ? never : K]: Result<W, M[K]> }
+  ? { readonly [K in keyof M as M[K] extends Measure<"index", any> | { scope: string } ? never : K]: Result<W, M[K]> }
   : never;
+/** The result of the scoped measure N of the aggregate A. */
+export type MeasuredInScope<A, N> = A extends Aggregate<infer W, infer M> ? { readonly [K in keyof M & N]: Result<W, M[K]> } : never;
 type Omitted<E> = E extends Measure<"index", any, infer F> ? Extract<F, string> : never;
 type Row<W, F extends keyof W> = [F] extends [never] ? W : Omit<W, F> & Partial<Pick<W, F>>;
 /** The rows of an aggregate's indexes. A field that one of them omits is optional. */

@@ -2,7 +2,7 @@
 
 import type { Page, Refused } from "../moot.js";
 import type { Identity, Request } from "./document.js";
-import type { AggregatesOf, CreationOf, EventsOf, Listed, Measured, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
+import type { AggregatesOf, CreationOf, EventsOf, Listed, Measured, MeasuredInScope, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
 
 type WithComplete<R> = "complete" extends keyof R ? R : R & { readonly complete?: boolean };
 
@@ -107,6 +107,11 @@ export interface Visitor<M> {
   watch(args?: Record<string, object>): Promise<Screen<M>>;
   /** Returns the measures of an aggregate over all documents of the space, and `complete` unless a measure has that name. */
   aggregate<A extends keyof AggregatesOf<M> & string>(name: A): Promise<WithComplete<Measured<AggregatesOf<M>[A]>>>;
+  /** Returns a scoped measure under its name, such as `aggregate("Board/best", { where: { club: "chess" } })`. */
+  aggregate<A extends keyof AggregatesOf<M> & string, K extends string>(
+    name: `${A}/${K}`,
+    scope: { where: Record<string, string> },
+  ): Promise<WithComplete<MeasuredInScope<AggregatesOf<M>[A], K>>>;
   /** Returns a page of an aggregate's index, such as `find("Board/mine", { limit: 20 })`. */
   find<A extends keyof AggregatesOf<M> & string>(index: `${A}/${string}`, page?: Page): Promise<{ rows: Listed<AggregatesOf<M>[A]>; next: string; complete?: boolean }>;
   /** Returns the open asks that are addressed to this principal. */

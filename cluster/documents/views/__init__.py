@@ -15,6 +15,7 @@ exports.py           evaluates exports for other documents and aggregates
 contributions.py     what a document contributes to an aggregate, in its stored form
 measures.py          counts, sums, groups and rankings over the exports of documents
 indexes.py           ordered, paginated indexes over the exports of documents
+scoped_measures.py   measures with a separate result for each scope
 terms.py             encodes the words and tags of documents and queries
 arguments.py         validates the arguments of views and windows
 """

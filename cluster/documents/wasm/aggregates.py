@@ -8,7 +8,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import asdict
 
-from cluster.documents.declaration.aggregates import Aggregate, add_scope, measure
+from cluster.documents.declaration.aggregates import Aggregate, add_scope, measure, scope_measure
 from cluster.documents.wasm import manifest as declared
 
 
@@ -26,20 +26,26 @@ def aggregate_class(
     source: the export to aggregate.
     gate: a function marked as a gate.
     module: the value of the class's `__module__`.
-    policy_of: returns the policy that a scoped index names.
+    policy_of: returns the policy that a scoped index or measure names.
     """
-    measures = {measured: _measure(one) for measured, one in given.measures.items()}
-    for measured, one in given.measures.items():
-        if isinstance(one, declared.Index) and (one.scope, one.allow) != (UNSET, UNSET):
-            allow = UNSET if one.allow is UNSET else policy_of(one.allow)
-            measures[measured] = add_scope(measures[measured], one.scope, allow, semantics)
+    measures = {measured: _measure(one, policy_of, semantics) for measured, one in given.measures.items()}
     return type(name, (Aggregate,), {"__module__": module, "-gate": gate, **measures}, source=source)
 
 
-def _measure(given: declared.Measure) -> Any:
+def _measure(given: declared.Measure, policy_of: Callable[[str], Callable[..., bool]], semantics: int) -> Any:
+    options = asdict(given)
+    del options["scope"], options["allow"]
+    unscoped: Any
     match given:
         case declared.Index():
-            return measure.index(*given.by, of=given.of, words=given.words, tags=given.tags, disclose=given.disclose)
+            unscoped = measure.index(*options.pop("by"), **options)
         case declared.Group():
-            return measure.group(given.by, _measure(given.of), disclose=given.disclose)
-    return getattr(measure, str(given.__struct_config__.tag))(**asdict(given))
+            unscoped = measure.group(given.by, _measure(given.of, policy_of, semantics), disclose=given.disclose)
+        case _:
+            unscoped = getattr(measure, str(given.__struct_config__.tag))(**options)
+
+    if (given.scope, given.allow) == (UNSET, UNSET):
+        return unscoped
+    allow = UNSET if given.allow is UNSET else policy_of(given.allow)
+    add = add_scope if isinstance(given, declared.Index) else scope_measure
+    return add(unscoped, given.scope, allow, semantics)

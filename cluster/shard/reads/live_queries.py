@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from cluster.documents.runtime import DeclaredAggregate
 from cluster.documents.views.indexes import AffectedRange, Row
+from cluster.documents.views.scoped_measures import changed_measures
 from cluster.documents.views.terms import SEPARATOR
 from cluster.foundation.session.operations import Operation
 from cluster.shard.indexes.store import Entry
@@ -103,6 +104,9 @@ class LiveQueryRegistry:
             if parts[0] == parts[1]:
                 continue
             met += self.take_met(name, ())
+            for scoped in aggregate.scoped.values():
+                for measure in changed_measures(*parts) if scoped.name in self._lengths else ():
+                    met += self.take_met(scoped.name, (measure,))
             for order in aggregate.indexes.values():
                 listings = [(part.listings[order.id], part.value) for part in parts if part and order.id in part.listings]
                 for listing, _ in listings if order.name in self._lengths and listings[:1] != listings[1:] else ():

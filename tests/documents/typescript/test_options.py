@@ -31,6 +31,8 @@ FIRST_ARGUMENTS = {
     **{f"note.{name}": '"/path"' for name in ("get", "post", "put", "patch", "delete(path)")},
     "m.table": "Row",
     "m.record": '"Other", {}',
+    **{f"m.measure.{name}": '""' for name in ("sum", "min", "max")},
+    "m.measure.group": '"", undefined',
     "m.measure.top": "3",
     "m.measure.index": "[]",
     "m.space().message": '"ping"',
@@ -60,8 +62,8 @@ type Declared = Of<Methods, ""> & Of<typeof m, ""> & Of<typeof m.measure, "measu
 
 type Listed<K> = K extends keyof typeof OPTIONS ? (typeof OPTIONS)[K][number] : never;
 type Differing<K extends keyof Declared> = Exclude<Declared[K], Listed<K>> | Exclude<Listed<K>, Declared[K]>;
-/** `measure.group` takes a measure, and `policy` a policy, not options. */
-type Names = Exclude<keyof Declared, "measure.group" | "policy">;
+/** `policy` takes a policy, not options. */
+type Names = Exclude<keyof Declared, "policy">;
 declare const differing: { [K in Names]: `${K}: ${Differing<K> & string}` }[Names] | Exclude<keyof typeof OPTIONS, Names>;
 export const none: never = differing;
 """

@@ -49,3 +49,35 @@ def test_a_policy_in_either_language_decides(tmp_path):
             desk.find(index, {"team": "acme"}, by=stranger)
     with pytest.raises(InvalidBundle, match=r"pin to edition 0\.7"):
         choose(from_path(folder).pinned(6), local_loader(folder))
+
+
+BOARD = """import * as m from "moot-client/document";
+export const desk = m.document({ gate: m.anyone, state: {} });
+export const isBob = desk.policy((doc, who) => who === "bob@acme");
+export const line = desk.export({ returns: m.record("Line", { team: m.str, n: m.int }), run: () => ({ team: "acme", n: 7 }) });
+const scoped = { scope: "team", allow: isBob } as const;
+const measures = {
+  count: m.measure.count(scoped),
+  sum: m.measure.sum("n", scoped),
+  min: m.measure.min("n", scoped),
+  max: m.measure.max("n", scoped),
+  top: m.measure.top(1, { by: "n", ...scoped }),
+  group: m.measure.group("n", m.measure.sum("n"), scoped),
+};
+export const Lines = desk.aggregate(line, { gate: m.anyone, measures });
+"""
+
+
+def test_every_measure_accepts_a_scope(tmp_path):
+    folder = project(with_packages(tmp_path), "desk", BOARD)
+    (folder / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "desk.ts", "edition": "0.8"}}))
+    desk = load(folder).simulate(key="acme")
+
+    top = [{"document": "acme", "value": {"team": "acme", "n": 7}}]
+    for name, value in {"count": 1, "sum": 7, "min": 7, "max": 7, "top": top, "group": {"7": 7}}.items():
+        assert desk.aggregate(f"Lines.{name}", {"team": "acme"}, by="bob@acme").value == {name: value}
+        with pytest.raises(PermissionDenied):
+            desk.aggregate(f"Lines.{name}", {"team": "acme"}, by="ann@acme")
+    assert desk.aggregate("Lines").value == {}
+    with pytest.raises(InvalidBundle, match=r"pin to edition 0\.8"):
+        choose(from_path(folder).pinned(7), local_loader(folder))

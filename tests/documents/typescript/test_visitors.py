@@ -68,6 +68,42 @@ await assert.rejects(assertHidden(write, { secrets: ["fraud", "loyal"], viewer: 
 """
 
 
+SCOPED = """import assert from "node:assert/strict";
+import { simulate } from "moot-client/test";
+
+const score = await simulate({ team: "acme", number: 3 }, { key: "acme" }), acme = { where: { team: "acme" } };
+assert.deepEqual(await score.visitor("ann@acme").aggregate("Scores/total", acme), { total: 3 });
+await assert.rejects(score.visitor("eve@acme").aggregate("Scores/total", acme), /access denied/);
+"""
+SCORES = """# moot: edition = "0.8"
+from moot import Aggregate, Command, Document, Principal, Record, anyone, field, measure, on, read
+
+class Result(Record):
+    team: str
+    number: int
+
+class Score(Document):
+    gate = anyone
+    saved: Result = field.private()
+
+    @on.construct
+    def begin(self, ctx: Command, team: str, number: int) -> None:
+        self.saved = Result(team, number)
+
+    @read.policy
+    def is_ann(self, who: Principal) -> bool:
+        return who.agent == "ann"
+
+    @read.export
+    def result(self) -> Result:
+        return self.saved
+
+class Scores(Aggregate, source=Score.result):
+    gate = anyone
+    total = measure.sum("number", scope="team", allow=Score.is_ann)
+"""
+
+
 def run_script(tmp_path, document, script):
     write_package(tmp_path / "node_modules" / NAME)
     (tmp_path / "note.py").write_text(document)
@@ -82,6 +118,11 @@ def run_script(tmp_path, document, script):
 @needs_node
 def test_queries_report_completeness_and_searchable_secrets_are_found(tmp_path: Path) -> None:
     run_script(tmp_path, TICKETS, QUERIES)
+
+
+@needs_node
+def test_a_visitor_queries_a_scoped_measure(tmp_path: Path) -> None:
+    run_script(tmp_path, SCORES, SCOPED)
 
 
 @needs_node

@@ -154,6 +154,10 @@ auction.upgrade(1, { record: Bid, before: { bidder: principal }, run: (_doc, _ct
 const won = auction.export({ returns: maybe(Bid), run: () => null });
 auction.aggregate(won, { gate: anyone, measures: { mine: measure.index(["cents"], { of: "bidder" }), all: measure.count() } });
 auction.aggregate(title, { gate: anyone, measures: { first: measure.min() } });
+const allow = auction.policy(anyone);
+auction.aggregate(won, { gate: anyone, measures: { best: measure.top(3, { by: "cents", scope: "bidder", allow }) } });
+// @ts-expect-error: the export has no such field
+auction.aggregate(won, { gate: anyone, measures: { all: measure.count({ scope: "club", allow }) } });
 // @ts-expect-error: a bid has no such field
 auction.aggregate(won, { gate: anyone, measures: { sum: measure.sum("euros") } });
 // @ts-expect-error: nor this one

@@ -1,5 +1,5 @@
 /** A page has its types from the files of the documents. */
-import { connect, type Listed, type Live, type Measured } from "moot-client";
+import { connect, type Listed, type Live, type Measured, type MeasuredInScope } from "moot-client";
 import { anyone, measure } from "moot-client/document";
 import type * as auctions from "./auction";
 import type * as clubs from "./club";
@@ -72,3 +72,15 @@ const { principal } = connect();
 club.subscribe((view) => view?.members[principal]?.talk?.votes[principal]);
 club.view?.seen.includes(principal);
 club.send("vote", { speaker: principal });
+const Scoped = purse.aggregate(worth, {
+  gate: anyone,
+  measures: { all: measure.count(), given: measure.sum("count", { scope: "giver", allow: purse.policy(anyone) }) },
+});
+connect().query<Measured<typeof Scoped>>("purse", "Scoped").watch((measures) => {
+  measures.all satisfies number;
+  // @ts-expect-error: a scoped measure needs its own query
+  measures.given;
+});
+connect().query<MeasuredInScope<typeof Scoped, "given">>("purse", "Scoped/given", { where: { giver: "ann" } }).watch((measures) => {
+  measures.given satisfies number;
+});

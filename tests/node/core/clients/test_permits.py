@@ -236,3 +236,22 @@ def test_removing_an_agent_logs_one_entry(tickets):
     assert (desk.shown(ann), desk.shown(bob)) == ((rows, "PERMISSION_DENIED"), (rows, None))
     assert desk.ask(BOB).failure is None
     assert sum(log.last_index for log in logs) == before + 1, "only the team's own command is logged"
+
+
+def test_a_live_scoped_measure_is_evaluated_only_for_changes_in_its_scope(monkeypatch):
+    desk = Desk()
+    client = desk.client
+    client.deploy("scores", bundle.from_path(Path(f"{FILE.with_name('scoreboard.py')}:Score")).encode())
+    for team in ("acme", "acme2"):
+        client.result(Kind.CREATE, team, "", {"team": team}, space="scores")
+    watch = client.submit(Kind.WATCH, "", "Scores.total", {"where": {"team": "acme"}}, space="scores", principal=ANN)
+    assert client.reply_to(watch).failure is None
+    desk.world.run(500)
+
+    answer, asked = Totals.answer, []
+    monkeypatch.setattr(Totals, "answer", lambda self, operation: asked.append(operation) or answer(self, operation))
+    for team in ("acme2", "acme"):
+        client.result(Kind.SEND, team, "put", {"number": 5}, space="scores")
+        desk.world.run(500)
+        assert bool(asked) == (team == "acme")
+    assert msgspec.json.decode(client.deltas[-1].body) == [{"op": "replace", "path": "/value/total", "value": 5}]
