@@ -370,7 +370,7 @@ def _maketrans(native: Callable[..., Any]) -> _Guard:
         entries = sum(len(each) for each in given)
         charge(1 + entries // COMPARED_PER_STEP)
         charge_since(REPRICED_CALLS, entries // VISITED_PER_STEP)
-        given = tuple(each._items if isinstance(each, Dict) and each._type.flat else each for each in given)
+        given = tuple(each._items.copy() if isinstance(each, Dict) and each._type.flat else each for each in given)
         plain = (each if each.__class__ is dict or not isinstance(each, dict | Dict) else dict(each.items()) for each in given)
         return native(*plain)
 

@@ -1,6 +1,7 @@
 """Computes each viewer's view of a document. docs/internals/exits.md lists the code that turns state into `Redacted` bytes.
 
 evaluator.py         runs gates, policies and view functions, and caches their results
+policy_results.py    caches the results of gates and policies, indexed by the fields and keys that they read
 projection.py        the view of one class of viewers, updated incrementally with patches
 interval.py          the writes between two positions
 budget.py            the total step budget for the policies of one field

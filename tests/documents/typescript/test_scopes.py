@@ -9,7 +9,9 @@ import pytest
 from chaos.documents import helpdesk
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.edition_choice import choose
+from cluster.documents.runtime import Code, Invocation
 from cluster.errors import InvalidBundle, PermissionDenied
+from cluster.ids import DocumentId, Principal
 from cluster.simulate.importing import load, local_loader
 from tests.documents.typescript.project import needs_node, project, with_packages
 
@@ -30,6 +32,28 @@ const python = m.measure.index([], { scope: "team", allow: m.space("teams").poli
 const imported = m.measure.index([], { scope: "team", allow: is_agent });
 export const Lines = desk.aggregate(line, { gate: m.anyone, measures: { own, python, imported } });
 """
+CLUB = """import * as m from "moot-client/document";
+export const club = m.document({
+  gate: m.anyone,
+  state: { members: m.table(m.record("Member", { who: m.principal }), { key: "who" }) },
+});
+export const isMember = club.policy((doc, who) => doc.members.has(who));
+export const join = club.message({ run: (doc, ctx) => void doc.members.put({ who: ctx.sender }) });
+"""
+
+
+def test_a_write_outdates_only_the_callers_whose_row_it_changes(tmp_path):
+    folder = project(with_packages(tmp_path), "club", CLUB)
+    load(folder)  # builds it
+    club = choose(from_path(folder), local_loader(folder)).program.new(DocumentId("clubs", "one"))
+    ann, bob = Principal("ann", "acme"), Principal("bob", "acme")
+    assert club.run(Invocation("", b"{}", ann, 0, bytes(32), 1)).code is Code.OK
+    club.swap_outdated({})
+    assert [club.permits("isMember", who) for who in (ann, bob)] == [False, False]
+
+    assert club.run(Invocation("join", b"{}", ann, 0, bytes(32), 2)).code is Code.OK
+    assert list(club.swap_outdated({})) == [ann]
+    assert [club.permits("isMember", who) for who in (ann, bob)] == [True, False]
 
 
 def test_a_policy_in_either_language_decides(tmp_path):

@@ -11,6 +11,7 @@ sets.py         OrderedSet: a set that iterates in insertion order
 table.py        Table: records by key or row id
 index.py        the secondary indexes of a Table
 local_keys.py   converts local times to UTC for lookups in these containers
+lookups.py      records the keys that a policy looks up in these containers
 tally.py        Tally: a counter that many clients increment
 text.py         Text: a collaboratively edited string
 splices.py      the operational transformation of edits to a Text
