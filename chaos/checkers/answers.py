@@ -160,6 +160,8 @@ class ResponseChecker(Checker):
         principal = self.world.principals[viewer]
         if name[0] == "chat" and self.world.scenario.authored is None:
             self._private(name, place, principal, view)
+        if (plan := self.world.scenario.authored) is not None and plan.has_roles:
+            view = None if asked else plan.public_part(view)
         first = self.views.setdefault((name, place, principal, asked), view)
         if first != view:
             raise Violation(

@@ -130,4 +130,13 @@ class Watches(Checker):
             if viewer.name in living and (not viewer.begun or viewer.place != end):
                 stands = viewer.place if viewer.begun else "nothing"
                 late.append(f"{client} is at {stands} of {'/'.join(viewer.name)}, but the document is at {end}")
+            elif viewer.begun and self._awaits_restart(client, viewer):
+                late.append(f"{client} has a view of {'/'.join(viewer.name)} that does not match its verdicts")
         return late
+
+    def _awaits_restart(self, client: str, viewer: _Viewer) -> bool:
+        """Whether a viewer lacks the full view that follows a change of verdict, which does not move the position."""
+        plan = self.world.scenario.authored
+        if plan is None or not plan.has_roles:
+            return False
+        return self.world.final_view(viewer.name, client) not in (None, self.world.presence.lasting(viewer.name, viewer.view))

@@ -116,7 +116,8 @@ def _parts_of(value: object) -> list[object]:
         case Linked():
             return [value.keys]
         case FunctionType():
-            return [value.__closure__, value.__defaults__, value.__kwdefaults__, vars(value).get("__wrapped__")]
+            declared = [vars(value).get(name) for name in ("__wrapped__", "_moot_calls")]
+            return [value.__closure__, value.__defaults__, value.__kwdefaults__, *declared]
         case type():
             return _special_methods(value)
         case ModuleType():

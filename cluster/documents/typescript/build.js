@@ -166,13 +166,14 @@ function evaluated(text, program, places) {
 }
 
 function described(loaded, places, file) {
-  const { module, unknownOptions } = loaded;
+  const { module, elsewhere, unknownOptions } = loaded;
   // Other unknown options are left to the loader, which knows the edition.
   const findings = unknownOptions.filter(({ isPolicy }) => isPolicy).map((option) => `${places.shown(option)}: ${option.reason}`);
   const description = new Description(loaded, file, (part, reason) => findings.push(`${places.of(part)}: ${reason}`));
   for (const part of places.parts()) {
-    if (part.document === description.document && !Object.values(module).includes(part)) {
-      findings.push(`${places.of(part)}: export this ${part.kind}, because the export provides its name`);
+    const isOwn = part.kind === "role" ? !elsewhere.has(part) : part.document === description.document;
+    if (isOwn && !Object.values(module).includes(part)) {
+      findings.push(`${places.of(part)}: export this ${part.kind === "role" ? "policyOf()" : part.kind}, because the export provides its name`);
     }
   }
   if (findings.length > 0) throw new Wrong(findings.join("\n"));

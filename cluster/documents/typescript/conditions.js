@@ -44,7 +44,34 @@ function speltConstant(value) {
 /** A condition as the manifest spells it. parameters: what each of the function means there, with the types of its fields if it has
     some. outer: gives the value of a name of the author's file, or throws. Throws a TypeError. */
 export function condition(policy, parameters, outer) {
-  return new Reader(policy, parameters.map(([spelt, fields]) => ({ spelt, fields })), outer).whole();
+  return textOf(policy, parameters.map(([spelt, fields]) => ({ spelt, fields })), outer);
+}
+
+/** The text of a policy that is called with these terms. */
+function textOf(policy, terms, outer) {
+  if (policy?.kind !== "role") return new Reader(policy, terms, outer).whole();
+  if (policy.exportedAs === undefined) throw new TypeError("a document can use only the policyOf() that it exports");
+  if (terms[0]?.spelt !== "self" || terms[1]?.spelt !== "who") {
+    throw new TypeError(`${policy.exportedAs} is another document's policy, so it can be called only with the document and \`who\``);
+  }
+  return `self.${policy.exportedAs}(who)`;
+}
+
+/** The names of the roles that a function names, directly or in the module's functions that it names. It misses others. */
+export function rolesNamedBy(run, outer) {
+  const reached = new Set([run]);
+  for (const each of reached) {
+    const tokens = Array.from(String(each).matchAll(TOKEN), (found) => found.groups.token);
+    const variables = tokens.filter((token, at) => NAME.test(token) && ![".", "?."].includes(tokens[at - 1]) && tokens[at + 1] !== ":");
+    for (const name of new Set(variables)) {
+      try {
+        if (typeof outer(name) === "function") reached.add(outer(name));
+      } catch {
+        // a keyword or a local variable
+      }
+    }
+  }
+  return [...reached].flatMap((each) => each?.exportedAs ?? []);
 }
 
 class Reader {
@@ -155,7 +182,7 @@ class Reader {
   /** Another policy is written out in place. */
   #called({ constant, written }) {
     if (typeof constant !== "function" || !String(constant).includes("=>")) this.#refuse(`${written}(), which is not a policy`);
-    return { spelt: `(${new Reader(constant, this.#terms(")"), this.#outer).whole()})` };
+    return { spelt: `(${textOf(constant, this.#terms(")"), this.#outer)})` };
   }
 
   /** mayLack: whether what is missing has it as undefined. Otherwise that is an error, which means no. */

@@ -1,4 +1,5 @@
-// References to other documents: links to their exports, and declarations of their parts when their module cannot be imported.
+// References to other documents: links to their exports, their policies, and declarations of their parts when their module cannot be
+// imported.
 
 import { checked } from "./options.js";
 import { read } from "./reading.js";
@@ -21,6 +22,20 @@ export function space(space) {
     policy: (name) => named(name, { kind: "policy" }),
     message: (name, of) => named(name, { args: {}, ...checked("space().message", of), kind: "message" }),
   };
+}
+
+/** Returns a role: the function that stands for another document's policy. handle.js sets `exportedAs`. */
+export function policyOf(source, options) {
+  if (source?.kind !== "policy") {
+    throw new TypeError("policyOf() takes an exported policy() of a document, or space().policy(). It cannot take another policyOf()");
+  }
+  const { key } = checked("policyOf", options) ?? {};
+  if (typeof key !== "string") throw new TypeError('policyOf() needs the name of a field with a key: { key: "org" }');
+  const role = (doc, who) => {
+    if (role.exportedAs === undefined) throw new TypeError("a document can call only the policyOf() that it exports");
+    return read(role.exportedAs, JSON.stringify([who, doc[key]]));
+  };
+  return declared(Object.assign(role, { kind: "role", source, key }));
 }
 
 /** What a link has beside that which its author gives. handle.js gives it its name. */

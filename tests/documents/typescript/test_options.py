@@ -26,6 +26,8 @@ FIRST_ARGUMENTS = {
     "note.link": "source",
     "note.links": "source",
     "note.aggregate": "source",
+    "note.policy": "policy",
+    "m.policyOf": 'm.space("other").policy("admits")',
     "note.upgrade": "1",
     "note.webhook": '"paid"',
     **{f"note.{name}": '"/path"' for name in ("get", "post", "put", "patch", "delete(path)")},
@@ -62,8 +64,7 @@ type Declared = Of<Methods, ""> & Of<typeof m, ""> & Of<typeof m.measure, "measu
 
 type Listed<K> = K extends keyof typeof OPTIONS ? (typeof OPTIONS)[K][number] : never;
 type Differing<K extends keyof Declared> = Exclude<Declared[K], Listed<K>> | Exclude<Listed<K>, Declared[K]>;
-/** `policy` takes a policy, not options. */
-type Names = Exclude<keyof Declared, "policy">;
+type Names = keyof Declared;
 declare const differing: { [K in Names]: `${K}: ${Differing<K> & string}` }[Names] | Exclude<keyof typeof OPTIONS, Names>;
 export const none: never = differing;
 """
@@ -82,9 +83,16 @@ def options(installed: Path) -> dict[str, list[str]]:
 
 def call(name: str, option: str) -> str:
     """Return the source of a call to a function of OPTIONS with an additional option."""
-    owner = "" if name.startswith("ctx.") else "m." if "." in name or name in ("document", "table", "record") else "note."
+    owner = (
+        ""
+        if name.startswith("ctx.")
+        else "m."
+        if "." in name or name in ("document", "table", "record", "policyOf")
+        else "note."
+    )
     function = owner + name
     needed = {"document": "state: {}, gate: m.anyone, ", "answer": "value: m.str, ", "presence": "value: Row, "}.get(name, "")
+    needed += 'key: "org", ' if name == "policyOf" else ""
     arguments = filter(None, (FIRST_ARGUMENTS.get(function), f"{{ {needed}{option} }}"))
     return function.replace("(path)", "").replace("()", '("other")') + f"({', '.join(arguments)})"
 

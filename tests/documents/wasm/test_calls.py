@@ -20,20 +20,10 @@ from cluster.documents.wasm import calls
 from cluster.documents.wasm.guest import FUEL_PER_STEP
 from cluster.errors import InvalidPayload, TooLarge
 from cluster.ids import DocumentId, Principal
-from tests.documents.wasm.auctions import ANN, MANIFEST, NOW_MS, PUPPET, Auction, as_component, never_kept
+from tests.documents.wasm.auctions import ANN, ECHO, MANIFEST, NOW_MS, PUPPET, Auction, as_component, never_kept
 
 BOB = Principal("bob", "acme")
 STEPS = Settings().steps_max
-ECHO = """(module
-  (memory (export "memory") 1)
-  (data (i32.const 64) "{\\"ok\\":")
-  (func (export "cabi_realloc") (param i32 i32 i32 i32) (result i32) (i32.const 70))
-  (func (export "handle") (param $at i32) (param $length i32) (result i32)
-    (i32.store8 (i32.add (local.get $at) (local.get $length)) (i32.const 125))
-    (i32.store (i32.const 0) (i32.const 64))
-    (i32.store (i32.const 4) (i32.add (local.get $length) (i32.const 7)))
-    (i32.const 0)))"""
-"""Its result is the whole request."""
 REQUEST = {
     "Args": {"answer": "str"},
     "State": {"closed": "bool", "bids": "dict[str, Bid]"},

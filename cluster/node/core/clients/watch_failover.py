@@ -56,6 +56,12 @@ class WatchFailover:
         queue[(number, watch.operation.id)] = watch
         self._schedule.parts_called = True
 
+    def skip_delay(self, now_ms: float) -> None:
+        """Make the watches with the short delay due now. Only a node whose clock is stopped calls this."""
+        for watch in self._queue.values():
+            watch.retry_ms = now_ms
+            self._schedule.parts_called = True
+
     def await_leader(self, number: int, watch: Watch, now_ms: float) -> None:
         """Schedule a watch to be reopened once its shard has a leader."""
         self._detach(number, watch)

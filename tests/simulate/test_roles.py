@@ -1,0 +1,77 @@
+"""Tests the test kit with documents that use another document's policy."""
+
+from datetime import timedelta
+
+import pytest
+
+from cluster.errors import PermissionDenied, Unavailable
+from cluster.simulate import Leak, assert_hidden
+from tests.simulate.roles_desk import Organization, Ticket
+
+AGENT, CUSTOMER = "al@acme", "cy@acme"
+
+
+def help_desk(note="Reboot"):
+    ticket = Ticket.simulate()
+    org = ticket.beside(Organization, key="acme")
+    org.visitor(AGENT).employ(agents=[AGENT])
+    ticket.visitor(AGENT).note(text=note)
+    return org, ticket
+
+
+def test_a_ticket_denies_until_its_organization_exists():
+    ticket = Ticket.simulate()
+    agent = ticket.visitor(AGENT)
+    with pytest.raises(PermissionDenied):
+        agent.note(text="Reboot")
+    ticket.beside(Organization, key="acme").visitor(AGENT).employ(agents=[AGENT])
+    agent.note(text="Reboot")
+
+
+def test_screens_follow_verdicts_while_the_clock_is_stopped():
+    org, ticket = help_desk()
+    began = ticket.now
+    screen = ticket.visitor(AGENT).watch()
+    position = screen.position
+    org.visitor(AGENT).employ(agents=[])
+    assert screen.view == {"org": "acme"}
+    org.visitor(AGENT).employ(agents=[AGENT])
+    assert screen.view["notes"] == "Reboot"
+    assert (screen.position, ticket.now) == (position, began)
+
+    ticket.restart()
+    assert screen.view["notes"] == "Reboot"
+
+
+def test_past_views_use_the_current_verdicts():
+    org, ticket = help_desk()
+    assert [view.get("notes") for view in ticket.seen_by(CUSTOMER)] == [None, None]
+    org.visitor(AGENT).employ(agents=[CUSTOMER])
+    assert [view.get("notes") for view in ticket.seen_by(CUSTOMER)] == ["", "Reboot"]
+    assert [view.get("notes") for view in ticket.seen_by(AGENT)] == [None, None]
+
+
+def test_a_leak_is_found_only_for_an_agent():
+    def scenario(secret):
+        _, ticket = help_desk(secret)
+        for who in (AGENT, CUSTOMER):
+            ticket.visitor(who).watch()
+
+    assert_hidden(scenario, secrets=["a", "b"], viewer=CUSTOMER)
+    with pytest.raises(Leak, match="/notes"):
+        assert_hidden(scenario, secrets=["a", "b"], viewer=AGENT)
+
+
+def test_a_partition_withdraws_a_verdict_that_another_ticket_requested():
+    org, first = help_desk()
+    second = first.beside(Ticket, key="second")
+    agent = second.visitor(AGENT)
+    screen = agent.watch()
+    second.part(org)
+    second.advance(timedelta(seconds=2))
+    assert screen.view == second.visitor(CUSTOMER).watch().view == {"org": "acme"}
+    with pytest.raises(Unavailable):
+        agent.note(text="Unplug")
+
+    second.join()
+    assert screen.view == {"org": "acme", "notes": ""}
