@@ -7,6 +7,7 @@ file.py             the file format of an exported history
 gaps.py             finds the commands that are missing from a history
 verify.py           replays a history and verifies every outcome, every response and the hash chain
 timeline.py         time travel: views at any position, diffs between positions, and the commands that changed a value
+roles.py            the verdicts of other documents' policies that a replay assumes for a viewer
 cursor.py           seeks forward and backward in a history
 dropped_values.py   recovers the values that an upgrade dropped, as a patch to the current state
 shadow.py           replays a history with new code and compares it with the old code
@@ -28,6 +29,7 @@ __all__ = [
     "file",
     "gaps",
     "redacted_export",
+    "roles",
     "shadow",
     "timeline",
     "verify",

@@ -19,6 +19,7 @@ import msgspec
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import Channel
+from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.requests import FORM_MEDIA_TYPE, JSON_MEDIA_TYPE, BadRequest, decode_request, encode_request
 from cluster.documents.runtime import HTTP_CHANNEL, Instance, Outcome, Settings
@@ -30,6 +31,7 @@ from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.ids import Position, Principal
 from cluster.replay.altered_values import another
 from cluster.replay.file import epoch_at, position_of
+from cluster.replay.roles import AssumedRoles
 from cluster.replay.timeline import states, steps
 from cluster.replay.verify import Replay
 from cluster.replay.what_if import WhatIf
@@ -71,6 +73,7 @@ class Audit:
     repairs: the changes that operators made to the document. No policy restricts such changes.
     unmatched: the number of commands, such as alarms, that ran in only one of the two runs. A viewer can infer from the
     positions that such a command ran.
+    roles: the verdicts that were assumed for the viewer, and those that were missing.
     """
 
     who: str
@@ -84,19 +87,23 @@ class Audit:
     views: list[str] = field(default_factory=list)
     repairs: list[Repair] = field(default_factory=list)
     unmatched: int = 0
+    roles: AssumedRoles = field(default_factory=AssumedRoles, compare=False)
 
     @property
     def hidden(self) -> bool:
-        """Whether the viewer received identical data in both histories."""
-        return not self.differing
+        """Whether the viewer received identical data in both histories, and no missing verdict could change that."""
+        return not self.differing and not self.roles.unknown
 
 
-def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | None, epoch: int = 0) -> Audit:
+def audit(
+    exported: dict[str, Any], who: Principal, index: int, payload: str | None, epoch: int = 0, roles: AssumedRoles | None = None
+) -> Audit:
     """Change the payload of the command at an index, and compare what `who` receives with and without the change.
 
     payload: the new payload, as a JSON object. If it is None, every value of the old payload is replaced.
 
-    Raises InvalidRequest if the command does not exist or its payload cannot be changed, or any error from `timeline.steps`.
+    Raises InvalidRequest if the command does not exist, its payload cannot be changed, or the changed history needs a verdict
+    that was not logged. Propagates errors from `timeline.steps`.
     """
     wanted = epoch or epoch_at(exported, index, max((row["position"]["epoch"] for row in exported["commands"]), default=0))
     changed_at = Position(wanted, index)
@@ -126,7 +133,7 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
     if canonical == row["payload"]:
         raise InvalidRequest(f"command {wanted}.{index} has no payload values that can be changed: {row['payload']}")
 
-    found = Audit(str(who), changed_at, row["payload"], canonical)
+    found = Audit(str(who), changed_at, row["payload"], canonical, roles=roles or AssumedRoles())
     found.repairs = repairs(exported)
     found.views = [view.name for view in program.declaration.views]
     found.views += [f"GET {route.path}" for route in program.declaration.routes.all if route.method == "GET"]
@@ -159,16 +166,26 @@ def _compare(exported: dict[str, Any], changed: dict[str, Any], who: Principal, 
     other.begin()
     times = [row["time_ms"] for row in exported["commands"]]
 
+    def view_of(instance: Instance | None) -> bytes:
+        if isinstance(instance, DocumentInstance):
+            found.roles.apply(instance, who, with_events=True)
+        return _view(instance, who)
+
     for one, row, until_ms in zip(steps(exported), changed["commands"], [*times[1:], 0], strict=True):
         outcome = other.step(row)
+        if unlogged := other.traced.missed - one.verdicts.keys():
+            raise InvalidRequest(
+                f"with the changed payload, command {one.position} needs a verdict that was not logged ({min(unlogged)}): "
+                "choose a payload that keeps the key of that document"
+            )
         found.viewed += 1
 
-        before, events = _view(one.instance, who), _visible_events(one.instance, one.outcome, who)
+        before, events = view_of(one.instance), _visible_events(one.instance, one.outcome, who)
         own = row["sender"] == str(who) and one.position != found.changed  # the sender already knows the secret
         answered = own and (one.outcome.code, one.outcome.answer) != (outcome.code, outcome.answer)
-        views, other_events = [_view(other.live.instance, who)], _visible_events(other.live.instance, outcome, who)
+        views, other_events = [view_of(other.live.instance)], _visible_events(other.live.instance, outcome, who)
         for each, rung in other.catch_up(one.instance, row, until_ms):
-            views.append(_view(each, who))
+            views.append(view_of(each))
             other_events += _visible_events(each, rung, who)
 
         after = next((view for view in views if view != before), before)

@@ -1,6 +1,6 @@
 """Time travel: reconstructs earlier states of a document by replaying its history up to a position.
 
-Invariant: for the same code and viewer, a position yields the same view as it did when it was the latest position.
+Invariant: for the same code, viewer and verdicts, a position yields the same view as when it was the latest position.
 A state that depends on a command whose outcome differs from the log is never returned.
 """
 
@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import msgspec
 
 from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import check_order, order_of
 from cluster.documents.runtime import REPAIR_CHANNEL, Code, Invocation, Outcome
 from cluster.documents.state import Changes
@@ -23,6 +24,7 @@ from cluster.errors import InvalidRequest, PermissionDenied, PositionMoved, Unkn
 from cluster.ids import Position, Principal
 from cluster.replay.file import epoch_at, position_of
 from cluster.replay.redacted_export import NO_SEED, seen_past
+from cluster.replay.roles import AssumedRoles, unknown_at_gate
 from cluster.replay.verify import Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
 
@@ -32,9 +34,11 @@ __all__ = [
     "at",
     "causes",
     "cut",
+    "denials",
     "difference",
     "end",
     "repaired",
+    "role_names",
     "seen_by",
     "shown",
     "states",
@@ -51,12 +55,14 @@ class Step:
     """One replayed command, with its outcome and the resulting document.
 
     instance: None if the document does not exist after the command.
+    verdicts: those that the command read, by `space.policy/key`. One is None if the other document did not respond in time.
     """
 
     position: Position
     row: dict[str, Any]
     outcome: Outcome
     instance: DocumentInstance | None
+    verdicts: dict[str, bool | None] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +125,7 @@ def _run(replay: Replay, exported: dict[str, Any]) -> Iterator[Step]:
     with replay.checked(), reading():
         for row in exported["commands"]:
             outcome = replay.step(row)
-            yield Step(replay.live.position, row, outcome, instance_in(replay.live))
+            yield Step(replay.live.position, row, outcome, instance_in(replay.live), replay.traced.read)
 
 
 def _existing(exported: dict[str, Any], position: Position, instance: DocumentInstance | None) -> DocumentInstance:
@@ -174,7 +180,7 @@ def cut(exported: dict[str, Any], position: Position) -> dict[str, Any]:
     return shorter
 
 
-def seen_by(exported: dict[str, Any], who: Principal) -> tuple[dict[str, Any], list[str]]:
+def seen_by(exported: dict[str, Any], who: Principal, roles: AssumedRoles | None = None) -> tuple[dict[str, Any], list[str]]:
     """Return a redacted export of the final view of `who`, and the paths of the values that cannot be restored from it.
 
     Raises UnknownDocument, PermissionDenied, or any error from `steps`.
@@ -183,7 +189,7 @@ def seen_by(exported: dict[str, Any], who: Principal) -> tuple[dict[str, Any], l
     instance = _existing(exported, live.position, instance_in(live))
     time_ms = max((row["time_ms"] for row in exported["commands"]), default=0)
     position = {"epoch": live.epoch, "index": live.index}
-    past = seen_past(exported, live.code_hash, position, time_ms, who, shown(instance, who))
+    past = seen_past(exported, live.code_hash, position, time_ms, who, shown(instance, who, roles=roles))
     replay = _begin_replay(past)
     return past, replay.left_out
 
@@ -224,34 +230,54 @@ def repaired(exported: dict[str, Any], order: bytes, who: Principal) -> tuple[Po
     return live.position, diff(before, instance.state(), ordered=False)
 
 
-def shown(instance: DocumentInstance, who: Principal | None, arguments: bytes = b"") -> dict[str, Any]:
+def shown(
+    instance: DocumentInstance, who: Principal | None, arguments: bytes = b"", roles: AssumedRoles | None = None
+) -> dict[str, Any]:
     """Return the document's view for `who`, or the whole state including private fields if `who` is None.
 
     arguments: the view arguments.
+    roles: the viewer's verdicts. Whatever depends on another verdict is withheld.
 
     Raises PermissionDenied if the gate does not admit the principal, or InvalidArguments.
     """
     if who is None:
         return instance.state()
-    if not instance.admits(who):
-        raise PermissionDenied(f"the document's gate denied access to {who}")
+    if not _admits(instance, who, roles):
+        unknown = ", ".join(unknown_at_gate(instance, who))
+        why = f", but it depends on {unknown}, and the history has no verdicts of viewers" if unknown else ""
+        raise PermissionDenied(f"the document's gate denied access to {who}{why}")
     view: dict[str, Any] = msgspec.json.decode(instance.view(who, instance.arguments(arguments)))
     return view
 
 
-def views_of(exported: dict[str, Any], who: Principal) -> dict[Position, dict[str, Any] | None]:
+def _admits(instance: DocumentInstance, who: Principal, roles: AssumedRoles | None) -> bool:
+    if roles is not None:
+        roles.apply(instance, who)
+    return instance.admits(who)
+
+
+def role_names(exported: dict[str, Any]) -> list[str]:
+    """Return the names under which any code in a history uses other documents' policies."""
+    with reading():
+        programs = list(map(Replay(exported).program, exported["bundles"]))
+    return sorted({role.name for each in programs if isinstance(each, DocumentProgram) for role in each.declaration.roles})
+
+
+def views_of(
+    exported: dict[str, Any], who: Principal, roles: AssumedRoles | None = None
+) -> dict[Position, dict[str, Any] | None]:
     """Return the view of `who` at each position, or None where the gate denies access or the document does not exist.
 
     Propagates errors from `steps`.
     """
     return {
-        position: shown(instance, who) if instance is not None and instance.admits(who) else None
+        position: shown(instance, who) if instance is not None and _admits(instance, who, roles) else None
         for position, instance in states(exported)
     }
 
 
 def difference(
-    exported: dict[str, Any], first: int, last: int, who: Principal | None, epoch: int = 0
+    exported: dict[str, Any], first: int, last: int, who: Principal | None, epoch: int = 0, roles: AssumedRoles | None = None
 ) -> tuple[Position, Position, list[dict[str, Any]]]:
     """Return the changes between two indexes as a JSON Patch of the view for `who`. Raises like `at` and `shown`."""
     old: tuple[Position, dict[str, Any]] | None = None
@@ -264,13 +290,13 @@ def difference(
         position, instance = reached
         if position == start and instance is not None:
             replay.check()
-            old = (position, shown(instance, who))
+            old = (position, shown(instance, who, roles=roles))
 
     if old is None:
         raise _no_position(exported, start.epoch, first)
     if reached is None or (last and reached[0].index != last):
         raise _no_position(exported, wanted, last)
-    return old[0], reached[0], diff(old[1], shown(_existing(exported, *reached), who), ordered=False)
+    return old[0], reached[0], diff(old[1], shown(_existing(exported, *reached), who, roles=roles), ordered=False)
 
 
 def causes(exported: dict[str, Any], pointer: str) -> list[Cause]:
@@ -294,12 +320,19 @@ def causes(exported: dict[str, Any], pointer: str) -> list[Cause]:
     return found
 
 
-def _touches(step: Step, field: str) -> bool:
+def denials(exported: dict[str, Any]) -> Iterator[Step]:
+    """Yield the commands that were denied, or did not succeed after they read a verdict. Otherwise like `steps`."""
+    for step in steps(exported):
+        if step.outcome.code is Code.DENIED or (step.outcome.code is not Code.OK and step.verdicts):
+            yield step
+
+
+def _touches(step: Step, name: str) -> bool:
     """Return whether a command may have changed a field. Creations, deletions and upgrades can change any field."""
     if step.row["kind"] != "send":
         return True
     changes = step.outcome.changes
-    return step.outcome.code is Code.OK and isinstance(changes, Changes) and field in changes.fields
+    return step.outcome.code is Code.OK and isinstance(changes, Changes) and name in changes.fields
 
 
 def _value(state: Any, path: list[str]) -> Any:

@@ -3,6 +3,7 @@
 commands.py     `moot doc create`, `send`, `read`, `blob`, `watch`, `list`, `delete`
 history.py      `moot doc inspect`, `log`, `replay`
 time_travel.py  `moot doc show`, `diff`, `why`, `audit`
+roles.py        their option `--role`, and `moot doc why --denied`
 fork.py         `moot doc fork`
 repair.py       `moot doc repair`, `thaw`
 erase.py        `moot doc erase`

@@ -10,6 +10,7 @@ import typer
 from cluster.cli.cluster_calls import Cluster, document_of
 from cluster.cli.doc.commands import position_json
 from cluster.cli.doc.history import Source, reading, state_of, write_export
+from cluster.cli.doc.roles import Roles, assuming, roles_given, roles_json, say_unknown
 from cluster.cli.doc.time_travel import Epoch, Viewer, principal_named
 from cluster.cli.output import changing, if_json, say
 from cluster.documents.execution.copied_state import alarms_in
@@ -36,6 +37,7 @@ def fork(
     viewer: Viewer = None,
     epoch: Epoch = 0,
     with_alarms: WithAlarms = False,
+    role: Roles = None,
 ) -> None:
     """Copy an earlier state of a document into a file or a new document.
 
@@ -57,12 +59,13 @@ def fork(
     if with_alarms and (viewer or not to):
         raise WrongUsage("--with-alarms requires --to, and excludes --as", state="nothing was sent")
     who = principal_named(viewer)
+    roles = roles_given(role, who)
     target = document_of(to) if to else None
     exported = state_of(source, cluster, epoch, index)
-    with reading():
+    with assuming(roles, exported):
         position, original = position_at(exported, index, epoch)
         forked = cut(exported, position)
-        forked, left_out = (forked, []) if who is None else seen_by(forked, who)
+        forked, left_out = (forked, []) if who is None else seen_by(forked, who, roles)
 
     result: dict[str, Any]
     alarms_left = 0
@@ -88,10 +91,11 @@ def fork(
 
     result = {"document": forked["document"], "position": forked["position"]} | result
     if who is not None:
-        result |= {"as": viewer, "left_out": left_out}
+        result |= {"as": viewer, "left_out": left_out} | roles_json(roles)
     if_json(result)
     say(text)
     say_alarms_left(alarms_left)
+    say_unknown(roles)
     if left_out:
         say(f"these fields were only partly visible and are omitted: {', '.join(left_out)}", "yellow")
 

@@ -14,8 +14,9 @@ from rich.text import Text
 from cluster.cli.cluster_calls import Cluster
 from cluster.cli.doc.commands import position_json
 from cluster.cli.doc.history import Source, history_of, reading, state_of
+from cluster.cli.doc.roles import Roles, assuming, explain_denials, missing_roles, roles_given, roles_json, say_unknown
 from cluster.cli.output import command, if_json, one_line, out, print_json, say, shorten, show_json, table, wants_json
-from cluster.errors import InvalidName
+from cluster.errors import InvalidName, InvalidRequest
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted, moment
 from cluster.ids import Principal
@@ -50,6 +51,7 @@ def show(
     index: Annotated[int, typer.Option("--at", help="Index in the document's history; 0 for the latest.", min=0)] = 0,
     viewer: Viewer = None,
     epoch: Epoch = 0,
+    role: Roles = None,
 ) -> None:
     """Show a document as it was at an earlier position.
 
@@ -58,13 +60,18 @@ def show(
     Example: moot doc show chat/lobby --at 17 --as alice@acme; moot doc show lobby.json --at 17
     """
     who = principal_named(viewer)
+    roles = roles_given(role, who)
     exported = state_of(source, cluster, epoch, index)
-    with reading():
+    with assuming(roles, exported):
         position, instance = at(exported, index, epoch)
-        value = shown(instance, who)
-    if_json({"document": exported["document"], "position": position_json(position), "as": viewer, "value": value})
+        value = shown(instance, who, roles=roles)
+    if_json(
+        {"document": exported["document"], "position": position_json(position), "as": viewer, "value": value}
+        | roles_json(roles)
+    )
     say(f"{exported['document']} at {position}, {f'as {viewer} saw it' if viewer else 'its whole state'}", "dim")
     show_json(value)
+    say_unknown(roles)
 
 
 @command
@@ -75,6 +82,7 @@ def diff(
     last: Annotated[int, typer.Option("--to", help="End index; 0 for the latest.", min=0)] = 0,
     viewer: Viewer = None,
     epoch: Epoch = 0,
+    role: Roles = None,
 ) -> None:
     """Show the changes between two positions of a document as a JSON Patch.
 
@@ -83,9 +91,10 @@ def diff(
     Example: moot doc diff chat/lobby --from 3 --to 9 --as alice@acme
     """
     who = principal_named(viewer)
+    roles = roles_given(role, who)
     exported = history_of(source, cluster, (epoch, first), (epoch, last))
-    with reading():
-        before, after, patch = difference(exported, first, last, who, epoch)
+    with assuming(roles, exported):
+        before, after, patch = difference(exported, first, last, who, epoch, roles)
 
     if_json(
         {
@@ -94,10 +103,12 @@ def diff(
             "to": position_json(after),
             "as": viewer,
             "patch": patch,
+            **roles_json(roles),
         }
     )
     say(f"{exported['document']} from {before} to {after}: {counted(len(patch), 'change')}", "dim")
     show_patch(patch)
+    say_unknown(roles)
 
 
 def show_patch(patch: list[dict[str, Any]]) -> None:
@@ -114,17 +125,24 @@ def show_patch(patch: list[dict[str, Any]]) -> None:
 def why(
     cluster: Cluster,
     source: Source,
-    path: Annotated[str, typer.Argument(help="JSON pointer into the state, such as /board/4.")],
+    path: Annotated[str | None, typer.Argument(help="JSON pointer into the state, such as /board/4.")] = None,
+    denied: Annotated[bool, typer.Option("--denied", help="Explain the denied commands instead of a value.")] = False,
 ) -> None:
-    """Show every command that changed a value in a document.
+    """Show every command that changed a value in a document, or why commands were denied.
 
-    Each row has the sender, the time, and the value before and after.
+    Each row has the sender, the time, and the value before and after. With --denied, it names the policies of other documents
+    that the command consulted, and their verdicts.
 
     Exit codes: 0 success. 2 invalid path. 3 no node is reachable. 4 no such document.
 
-    Example: moot doc why tictactoe/final /board/4
+    Example: moot doc why tictactoe/final /board/4; moot doc why tickets/t1 --denied
     """
+    if denied == (path is not None):
+        raise WrongUsage("exactly one of PATH and --denied is required", state="nothing was read")
     exported = history_of(source, cluster)
+    if path is None:
+        explain_denials(exported)
+        return
     with reading():
         found = causes(exported, path)
     if wants_json():
@@ -173,6 +191,7 @@ def audit_(
         ),
     ] = None,
     epoch: Epoch = 0,
+    role: Roles = None,
 ) -> Exit:
     """Check that a secret never leaked to a principal.
 
@@ -182,15 +201,20 @@ def audit_(
     also lists the document's computed views for you to review, because they can read private fields and reveal data on purpose.
 
     Exit codes: 0 no difference. 1 a difference was found (the first is shown). 2 the command at --secret has no values to
-    alter. 3 no node is reachable. 4 no such document.
+    alter, or the result depends on a missing verdict. 3 no node is reachable. 4 no such document.
 
     Example: moot doc audit cards/table --who ben@acme --secret 5
     """
     who = principal_named(viewer)
     assert who is not None
+    roles = roles_given(role, who)
     exported = history_of(source, cluster)
-    with reading():
-        found = audit(exported, who, secret, payload, epoch)
+    with assuming(roles, exported):
+        found = audit(exported, who, secret, payload, epoch, roles)
+    if roles.unknown and not found.differing:
+        names = ", ".join(sorted(roles.unknown))
+        what = f"what {who} received depends on {names}, and the history has no verdicts of viewers"
+        raise missing_roles(what, InvalidRequest.reason, roles)
 
     if wants_json():
         print_json(_audit_row(exported["document"], found))
@@ -216,6 +240,7 @@ def audit_(
     say(Text.assemble(("seen", "bold red"), f"  {differ}"))
     for operation in found.seen:
         say(f"  {_NAMED.get(operation['path'], operation['path'])}")
+    say_unknown(roles)
     return Exit.NO
 
 
@@ -236,6 +261,7 @@ def _audit_row(document: str, found: Audit) -> dict[str, Any]:
         "repairs": [
             {"position": position_json(each.position), "sender": each.sender, "reason": each.reason} for each in found.repairs
         ],
+        **roles_json(found.roles),
     }
 
 

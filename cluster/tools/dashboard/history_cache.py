@@ -17,6 +17,7 @@ from cluster.ids import DocumentId, Position, Principal
 from cluster.replay.cursor import Cursor
 from cluster.replay.file import CODE_BRINGING, command_row, position_of
 from cluster.replay.gaps import gaps_in
+from cluster.replay.roles import AssumedRoles
 from cluster.replay.timeline import ABSENT, causes, shown
 from cluster.tools.admin.history import Ask, best_export, can_start, holder_among, read_end, read_history, what_of
 from cluster.tools.rpc.calls import NodeRoute, ask_documents
@@ -74,20 +75,22 @@ class CachedHistory:
         earliest = 0 if "record" in self.exported else 1
         if not earliest <= step <= self.last:
             raise InvalidRequest(f"the history of {self.target} has no command number {step}")
+        roles = AssumedRoles()
         try:
             self._cursor.go_to(max(step - 1, 0))
-            before = self._state_for(who)
+            before = self._state_for(who, roles)
         except (PermissionDenied, ReplayDiffers):
             before = None
         self._cursor.go_to(step)
-        after = self._state_for(who)
+        after = self._state_for(who, roles)
         changed = [] if before is None or after is None else [each["path"] for each in diff(before, after, ordered=False)]
-        return {"step": step, "value": after, "changed": changed}
+        unknown = {"roles_unknown": sorted(roles.unknown)} if roles.unknown else {}
+        return {"step": step, "value": after, "changed": changed} | unknown
 
-    def _state_for(self, who: Principal | None) -> Row | None:
+    def _state_for(self, who: Principal | None, roles: AssumedRoles) -> Row | None:
         """Return the state at the cursor, or None if the document does not exist there. Raises PermissionDenied."""
         instance = self._cursor.instance
-        return None if instance is None else shown(instance, who)
+        return None if instance is None else shown(instance, who, roles=roles)
 
     def why(self, path: str) -> list[Row]:
         """Return the commands that changed the value at a path, newest first. Raises InvalidRequest."""

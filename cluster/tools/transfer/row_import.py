@@ -24,8 +24,10 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import CONSTRUCT_CHANNEL, Invocation
 from cluster.documents.seeds import SEED_BYTES
 from cluster.documents.state.json_coercion import read, readable
+from cluster.documents.verdicts import Caller
 from cluster.errors import InvalidPayload, RejectedError
 from cluster.ids import DocumentId, Principal, check_key
+from cluster.replay.roles import TracedVerdicts
 from cluster.shard.apply.answers import failure_of_outcome
 from cluster.shard.apply.imports import check_size
 from cluster.shard.model.entries import CommandKind
@@ -83,6 +85,8 @@ async def import_rows(admin: Admin, space: str, text: TextIO, options: RowOption
     def class_of(key: str) -> _Class:
         return next((each for plan, each in versions if plan.includes(space, key)), versions[-1][1])
 
+    if options.dry_run and any(each.may_need_verdicts for _, each in versions):
+        report.on_note("a dry run cannot consult other documents' policies, so the constructor may still refuse rows")
     source = _Source(text, options, [each for _, each in versions], report.on_note)
     source.settle_conventions(class_of)
     batches = ImportBatcher(admin, space, report, dry_run=options.dry_run)
@@ -282,6 +286,7 @@ class _Class:
             targets = tuple(Parameter(spec.name, spec.type, not spec.has_default) for spec in specs)
         self.targets = {each.name: each for each in targets}
         self.required = {each.name: each.required for each in targets}
+        self.may_need_verdicts = self._constructor is not None and program.has_roles
         self.read = read if self._constructor is None else readable
 
     def explain_unknown(self, column: str) -> str:
@@ -306,7 +311,10 @@ class _Class:
         arguments = self._program.check_sent(CONSTRUCT_CHANNEL, msgspec.json.encode(values))
         if self._options.dry_run:
             invocation = Invocation(CONSTRUCT_CHANNEL, arguments, self._sender, int(time.time() * 1000), bytes(SEED_BYTES), 1)
+            verdicts = TracedVerdicts({})
+            invocation.caller = Caller(self._sender, verdicts)
             outcome = self._program.new(id).run(invocation)
-            if (failure := failure_of_outcome(CommandKind.CREATE, outcome.code, outcome.answer)) is not None:
+            failure = failure_of_outcome(CommandKind.CREATE, outcome.code, outcome.answer)
+            if failure is not None and not verdicts.missed:  # only the leader can obtain verdicts
                 raise InvalidPayload(outcome.error.strip().rpartition("\n")[2] or failure.message)
         return {"key": id.key, "arguments": arguments}

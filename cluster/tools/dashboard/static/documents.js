@@ -228,11 +228,12 @@ function showPlace() {
 // values
 
 function showValue(past) {
-  const { value, changed } = past;
+  const { value, changed, roles_unknown: unknown } = past;
   put(parts.value, past, () => {
     if (value === null) return make("p", { className: "quiet" }, "The document was deleted at this position.");
     const gone = changed.filter((path) => at(value, path) === undefined);
-    return [tree(value, "", changed, 0), gone.length ? make("p", { className: "quiet" }, `removed: ${gone.join(", ")}`) : null].filter(Boolean);
+    const withheld = unknown && make("p", { className: "quiet" }, `The history has no verdicts of viewers, so whatever depends on ${unknown.join(", ")} is withheld. Use moot doc show --role.`);
+    return [withheld, tree(value, "", changed, 0), gone.length ? make("p", { className: "quiet" }, `removed: ${gone.join(", ")}`) : null].filter(Boolean);
   });
   reveal(parts.value, ".changed");
 }
