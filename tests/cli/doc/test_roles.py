@@ -190,7 +190,7 @@ async def test_why_explains_a_refused_creation(tmp_path):
         await check_replay(node, "tickets/u")
 
 
-async def test_a_check_of_new_code_explains_what_it_cannot_know(tmp_path):
+async def test_a_check_of_new_code_explains_what_it_cannot_know(tmp_path, monkeypatch):
     async def check(source):
         (tmp_path / "new.py").write_text(source)
         done = await node.moot("space deploy tickets new.py:Ticket --check --json")
@@ -205,6 +205,11 @@ async def test_a_check_of_new_code_explains_what_it_cannot_know(tmp_path):
         assert (stricter["counts"], stricter["commands_not_compared"], stricter["verdicts_missing"]) == ({}, 1, [IS_MEMBER])
         text = (await node.moot("space deploy tickets new.py:Ticket --check")).out
         assert "1 command was not compared: the new code reads orgs.is_member" in text
+
+        with monkeypatch.context() as patch:
+            patch.setattr("cluster.replay.shadow.JOINS_MAX", 0)
+            apart = await check((tmp_path / "new.py").read_text())
+        assert (apart["counts"], apart["commands_not_compared"]) == ({}, 2), "the later command runs on an unknown state"
 
         wider = await check(TICKET.replace("visible(is_staff", "visible(is_member"))
         assert f"notes for {CUSTOMER} if admitted by {IS_MEMBER}" in [each["where"] for each in wider["differences"]]
