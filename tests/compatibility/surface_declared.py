@@ -44,7 +44,7 @@ DOCUMENT_CODE: Final = (
     *(f".examples.{name}" for name in ("assistant", "auction", "cards", "chat", "cursors", "dice", "lobby", "market", "trip")),
 )
 """The public modules that users deploy. They have no `__all__`, because any edit changes the code of their spaces."""
-REPLAY: Final = "altered_values audit cursor dropped_values file gaps redacted_export shadow timeline verify what_if"
+REPLAY: Final = "altered_values audit cursor dropped_values file gaps redacted_export roles shadow timeline verify what_if"
 MODULES: Final = (
     *("", ".ai", ".chaos", ".client", ".client.editor", ".errors", ".pytest_plugin", ".replay", ".simulate", ".sync"),
     *(".v1", ".workers", ".yjs"),
