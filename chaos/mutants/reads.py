@@ -20,6 +20,7 @@ from cluster.node.core.clients.permits import Permits
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.subsystems.network import PeerNetwork
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.reads.permit_table import PermitTable
 from cluster.shard.reads.reader import Reader
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.keys import INDEX_MAX
@@ -155,4 +156,4 @@ def scope_ignores_the_named_class(patch: Patch) -> None:
 
 @mutant("a permit stays granted while its scope is unreachable", only(where=has_scopes, shards=3), checker="scopes")
 def permit_outlives_its_subscription(patch: Patch) -> None:
-    patch.set(Permits, "_suspend", lambda permits, permit, failure, now_ms: None)
+    patch.set(PermitTable, "_suspend", lambda table, permit, failure, now_ms: None)

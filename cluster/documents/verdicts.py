@@ -10,13 +10,15 @@ result that depends on them is never shared with a principal whose verdicts may 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import Principal
 
 Verdicts = dict[str, bool]
-"""One principal's verdicts, by source."""
+"""One principal's verdicts, by source. Those of an adoption include the guest's, under `guest_key`."""
+_GUEST: Final = "guest "
 
 
 class Caller(NamedTuple):
@@ -28,6 +30,34 @@ class Caller(NamedTuple):
 
 NO_CALLER: Final = Caller(None, NO_ENTRIES)
 """For code that runs for nobody, whose result is shared, or whose principal has no verdicts. Its roles raise."""
+
+
+class Probe(Verdicts):
+    """The verdicts of a run whose purpose is to find the sources that it reads. They become its keys.
+
+    guess: returns the verdict to continue with. The guard may interrupt it, so it must change nothing.
+    """
+
+    def __init__(self, guess: Callable[[str], bool]) -> None:
+        self._guess = guess
+
+    def __missing__(self, source: str) -> bool:
+        return self.setdefault(source, self._guess(source))
+
+
+def guest_key(guest: Principal, source: str) -> str:
+    """Return the key of an adopted guest's verdict. It cannot be a source, because no space has a blank in its name."""
+    return f"{_GUEST}{guest} {source}"
+
+
+def prefix_of(source: str) -> str:
+    """Return the `space.policy` of a source."""
+    return source.partition("/")[0]
+
+
+def senders_sources(verdicts: Verdicts) -> list[str]:
+    """Return the sources of a sender's own verdicts. A role whose field holds no key has the source `space.policy/`."""
+    return [source for source in verdicts if not source.startswith(_GUEST)]
 
 
 def caller_with(who: Principal, verdicts: Verdicts | None) -> Caller:

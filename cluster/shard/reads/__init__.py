@@ -6,6 +6,7 @@ fanout.py           sends deltas to viewers
 paused_reads.py     runs gates, policies and views in fibers, and finishes those that pause
 rounds.py           the progress of serving one document's viewers
 subscribers.py      sends exported values to the documents that link to them
+permit_table.py     follows the decisions of other documents' policies, for the subscriber
 items.py            serves queries about messages between documents
 export_pages.py     builds the pages of a space export
 viewers.py          individual viewers and watch groups

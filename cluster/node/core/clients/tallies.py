@@ -23,7 +23,7 @@ from msgspec import Struct
 from cluster.documents.handlers.increments import ADDERS_MAX, NOT_ASKED, IncrementBatch, decode_added, encode_additions
 from cluster.documents.runtime import ADDED_CHANNEL, Code
 from cluster.documents.state.values.tally import ADDED_MAX
-from cluster.errors import InvalidPayload, UnknownDocument
+from cluster.errors import InvalidPayload, InvalidRequest, UnknownDocument
 from cluster.foundation.payloads import Payload, Relayed
 from cluster.foundation.session.client import ClientSession
 from cluster.foundation.session.client_events import (
@@ -194,10 +194,11 @@ class TallyCoalescer:
             del self._sums[tally_key]
 
         if reply.failure is not None:
-            missing = reply.failure.reason == UnknownDocument.reason
+            # An ordinary message may create the document, and has its sender's verdicts.
+            needs_messages = reply.failure.reason in (UnknownDocument.reason, InvalidRequest.reason)
             for number, operation in done.waiting:
-                if missing:
-                    self._send_alone(number, operation)  # an ordinary message may create the document
+                if needs_messages:
+                    self._send_alone(number, operation)
                 else:
                     self._streams.reply(number, Reply(operation.id, failure=reply.failure))
             return

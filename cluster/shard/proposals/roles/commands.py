@@ -5,19 +5,21 @@ Invariant: only a leader writes verdicts, and apply uses only those in the entry
 
 from __future__ import annotations
 
+from functools import partial
+from itertools import islice
+
 from msgspec.structs import astuple
 
 from cluster.documents.api.roles import ROLES_MAX
-from cluster.documents.runtime import CONNECT_CHANNEL, Code, Instance, Invocation, Limits, Program
+from cluster.documents.quarantine import QUARANTINE, ReadAborted
+from cluster.documents.runtime import CONNECT_CHANNEL, Invocation, Limits, Program
 from cluster.documents.seeds import SEED_BYTES
-from cluster.documents.verdicts import Caller, Verdicts
-from cluster.errors import Overloaded, Unavailable
-from cluster.foundation.session.failures import error_of, failure_of
-from cluster.foundation.session.operations import Failure, Operation
+from cluster.documents.verdicts import Caller, Probe, Verdicts
+from cluster.errors import Unavailable
+from cluster.foundation.session.operations import Operation
 from cluster.ids import DocumentId, Principal
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
-from cluster.shard.model.link_freshness import Undecided
 from cluster.shard.proposals.roles.task import RoleTask
 
 _FIELDS = len(LogCommand.__struct_fields__)
@@ -38,7 +40,7 @@ def with_verdicts(command: LogCommand, verdicts: Verdicts) -> LogCommand:
     """Return a command that carries these verdicts, if there are any."""
     if not verdicts:
         return command
-    assert len(verdicts) <= ROLES_MAX, "the limit on the size of a command leaves room for this many"
+    assert len(verdicts) <= 2 * ROLES_MAX, "they are those of a sender and of its guest"
     return CommandWithVerdicts(*astuple(command)[:_FIELDS], dict(sorted(verdicts.items())))  # type: ignore[call-arg]
 
 
@@ -51,45 +53,20 @@ def with_viewer_verdicts(connect: LogCommand, live: LiveDocument | None) -> LogC
     return with_verdicts(connect, {source: known[source] for source in sources if source in known})
 
 
-class _RequestedVerdicts(dict[str, bool]):
-    """The verdicts of a trial run. Each one is requested when it is first read.
-
-    waits, failure: why one is missing. They are recorded because the constructor may catch the exception.
-    """
-
-    def __init__(self, task: RoleTask, operation: Operation) -> None:
-        self._task = task
-        self._operation = operation
-        self.waits = False
-        self.failure: Failure | None = None
-
-    def __missing__(self, source: str) -> bool:
-        if self.waits or self.failure is not None or len(self) >= ROLES_MAX:
-            raise KeyError(source)
-        try:
-            return self.setdefault(source, self._task.verdict(self._operation, source))
-        except Undecided:
-            self.waits = True
-        except (Overloaded, Unavailable) as error:
-            self.failure = failure_of(error)
-        raise KeyError(source)
-
-
 def try_creation(
     task: RoleTask, operation: Operation, creation: LogCommand, program: Program, now_ms: int, limits: Limits | None
-) -> tuple[Verdicts, Instance | None]:
-    """Run a constructor on a scratch document, because it chooses the keys of the sources.
+) -> Verdicts:
+    """Return the verdicts that a constructor reads. It chooses their keys, so it runs on a scratch document, as a read.
 
-    Returns the verdicts that it read, and the document unless the constructor failed. Raises like `RoleTask.verdict`.
+    Raises like `RoleTask.verdict`.
     """
     who = Principal.parse(creation.principal)
-    verdicts = _RequestedVerdicts(task, operation)
+    document = DocumentId(creation.space, creation.key)
+    sources = Probe(partial(task.is_granted, creation.space, who))
     invocation = Invocation(creation.channel, creation.payload, who, now_ms, bytes(SEED_BYTES), 1, 1, limits)
-    invocation.caller = Caller(who, verdicts)
-    trial = program.new(DocumentId(creation.space, creation.key))
-    outcome = trial.run(invocation)
-    if verdicts.waits:
-        raise Undecided
-    if verdicts.failure is not None:
-        raise error_of(verdicts.failure)
-    return dict(verdicts), trial if outcome.code is Code.OK else None
+    invocation.caller = Caller(who, sources)
+    try:
+        QUARANTINE.run((creation.code_hash.hex(), str(document), "constructor"), partial(program.new(document).run, invocation))
+    except ReadAborted as aborted:
+        raise Unavailable(f"the constructor exceeded the node's {aborted.limit} limit", retry_after_ms=1_000) from None
+    return {source: task.verdict(operation, source) for source in islice(sources, ROLES_MAX)}

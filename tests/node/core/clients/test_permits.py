@@ -15,11 +15,11 @@ from cluster.documents.state.patches.patch import apply_patch
 from cluster.errors import PermissionDenied
 from cluster.foundation.access import Role
 from cluster.foundation.session.operations import Kind, Operation
-from cluster.node.core.clients import permits
 from cluster.node.core.routers import check_routed
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.model.link_freshness import GRACE_MS
+from cluster.shard.reads import permit_table
 from cluster.shard.reads.subscribers import SubscribeOrder, Subscribers
 from cluster.shard.reads.totals import Totals
 from tests.node.core.alarm_cluster import AnyLoader
@@ -214,7 +214,7 @@ def test_a_router_may_subscribe_to_a_users_permit_but_not_to_an_export(kind):
 
 
 def test_one_principal_cannot_take_all_permits(monkeypatch):
-    monkeypatch.setattr(permits, "PERMITS_OF_ONE_MAX", 1)
+    monkeypatch.setattr(permit_table, "PERMITS_OF_ONE_MAX", 1)
     desk = Desk()
     desk.watch(ANN)
     assert [desk.ask(ANN, kind=kind).failure.reason for kind in (Kind.QUERY, Kind.WATCH)] == ["OVERLOADED"] * 2

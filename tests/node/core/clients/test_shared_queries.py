@@ -19,6 +19,7 @@ from cluster.node.core.config import CoreConfig
 from cluster.node.core.subsystems.clients import ClientSide
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.messages.ready import CloseItem, ForwardItem
+from cluster.shard.reads import permit_table
 from cluster.shard.reads.totals import mark_of
 from tests.node.core.lone_node import ANN, SPACE, LoneNode, count_entries, refuse, summarize
 from tests.seeds import seeds
@@ -529,8 +530,8 @@ def test_a_watch_pauses_for_as_long_as_its_scope_cannot_decide(cause):
 
 
 def test_permits_are_limited_per_principal_and_in_total(monkeypatch):
-    monkeypatch.setattr(permits, "PERMITS_MAX", 3)
-    monkeypatch.setattr(permits, "PERMITS_OF_ONE_MAX", 2)
+    monkeypatch.setattr(permit_table, "PERMITS_MAX", 3)
+    monkeypatch.setattr(permit_table, "PERMITS_OF_ONE_MAX", 2)
     node = Gateway(scope=TEAM)
     viewers = [Viewer(node, name="Sum.all", who=who) for who in (ANN, ANN, ANN, BOB, BOB)]
     node.wait()

@@ -151,13 +151,6 @@ def test_a_paused_read_does_not_outlive_its_verdict(kind, function, monkeypatch)
     assert desk.deltas(agent)[-1] == DENIED
 
 
-ASKS = """
-    @on.answer
-    def told(self, ctx: Command, value: Maybe[str]) -> None:
-        self.said += value.get("")
-"""
-
-
 @pytest.mark.parametrize(
     ("source", "message"),
     [
@@ -165,9 +158,8 @@ ASKS = """
         (SOURCE.replace('"0.8"', '"0.7"').replace('(shared_with="tickets")', ""), "policy_of` needs a pin to edition 0.8"),
         (SOURCE.replace('(shared_with="tickets")', ""), "is not shared"),
         (SOURCE.replace('key="org"', 'key="customer"'), "not a field that holds a string"),
-        (SOURCE.replace("Document, Principal", "Document, Maybe, Principal") + ASKS, "can take the answer to an ask"),
     ],
-    ids=["old option", "old function", "not shared", "bad key", "asks"],
+    ids=["old option", "old function", "not shared", "bad key"],
 )
 def test_deployment_rejects_an_unusable_policy(source, message):
     with pytest.raises(InvalidBundle, match=message):
