@@ -110,7 +110,8 @@ def unreported(folder: Path, options: dict[str, list[str]]) -> list[str]:
     """Build a document that gives every declaration a misplaced policy, and return the declarations that the build accepts."""
     names = [name for name in options if not name.startswith("ctx.")]
     lines = [call(name, "allowed: true" if at % 2 else "unless: policy") for at, name in enumerate(names)]
-    errors, first = build(project(folder, "wrong", HEAD + ";\n".join(lines))), HEAD.count("\n") + 1
+    errors = build(project(folder, "wrong", HEAD + ";\n".join(lines)), "0.8")
+    first = HEAD.count("\n") + 1
     return [name for line, name in enumerate(names, first) if f"wrong.ts:{line}: {name} has no option" not in errors]
 
 
@@ -133,6 +134,29 @@ def test_other_unknown_options_of_declarations_follow_the_edition(installed: Pat
         assert warning.startswith(finding)
     with pytest.raises(InvalidBundle, match=finding):
         choose(files.pinned(5), local_loader(folder))
+
+
+MEASURES = """
+export const line = note.export({ returns: m.record("Line", { n: m.int }), run: () => ({ n: 7 }) });
+const odd = { colour: "red" }, { count, sum, min, max, group } = m.measure;
+const measures = {
+  count: count(odd), sum: sum("n", odd), min: min("n", odd), max: max("n", odd), group: group("n", count(), odd),
+};
+export const Lines = note.aggregate(line, { gate: m.anyone, measures });
+"""
+
+
+def pinned_project(folder: Path, name: str, text: str, edition: str) -> Path:
+    made = project(folder, name, text)
+    (made / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": f"{name}.ts", "edition": edition}}))
+    return made
+
+
+def test_measures_reject_unknown_options_only_from_edition_0_8(installed: Path) -> None:
+    old = load(pinned_project(installed, "lenient", HEAD + MEASURES, "0.7")).simulate()
+    assert old.aggregate("Lines").value == {"count": 1, "sum": 7, "min": 7, "max": 7, "group": {"7": 1}}
+    with pytest.raises(InvalidBundle, match="colour"):
+        load(pinned_project(installed, "strict", HEAD + MEASURES, "0.8"))
 
 
 @pytest.mark.parametrize("edition", ["0.4", "0.5"])
