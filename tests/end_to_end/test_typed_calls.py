@@ -22,6 +22,7 @@ from tests.documents.wasm import program_bundles
 from tests.end_to_end.clusters import kept_running, soon
 from tests.foreign.commands import run
 from tests.leaks import processes
+from tests.node.core.roles.help_desk import CUSTOMER, ORGS, TICKETS, code_of
 from tests.router.grpc.typed.callers import details_of, discover, error_of, reflect
 from tests.smoke.shell import require_grpcurl
 
@@ -143,6 +144,25 @@ async def test_a_watch_follows_writes_and_failures_are_typed(secure, shop, gatew
     send = shop.channel.unary_unary("/shop.v1.ShopService/Buy")
     assert await error_of(send(unknown_field, metadata=shop.metadata)) == ("INVALID_PAYLOAD", "no")
     await processes.assert_no_leaks(secure)
+
+
+async def test_a_watch_follows_the_policy_of_another_document(secure, shop, gateway):
+    orgs = await deploy(secure, shop, ORGS, code_of("Organization"))
+    tickets = await deploy(secure, shop, TICKETS, code_of("Ticket"))
+    customer = await log_in(secure, CUSTOMER)
+    await orgs("Create", gateway)
+    await orgs("Employ", gateway, agents={"items": [CUSTOMER, "root@acme"]}, members={"items": [CUSTOMER]})
+    await tickets("Create", gateway, metadata=customer, org=gateway, text="Help")
+    await tickets("Note", gateway, text="secret")
+    own, agents = tickets("Watch", gateway, metadata=customer), tickets("Watch", gateway)
+    before = await own.read()
+    assert before.view.notes == (await agents.read()).view.notes == "secret"
+
+    await orgs("Employ", gateway, agents={}, members={})
+    after = await own.read()
+    assert (after.position, after.view.said, after.view.notes) == (before.position, "Help", "")
+    assert await error_of(agents.read()) == ("PERMISSION_DENIED", "no")
+    own.cancel()
 
 
 async def test_a_marked_retry_needs_a_key(shop, gateway):

@@ -70,20 +70,23 @@ class MootTransport {
     const isBusy = () => chat.status === "submitted" || chat.status === "streaming" || this.#failure?.isPending;
     // A stream would clear the error of the user's request, so while the chat has that error, each batch replaces its messages.
     const hasFailure = () => this.#failure !== undefined && chat.error === this.#failure.error;
-    let shown, isRunning = false, isFollowing = true;
-    const isShown = (view) =>
-      view?.reply === undefined ||
+    let shown, hasMessages = false, isRunning = false, isFollowing = true;
+    const hasMessagesOf = (view) =>
       (view.reply_attempt === this.#stopping && view.messages[view.reply]?.status === "streaming") ||
       (view.messages === shown?.messages && view.reply_attempt === shown.reply_attempt && (!shown.isStatic || view.reply_chunks === shown.reply_chunks));
+    // A view without `reply` hides the conversation, so the chat must drop what it has shown.
+    const isShown = (view) => !view || (view.reply === undefined ? !hasMessages : hasMessagesOf(view));
     const show = async (view) => {
       const isStatic = hasFailure(), messages = await conversation(isStatic ? withBatches(view) : view);
       if (!isFollowing || isBusy() || view.messages !== this.#document.view?.messages || isStatic !== hasFailure()) return;
       const unsent = isStatic && this.#failure.unsent;
       shown = { ...view, isStatic };
-      chat.messages = unsent && !view.messages[unsent.id] ? [...messages, unsent] : messages;
+      hasMessages = view.reply !== undefined;
+      chat.messages = unsent && !view.messages?.[unsent.id] ? [...messages, unsent] : messages;
       if (!isStatic && this.#isResumable(view)) await chat.resumeStream();
     };
     const catchUp = async () => {
+      hasMessages ||= this.#document.view?.reply !== undefined; // a stream may show them first
       if (isRunning) return;
       isRunning = true;
       try {
@@ -219,7 +222,7 @@ const callOf = ({ type, toolName, toolCallId, input, approval }) => JSON.stringi
 
 /** Returns a view whose last reply includes the batches that have been streamed so far. */
 function withBatches(view) {
-  const row = view.messages[view.reply];
+  const row = view.messages?.[view.reply];
   if (row?.status !== "streaming") return view;
   return { ...view, messages: { ...view.messages, [row.id]: { ...row, content: row.content + view.reply_chunks.join("") } } };
 }

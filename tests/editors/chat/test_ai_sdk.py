@@ -58,6 +58,49 @@ async def test_late_pages_and_the_workers_costs_and_log(project, tmp_path):
             succeeds(process)
 
 
+TEAM = """# moot: edition = "0.8"
+from moot import Command, Document, Principal, anyone, field, on, read
+from moot.ai.chat_document import ChatDocument
+from moot.yjs.ydocument import YDocument
+
+class Team(Document, space="teams"):
+    gate = anyone
+    roles: dict[Principal, str] = field.private()
+
+    @read.policy(shared_with=("notes", "chats"))
+    def is_editor(self, who: Principal) -> bool:
+        return self.roles.get(who) == "editor"
+
+    @read.policy(shared_with=("notes", "chats"))
+    def is_member(self, who: Principal) -> bool:
+        return bool(self.roles.get(who))
+
+    @on.message
+    def appoint(self, ctx: Command, role: str) -> None:
+        self.roles[ctx.sender] = role
+
+class Note(YDocument, space="notes"):
+    gate = anyone
+    team: str = field.public("a")
+    may_edit = read.policy_of(Team.is_editor, key="team")
+    may_read = read.policy_of(Team.is_member, key="team")
+
+class Room(ChatDocument, space="chats"):
+    gate = anyone
+    team: str = field.public("a")
+    may_chat = read.policy_of(Team.is_member, key="team")
+"""
+
+
+async def test_a_chat_and_a_yjs_editor_follow_the_policies_of_another_document(project, tmp_path):
+    (tmp_path / "team.py").write_text(TEAM)
+    async with LiveCluster(tmp_path / "cluster", nodes=1, shards=1) as live:
+        for space, name in (("teams", "Team"), ("notes", "Note"), ("chats", "Room")):
+            await live.deploy_bundle(space, from_path(tmp_path / f"team.py:{name}").encode())
+        with running("node", "shared_policies.mjs", f"http://{live.addresses[0]}", cwd=project) as process:
+            succeeds(process)
+
+
 @pytest.mark.extended
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("older", ["page", "worker", "base"])

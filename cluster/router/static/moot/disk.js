@@ -97,6 +97,13 @@ export class Disk {
     return this.change(({ views }) => views.delete(below(...of)));
   }
 
+  /** Like `dropViews`, for the views that pass a test. */
+  dropViewsIf(isOutdated, ...of) {
+    return this.change(async ({ views }) => {
+      for (const kept of await answerTo(views.getAll(below(...of)))) if (isOutdated(kept)) views.delete(kept.id);
+    });
+  }
+
   /** As `Outbox.step` tells. */
   saveWrites({ put, drop, isLate }) {
     return this.change(({ writes }) => {

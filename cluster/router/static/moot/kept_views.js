@@ -10,6 +10,12 @@ export const followedBy = (client) => client.documents.values().map((each) => ea
 const nameOf = ({ space, key, query }) => (query ? `${space} ${query}` : `${space}/${key}`);
 const idOf = (owner, document, wanted) => [owner, nameOf(document), JSON.stringify(wanted) ?? ""];
 
+/** Whether a stored view has a member that the current view lacks, other than one that its own arguments requested. */
+function showsMore({ id, view }, current) {
+  const wanted = JSON.parse(id.at(-1) || "{}");
+  return Object.keys(JSON.parse(view)).some((name) => !Object.hasOwn(current, name) && !wanted?.[name]);
+}
+
 export class KeptViews {
   constructor(client, disk) {
     this.client = client;
@@ -24,8 +30,12 @@ export class KeptViews {
     const { client, unsaved } = this;
     const wanted = client.session.watches.get(watch)?.arguments;
     const version = delta.arguments ?? 0;
-    if (!wanted?.has(version)) return;
     const document = client.watches.get(watch);
+    if (delta.view && owner && document && !document.query) {
+      // Access to a field may have ended, which also outdates the views that were stored for other arguments.
+      this.disk.dropViewsIf((kept) => showsMore(kept, delta.view), owner, nameOf(document)).catch(() => {});
+    }
+    if (!wanted?.has(version)) return;
     if (!unsaved.size) setTimeout(() => this.save(), SAVE_MS);
     unsaved.set(document, idOf(owner, document, wanted.get(version)));
   }

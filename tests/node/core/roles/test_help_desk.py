@@ -72,6 +72,16 @@ def test_a_watch_obtains_verdicts_when_an_upgrade_adds_the_first_role():
     assert ["notes" in view for view in desk.deltas(watch)] == [False, True]
 
 
+def test_an_upgrade_that_removes_the_last_role_sends_a_full_view():
+    desk = HelpDesk(nodes=1)
+    desk.employ(CUSTOMER)
+    watch = desk.watch(CUSTOMER)
+    local = r"@read.policy\n    def \1(self, who: Principal) -> bool:\n        return False"
+    desk.client.deploy(TICKETS, code_of("Ticket", re.sub(r"(\w+) = read.policy_of.*", local, SOURCE)))
+    desk.world.run(500)
+    assert desk.deltas(watch)[1:] == [{"org": desk.org, "customer": CUSTOMER, "said": "Help"}]
+
+
 def test_code_gets_no_verdict_for_a_shared_result_or_a_third_party():
     members = """
     @read.view
