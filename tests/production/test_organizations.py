@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.client import connect
+from cluster.client import Client, connect
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.tools.local.ports import choose_ports
 from tests.cli.terminal import moot, until
@@ -104,8 +104,35 @@ async def attempt(tab: Tab, script: str) -> str:
     return await tab.run(f"(async () => {{ {script} }})().then(() => 'done', (error) => error.reason ?? String(error))")
 
 
+async def work_on_tickets(tab: Tab, admin: Client, key: str) -> None:
+    """Ann answers a customer's ticket, and loses the notes of her own while she is no agent. `ticket` stays open."""
+    await tab.run(f"window.ticket = client.document('tickets/{key}'); void ticket.subscribe(() => {{}})")
+    assert await tab.until("ticket.view.said") == "The printer is on fire\n"
+    assert (
+        await attempt(tab, "await ticket.send('note', { text: 'Arson' }); await ticket.send('say', { text: 'Run' })") == "done"
+    )
+    assert await tab.until("ticket.view.said.includes('Run') && ticket.view.notes") == "Arson\n"
+    assert "notes" not in (await admin.read("tickets", key)).value, "the customer is no agent"
+
+    await tab.run("window.own = client.document('tickets/own')")
+    assert (
+        await attempt(tab, "await own.create({ org: 'acme', text: 'Help' }); await own.send('note', { text: 'No' })") == "done"
+    )
+    await tab.run("void own.subscribe((view) => (document.title = view ? (view.notes ?? 'hidden') : ''))")
+    position = await tab.until("document.title === 'No' && own.position")
+
+    await admin.send("orgs", "acme", "invite", {"email": "ann@example.com", "agent": False})
+    assert await tab.until("document.title === 'hidden' && [own.view.said, own.position]") == ["Help\n", position]
+    await tab.until("ticket.error")
+
+    await admin.send("orgs", "acme", "invite", {"email": "ann@example.com", "agent": True})
+    assert await tab.until("document.title === 'No' && own.position") == position
+    await tab.run("void ticket.subscribe(() => {})")
+    await tab.until("ticket.current && !ticket.error")
+
+
 @pytest.mark.extended
-async def test_an_invited_user_joins_searches_and_leads_until_her_token_expires(desk: Desk, tmp_path: Path) -> None:
+async def test_an_invited_agent_works_on_tickets_and_leads_until_her_token_expires(desk: Desk, tmp_path: Path) -> None:
     sample = block(ORGANIZATIONS, "org.identify()")
     join = f"{' '.join(sample)} Object.assign(window, {{ org, found }}); found.subscribe(() => {{}});"
     invite = "await org.send('invite', { email: 'bob@example.com' })"
@@ -114,9 +141,10 @@ async def test_an_invited_user_joins_searches_and_leads_until_her_token_expires(
     async with connect(context=tmp_path / "admin.toml") as admin, browser as tab:
         for key in ("acme", "other"):
             await admin.create("orgs", key, {"authority": "acme", "lead_group": "leads"})
-        await admin.send("orgs", "other", "report", {"text": "Our printer is secret"})
-        await admin.send("orgs", "acme", "report", {"text": "The door is stuck"})
-        ticket = (await admin.send("orgs", "acme", "report", {"text": "The printer is on fire"})).value
+        ticket = "fire"
+        await admin.create("tickets", "secret", {"org": "other", "text": "Our printer is secret"})
+        await admin.create("tickets", "door", {"org": "acme", "text": "The door is stuck"})
+        await admin.create("tickets", ticket, {"org": "acme", "text": "The printer is on fire"})
         await admin.send("orgs", "acme", "invite", {"email": "ann@example.com", "agent": True})
 
         # Eve comes first, while the invitation is still open.
@@ -130,6 +158,7 @@ async def test_an_invited_user_joins_searches_and_leads_until_her_token_expires(
         assert await attempt(tab, join) == "done"
         assert await tab.until("found.rows.length && found.rows.map((row) => row.document)") == [ticket]
         assert await attempt(tab, invite) == "done"
+        await work_on_tickets(tab, admin, ticket)
 
         # Only a lead sees the members. After one renewal, the provider becomes unreachable.
         first_expiry = await tab.run("client.profile.exp")
@@ -143,4 +172,9 @@ async def test_an_invited_user_joins_searches_and_leads_until_her_token_expires(
         # A gateway tolerates clock skew, so the connection outlasts the role.
         assert first_expiry < last_expiry <= await tab.until("window.demoted"), "the role lasts as long as the newest token"
         assert await attempt(tab, invite) == "PERMISSION_DENIED"
+
+        assert await tab.run("ticket.error?.reason ?? ticket.view.notes") == "Arson\n", "she is still an agent"
+        await admin.send("orgs", "acme", "remove", {"who": "ann@acme"})
+        assert await tab.until("ticket.error?.reason") == "PERMISSION_DENIED", "an admitted viewer learns why its watch ends"
+        assert await attempt(tab, "await ticket.send('say', { text: 'Bye' })") == "UNKNOWN_DOCUMENT"
         assert not tab.complaints

@@ -33,7 +33,7 @@ def org(desk):
 
 @pytest.fixture
 def ticket(desk, org):
-    return org.beside(desk.Ticket, key=org.visitor(CLEO).report(text="printer"), by=None)
+    return org.beside(desk.Ticket, key="1", by=CLEO, org="acme", text="printer")
 
 
 def admit(org, who, agent):
@@ -45,8 +45,8 @@ def is_lead(org, who):
     return "members" in org.visitor(who).view()
 
 
-def texts(ticket, who):
-    return [row["value"]["text"] for row in ticket.find("Agents.texts", {"org": "acme"}, by=who).rows]
+def finds(ticket, who, word="printer"):
+    return bool(ticket.find("Agents.team", {"org": "acme", "text": word}, by=who).rows)
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_a_promotion_takes_effect_at_once_and_a_removal_holds(org, ticket, chang
     cleo = org.visitor(CLEO)
     cleo.identify(email=email)
     org.visitor(ADMIN).invite(email=email, agent=True)
-    assert texts(ticket, CLEO)
+    assert finds(ticket, CLEO)
 
     org.visitor(ADMIN).remove(who=CLEO)
     with pytest.raises(PermissionDenied):
@@ -106,39 +106,38 @@ def test_an_older_tab_cannot_restore_a_role(org):
     assert not is_lead(org, ANN)
 
 
-def test_users_create_neither_organizations_nor_tickets(desk, org):
+def test_users_create_no_organizations_and_strangers_no_tickets(desk, org):
     with pytest.raises(Refused):
         org.beside(desk.Organization, key="other", by=ANN, **SETTINGS)
-    with pytest.raises(Refused):
-        org.beside(desk.Ticket, key="spam", by="acme@acme")
-    with pytest.raises(PermissionDenied):
-        org.visitor("eve@acme").report(text="spam")
+    for who, key in (("eve@acme", "acme"), (CLEO, "missing")):
+        with pytest.raises(Refused):
+            org.beside(desk.Ticket, key="spam", by=who, org=key, text="spam")
 
 
 def test_only_its_own_agents_read_and_write_the_notes_of_a_ticket(desk, org, ticket):
     other = org.beside(desk.Organization, key="other", by=ADMIN, **SETTINGS)
     admit(other, CLEO, agent=True)
-    for private in (True, False):
-        other.visitor(CLEO).respond(ticket=ticket.document.key, text="forged", private=private)
-    org.visitor(ANN).respond(ticket=ticket.document.key, text="arson", private=True)
+    ticket.visitor(ANN).note(text="arson")
 
-    assert texts(ticket, ANN) == ["printer\narson\n"]
+    assert ticket.visitor(ANN).view()["notes"] == "arson\n"
+    assert finds(ticket, ANN, "arson")
     assert "arson" not in str(ticket.visitor(CLEO).view())
     with pytest.raises(PermissionDenied):
-        texts(ticket, CLEO)
+        finds(ticket, CLEO)
     with pytest.raises(PermissionDenied):
         ticket.visitor(CLEO).note(text="forged")
 
 
-def test_a_long_ticket_stays_in_the_index(org, ticket):
-    for private in (True, False):
-        org.visitor(ANN).respond(ticket=ticket.document.key, text="\x01" * 8_000, private=private)
+def test_a_long_ticket_stays_in_the_index(ticket):
+    ticket.visitor(ANN).note(text="\x01" * 8_000)
+    ticket.visitor(ANN).say(text="\x01" * 8_000)
     ticket.visitor(CLEO).say(text="hello")
-    assert "hello" in texts(ticket, ANN)[0]
+    assert finds(ticket, ANN, "hello")
 
 
 def test_removing_an_agent_logs_no_command_in_a_ticket(org, ticket):
-    assert texts(ticket, ANN)
+    assert finds(ticket, ANN)
+    assert "notes" in ticket.visitor(ANN).view()
     commands = ticket.history()["commands"]
 
     org.visitor(ADMIN).remove(who=ANN)
@@ -147,5 +146,7 @@ def test_removing_an_agent_logs_no_command_in_a_ticket(org, ticket):
     with pytest.raises(PermissionDenied):
         org.visitor(ANN).identify(email="ann@acme.example", groups=["leads"])
     with pytest.raises(PermissionDenied):
-        texts(ticket, ANN)
+        finds(ticket, ANN)
+    with pytest.raises(PermissionDenied):
+        ticket.visitor(ANN).view()
     assert ticket.history()["commands"] == commands
