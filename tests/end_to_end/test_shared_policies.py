@@ -146,9 +146,13 @@ async def test_an_offline_page_forgets_the_notes_at_its_next_connection(live, de
     url = f"http://127.0.0.1:{live.nodes[0].http_port}/-/moot.d.ts"
     async with browsing(url, tmp_path, ready="true") as tab:
 
-        async def visit(who, *, is_cut=False, arguments="undefined"):
+        async def leave():
+            await tab.run("void window.client?.close()")
             await tab.call("Page.navigate", url="about:blank")
             await tab.until("location.href === 'about:blank'")
+
+        async def visit(who, *, is_cut=False, arguments="undefined"):
+            await leave()
             await tab.call("Page.navigate", url=url)
             await tab.until("document.readyState === 'complete' && location.protocol === 'http:'")
             await tab.run(OFFLINE_PAGE % (json.dumps(is_cut), who, desk.key, arguments))
@@ -158,6 +162,7 @@ async def test_an_offline_page_forgets_the_notes_at_its_next_connection(live, de
             assert await visit(CUSTOMER, arguments=arguments) == "secret"
             stored = await tab.run(STORED)
         assert stored == ["secret", "secret"]
+        await leave()
         await desk.dismiss_customer()
         assert await visit(CUSTOMER, is_cut=True) == "secret"
         assert await visit(CUSTOMER) == "hidden"
