@@ -27,8 +27,8 @@ from cluster.shard.reads.subscribers import SubscribeOrder
 PERMITS_MAX: Final = 32_768
 PERMITS_OF_ONE_MAX: Final = 1_024
 """The maximum number of permits in a table, in total and for one principal. Each takes memory here and on a leader."""
-DENIED: Final = failure_of(PermissionDenied("access denied by the index's scope"))
-_UNDECIDED: Final = failure_of(Unavailable("the index's scope cannot confirm access at the moment", retry_after_ms=250))
+DENIED: Final = failure_of(PermissionDenied("access denied by the query's scope"))
+_UNDECIDED: Final = failure_of(Unavailable("the query's scope cannot confirm access at the moment", retry_after_ms=250))
 
 
 @dataclass(slots=True, eq=False)
