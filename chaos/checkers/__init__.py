@@ -66,6 +66,7 @@ What clients see:
     flows.py                 flows (durable workflows)
     kiosks.py                asks that worker functions answer
     links.py                 linked copies of other documents' exports
+    verdicts.py              tickets admit only the agents of their organization, within the bound on revocation
     sends.py                 messages between documents
     tallies.py               increments of tallies
     balances.py              the steps that spaces are charged

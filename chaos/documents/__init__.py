@@ -19,6 +19,7 @@ team.py      invitations and verified claims
 leads.py     roles that end with their tokens
 quiz.py      guests and their adoption
 helpdesk.py  a scoped index
+tickets.py   the policy of another document
 scoreboard.py  scoped measures
 payee.py     a signed webhook
 journal.py   the commands that it ran, for runs with disasters

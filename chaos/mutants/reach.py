@@ -12,7 +12,7 @@ from typing import Any, Final
 from chaos.plans.faults import Fault
 from chaos.sim.batch import FOCUSED, ROUTINES, SCRIPTED, Suite
 from chaos.sim.days import MembershipScenario, draw_story
-from chaos.sim.focused.draw import FEATURES, draw_steady
+from chaos.sim.focused.draw import FEATURES, ROLES, draw_steady
 from chaos.sim.focused.tracks import depositions, outages, unruly_network
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import Scenario, draw
@@ -62,12 +62,12 @@ def focused(*subjects: str, where: Condition = _always) -> Reach:
 
     def without_feature(seed: int) -> Scenario:
         whole = FOCUSED.draw(seed)
-        return replace(whole, work=tuple(work for work in whole.work if work.space == "ledger"))
+        return replace(whole, work=tuple(work for work in whole.work if work.space == "ledger"), help_desk=False)
 
     def admits(scenario: Scenario) -> bool:
         return scenario.focus is not None and set(subjects) <= set(scenario.focus.subjects) and where(scenario)
 
-    suite = FOCUSED if FEATURES.keys() & subjects else Suite(without_feature, "", ())
+    suite = FOCUSED if {*FEATURES, ROLES}.intersection(subjects) else Suite(without_feature, "", ())
     return Reach(", ".join(("focused", *subjects)), suite, admits)
 
 
@@ -98,7 +98,7 @@ def only(
     limits: values that replace the seed's own in `Limits`.
     """
     options, spaces = _DEFAULTS.keys() & parts, set(parts) - _DEFAULTS.keys()
-    is_small = story is None and not options & {"errands", "placement"}  # those need spare nodes, and name shards
+    is_small = story is None and not options & {"errands", "placement", "help_desk"}  # those need more nodes or shards
     size = {"shards": 1} if is_small else {}
 
     def reduced(seed: int) -> Scenario:

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import only
+from chaos.mutants.reach import episode, only
 from chaos.plans import faults
 from chaos.sim.scopes import has_scopes
 from cluster.documents.execution.instance import DocumentInstance
@@ -20,6 +20,7 @@ from cluster.node.core.clients.permits import Permits
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.subsystems.network import PeerNetwork
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.proposals.roles.task import RoleTask
 from cluster.shard.reads.permit_table import PermitTable
 from cluster.shard.reads.reader import Reader
 from cluster.shard.storage.history import HistoryStore
@@ -157,3 +158,11 @@ def scope_ignores_the_named_class(patch: Patch) -> None:
 @mutant("a permit stays granted while its scope is unreachable", only(where=has_scopes, shards=3), checker="scopes")
 def permit_outlives_its_subscription(patch: Patch) -> None:
     patch.set(PermitTable, "_suspend", lambda table, permit, failure, now_ms: None)
+
+
+@mutant("a verdict stays valid while its subscription is interrupted", episode("revocations"), checker="verdicts")
+def verdict_outlives_its_subscription(patch: Patch) -> None:
+    def decide(task: RoleTask, permit: Any, verdict: bool | None, *more: Any) -> None:
+        original(task, permit, permit.verdict if verdict is None else verdict, *more)
+
+    original = patch.set(RoleTask, "_decide", decide)

@@ -10,6 +10,8 @@ class Focus:
     """What a focused run exercises.
 
     subjects: the names of its feature, mechanisms, fault tracks and BUGGIFY sites.
+    branches: whether copies of the run are audited at its rarest moments.
     """
 
     subjects: tuple[str, ...]
+    branches: bool = True

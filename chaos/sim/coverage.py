@@ -189,7 +189,18 @@ MARKS: dict[str, str] = {
     "windows_full": "a client's send window was full",
     "zones_lost": "all nodes of a zone died simultaneously",
 }
-MARKS |= PATHS
+ROLE_MARKS = {
+    "tickets_moved": "a ticket was moved to another organization",
+    "verdicts_admitted": "another document's policy admitted an agent",
+    "verdicts_denied": "another document's policy denied an agent",
+    "verdicts_ended_watches": "an agent lost an open page",
+    "verdicts_in_grace": "a removed agent was admitted in the second half of the grace period",
+    "verdicts_missing": "a gate or a field's policy ran without its viewer's verdict",
+    "verdicts_of_answers": "another document's policy admitted the answer to an ask",
+    "verdicts_of_creations": "a constructor admitted an agent by another document's policy",
+    "verdicts_restarted_watches": "an agent received a full view at the position that she had",
+}
+MARKS |= ROLE_MARKS | PATHS
 MARKS |= {f"site_{name}": f"a BUGGIFY site fired: {name.replace('_', ' ')}" for name in SITES}
 """The marks that a sweep should reach, with their descriptions. A run may also count other errors, as `told_<reason>`."""
 DISASTER_MARKS = (

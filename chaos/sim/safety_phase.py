@@ -31,7 +31,7 @@ def schedule(world: World) -> None:
 
 def cut_short(world: World) -> None:
     """Cancel the operations and faults that have not begun, and end the active faults."""
-    world.cancel("work", "upgrade", "errand", "split")
+    world.cancel("work", "step", "upgrade", "errand", "split")
     future = world.cancel("begin")
     for arguments in world.cancel("end"):
         if arguments not in future:

@@ -24,7 +24,7 @@ from chaos.plans.large import LargePlan
 from chaos.plans.operations import ScheduledOperation
 from chaos.plans.privacy import PrivacyPlan
 from chaos.plans.topology import Topology
-from chaos.sim import expensive_workload, uploading
+from chaos.sim import expensive_workload, help_desk, uploading
 from chaos.sim.authored import AuthoredPlan
 from chaos.sim.bounds import PACED, PACED_SHARE, Bound, draw_bounds
 from chaos.sim.broken_lanes import BROKEN_LANES
@@ -229,6 +229,7 @@ class Scenario:
     erasures: whether an operator erases documents. This also shortens log retention.
     uploads: whether clients upload large files (`chaos.sim.uploading`).
     renames: whether an operator renames fields and rolls that back (`chaos.sim.renames`).
+    help_desk: whether tickets use the policies of organizations (`chaos.sim.help_desk`).
     transfers: whether an operator exports a space and imports it (`chaos.sim.transfers`).
     placement: events for the placement controller.
     story: a membership scenario, in which machines join, leave or die.
@@ -288,6 +289,7 @@ class Scenario:
     work_counted: bool = False
     transfers: bool = False
     renames: bool = False
+    help_desk: bool = False
     flooded: bool = False
     broken_lanes: bool = False
     path_faults: bool = False
@@ -440,6 +442,8 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
         scenario = replace(scenario, work=tuple(sorted((*scenario.work, *flows, *remains), key=lambda each: each.at_ms)))
         scenario = replace(scenario, transfers=streams.named("exports/whether").random() < TRANSFERS)
         scenario = replace(scenario, renames=streams.named("renames/whether").random() < RENAMES)
+        if streams.named("help desk/whether").random() < help_desk.SHARE:
+            scenario = with_help_desk(scenario)
     if theme is not Theme.LEASES:
         used = {(work.space, work.key) for work in scenario.work} | set(uploading.ALBUMS if scenario.uploads else ())
         if operator_edits:  # the operator expects an exact position, which an upgrade would advance
@@ -530,6 +534,15 @@ def _with_greed(scenario: Scenario, streams: Streams) -> Scenario:
         return scenario
     work = tuple(sorted((*scenario.work, *dear), key=lambda each: each.at_ms))
     return replace(scenario, clients=clients, limits=replace(scenario.limits, principals=clients), work=work)
+
+
+def with_help_desk(scenario: Scenario) -> Scenario:
+    """Add organizations and their tickets, in different shards.
+
+    A leader's stream must have room for all its permits, as it has in production, so `FOLLOWS_MAX` keeps its value.
+    """
+    bounds = tuple(bound for bound in scenario.bounds if bound.name != "FOLLOWS_MAX")
+    return replace(scenario, help_desk=True, bounds=bounds, limits=replace(scenario.limits, shards=2))
 
 
 def with_crowd(scenario: Scenario, crowd: CrowdPlan) -> Scenario:

@@ -56,6 +56,8 @@ class Shrinker:
             self._fails(replace(self.best.scenario, crowd=None))
         if self.best.scenario.archive is not None:
             self._fails(replace(self.best.scenario, archive=None))
+        if self.best.scenario.help_desk:
+            self._fails(replace(self.best.scenario, help_desk=False))
         if self.best.scenario.limits.restarted:
             self._fails(replace(self.best.scenario, limits=replace(self.best.scenario.limits, restarted=False)))
         self._fails(replace(self.best.scenario, sites=False))

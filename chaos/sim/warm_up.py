@@ -7,6 +7,7 @@ import base64
 import msgspec
 
 from chaos.checkers import erasures
+from chaos.checkers.verdicts import ORGS, TICKETS
 from chaos.checkers.violation import Violation
 from chaos.plans import journal
 from chaos.plans.operations import RANDOM_SPACE, WASM_SPACES
@@ -20,7 +21,7 @@ from cluster.shard.model.usage import ACCOUNTS
 
 OPTIONAL_SPACES = (
     *("club", "hands", "notes", "lobby", "mirror", "echo", "purse", "article", "score"),
-    *("till", "work", "dear", "errand", "kiosk", "album", ACCOUNTS),
+    *("till", "work", "dear", "errand", "kiosk", "album", ACCOUNTS, ORGS, TICKETS),
     *transfers.SPACES,
     renames.SPACE,
 )
@@ -61,6 +62,8 @@ def warm_up(world: World) -> None:
     for client in world.clients:
         client.start()
     world.authored.create()
+    if world.scenario.help_desk:
+        world.help_desk.open()
     world.began_ms = world.now_ms
     world.marks.clear()
 
@@ -79,6 +82,7 @@ def _spaces(world: World) -> dict[str, bytes]:
     asked |= {counted_work.SPACE} if world.scenario.work_counted else set()
     asked |= set(transfers.SPACES) if world.scenario.transfers else set()
     asked |= {renames.SPACE} if world.scenario.renames else set()
+    asked |= {ORGS, TICKETS} if world.scenario.help_desk else set()
     asked |= {overload.SPACE} if world.scenario.overload else set()
     asked |= {erasures.SPACE} if world.scenario.erasures else set()
     asked |= SPACES.keys() - OPTIONAL_SPACES if world.scenario.focus is None else set()

@@ -29,6 +29,10 @@ SAMPLE_MS: Final = 20.0
 def run_with_branches(world: World) -> float:
     """Run the safety phase and all audits. Returns how long the trunk took to converge."""
     schedule(world)
+    if world.scenario.focus is not None and not world.scenario.focus.branches:
+        world.run_until(world.safety_ms(world.scenario.lasts_ms) + 1.0)
+        return _audit(world)
+
     moments = Moments(world)
     while world.now_ms <= world.safety_ms(world.scenario.lasts_ms):
         world.run_until(world.now_ms + SAMPLE_MS)

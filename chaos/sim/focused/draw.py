@@ -21,10 +21,10 @@ from chaos.sim.aimed.world import RARE_SCANS
 from chaos.sim.buggify import SITES, deep_pipeline, early_housekeeping
 from chaos.sim.disasters.draw import draw_custody
 from chaos.sim.fault_plan import with_index_rot
-from chaos.sim.focused.tracks import TRACKS, outages, spans
+from chaos.sim.focused.tracks import TRACKS, depositions, leader_pauses, ordinary_faults, outages, severed_leaders, spans
 from chaos.sim.operator import OperatorTask
 from chaos.sim.randomness import Streams
-from chaos.sim.scenario import Limits, Scenario, draw_limits, node_names, resized
+from chaos.sim.scenario import Limits, Scenario, draw_limits, node_names, resized, with_help_desk
 from chaos.sim.store import draw_archive
 from cluster.foundation.session.operations import Kind
 
@@ -75,8 +75,11 @@ def replication(scenario: Scenario, source: random.Random) -> Scenario:
 MECHANISMS: Final = (split, move, archive, upload, erasure, replication)
 SECOND_MECHANISMS: Final = (split, move, move, archive, retention)
 SECOND_MECHANISM_SHARE: Final = 0.4
+ROLES: Final = "roles"
+"""The subject of the seeds that have a help desk instead of a feature."""
+ROLES_EVERY: Final = 7
 RECOVERIES_EVERY: Final = 13
-"""This period and the numbers of features, mechanisms and sites are coprime, so all their combinations occur."""
+"""These periods and the numbers of features, mechanisms and sites are coprime, so all their combinations occur."""
 
 
 def draw_focused(seed: int) -> Scenario:
@@ -85,17 +88,19 @@ def draw_focused(seed: int) -> Scenario:
     source = streams.named("focus")
     if seed % RECOVERIES_EVERY == 0:
         return _recoveries(seed, source)
-    feature = list(FEATURES)[seed % len(FEATURES)]
-    # Prefer a light workload, because a busy one costs as much as several further seeds.
-    workloads = [always(source, lambda each: FEATURES[feature](each.named("feature"))) for _ in range(3)]
-    work = (*min(workloads, key=len), *_steady_writes(source))
+    feature = ROLES if seed % ROLES_EVERY == 0 else list(FEATURES)[seed % len(FEATURES)]
+    work = (*_work_of(feature, source), *_steady_writes(source))
     scenario = Scenario(seed, _limits(streams), CLIENTS, (), tuple(sorted(work, key=lambda each: each.at_ms)))
+    if feature == ROLES:
+        scenario = with_help_desk(scenario)
     mechanisms = [MECHANISMS[seed % len(MECHANISMS)]]
     if source.random() < SECOND_MECHANISM_SHARE:
         mechanisms.append(source.choice(SECOND_MECHANISMS))
     for add in mechanisms:
         scenario = add(scenario, streams.named(f"focus/{add.__name__}"))
     tracks = [track for track, share in TRACKS.items() if source.random() < share] or [outages]
+    if feature == ROLES and source.random() < 0.5:
+        tracks.append(severed_leaders)
     drawn = [fault for track in tracks for fault in track(scenario, streams.named(f"focus/{track.__name__}"))]
     if feature == "aggregates":
         drawn += with_index_rot((), streams, node_names(scenario.nodes))
@@ -106,6 +111,27 @@ def draw_focused(seed: int) -> Scenario:
         scenario = _with_bursts(scenario, streams.named("focus/bursts"))
     subjects = dict.fromkeys((feature, *[each.__name__ for each in (*mechanisms, *tracks)], *sites))
     return replace(scenario, faults=tuple(sorted(drawn, key=lambda fault: fault.start_ms)), focus=Focus(tuple(subjects)))
+
+
+def _work_of(feature: str, source: random.Random) -> tuple[ScheduledOperation, ...]:
+    """Draw a light workload for a feature, because a busy one costs as much as several further seeds."""
+    if feature == ROLES:
+        return ()  # the help desk has its own clients
+    return min([always(source, lambda each: FEATURES[feature](each.named("feature"))) for _ in range(3)], key=len)
+
+
+def draw_revocations(seed: int) -> Scenario:
+    """Draw a help desk alone, under faults that outlast the bound on revocation. It has no branches."""
+    streams = Streams(seed)
+    source = streams.named("focus")
+    scenario = with_help_desk(Scenario(seed, _limits(streams), 1, (), (), focus=Focus((ROLES,), branches=False)))
+    for add in (split, move):
+        if source.random() < 0.3:
+            scenario = add(scenario, streams.named(f"focus/{add.__name__}"))
+    shares = {severed_leaders: 0.5, outages: 0.25, leader_pauses: 0.25, depositions: 0.15, ordinary_faults: 0.25}
+    tracks = [track for track, share in shares.items() if source.random() < share] or [severed_leaders]
+    drawn = [fault for track in tracks for fault in track(scenario, streams.named(f"focus/{track.__name__}"))]
+    return replace(scenario, faults=tuple(sorted(drawn, key=lambda fault: fault.start_ms)))
 
 
 def draw_steady(seed: int) -> Scenario:

@@ -42,6 +42,21 @@ def outages(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
             yield faults.Partition(*span, tuple(links_of(name, names)), 50.0)
 
 
+def severed_leaders(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
+    """Partition the leaders of two data shards from each other for seconds, while both go on leading."""
+    way = source.choice(("both", "inward", "outward"))
+    yield faults.LeadersCut(round(source.uniform(50.0, 800.0)), SAFETY_MS, 1, 2, way, source.choice((50.0, 5_000.0)))
+
+
+def leader_pauses(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
+    """Pause the leader of a data shard for seconds, or block a node for as long while it keeps sending heartbeats."""
+    for span in spans(source, 1_500.0, 600.0):
+        if source.random() < 0.5:
+            yield faults.LeaderPause(*span, source.randint(1, scenario.limits.shards))
+        else:
+            yield faults.LongStep(*span, source.choice(node_names(scenario.nodes)))
+
+
 def starvation(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
     """Withhold one kind of message from one node or all."""
     names = node_names(scenario.nodes)

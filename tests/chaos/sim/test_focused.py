@@ -16,7 +16,7 @@ from chaos.sim.buggify import SITES
 from chaos.sim.convergence import converge
 from chaos.sim.days import steady_work
 from chaos.sim.focused import branches
-from chaos.sim.focused.draw import FEATURES, MECHANISMS, RECOVERIES_EVERY, draw_focused
+from chaos.sim.focused.draw import FEATURES, MECHANISMS, RECOVERIES_EVERY, ROLES, ROLES_EVERY, draw_focused
 from chaos.sim.focused.world import FocusedWorld
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run
@@ -44,11 +44,11 @@ def starved():
 
 
 def test_consecutive_seeds_reach_every_combination_and_destroy_no_data():
-    periods = (len(FEATURES), len(MECHANISMS), len(SITES), RECOVERIES_EVERY)
+    periods = (len(FEATURES), len(MECHANISMS), len(SITES), RECOVERIES_EVERY, ROLES_EVERY)
     assert all(gcd(*pair) == 1 for pair in combinations(periods, 2))
     scenarios = [draw_focused(first_seed() + number) for number in range(2 * max(periods))]
     subjects = {subject for each in scenarios for subject in each.focus.subjects}
-    assert subjects >= {*FEATURES, *SITES, *[each.__name__ for each in MECHANISMS], "recoveries"}
+    assert subjects >= {*FEATURES, *SITES, *[each.__name__ for each in MECHANISMS], "recoveries", ROLES}
     assert not any(isinstance(fault, COSTLY) for each in scenarios for fault in each.faults)
 
 
