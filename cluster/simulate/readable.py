@@ -55,7 +55,7 @@ class Reader:
             return  # a read could create it
         yield VIEW, self._read(Kind.READ, document)
         live = self._node.document(document)
-        yield "asks", [msgspec.Raw(ask.request) for ask in live.open_asks(self._who)] or None
+        yield "asks", [msgspec.Raw(ask.request) for ask in self._node.open_asks(live, self._who)] or None
         assert isinstance(live.program, DocumentProgram)
         http = Requests(lambda _request, payload, _sent: self._read(Kind.READ, document, HTTP_CHANNEL, payload))
         for route in live.program.declaration.routes.all:
