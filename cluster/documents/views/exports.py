@@ -30,7 +30,7 @@ COUNTED_BYTES_MAX: Final = 4096
 
 def read_export(evaluator: Evaluator, export: Export, who: Principal, *, related: bool) -> bytes | None:
     """Return an export as canonical JSON, or None if `who` may not read it or the export function fails."""
-    if not (related if export.to is None else evaluator.allows(export.to, who)):
+    if not (related if export.to is None else evaluator.allows_without_verdicts(export.to, who)):
         return None
     return _value_of(evaluator, export)
 

@@ -9,6 +9,7 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.fibers import FIBERS
 from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind
+from cluster.ids import Principal
 from cluster.shard.proposals.roles.task import IDLE_MS
 from cluster.shard.reads import paused_reads
 from tests.node.core.roles.help_desk import AGENT, CUSTOMER, SOURCE, STRANGER, TICKETS, HelpDesk, code_of, reason_of
@@ -96,6 +97,20 @@ def test_code_gets_no_verdict_for_a_shared_result_or_a_third_party():
     assert list(desk.read(AGENT)["-errors"]) == ["staffed"]
     assert desk.send(AGENT, "probe", who=AGENT).payload == b"true"
     assert reason_of(desk.send(CUSTOMER, "probe", who=AGENT)) == "HANDLER_FAILED"
+
+
+def test_the_policy_of_an_export_gets_no_verdict_that_the_reader_has_as_a_sender():
+    members = """
+    @read.export(to=is_agent)
+    def summary(self) -> str:
+        return self.notes
+"""
+    desk = HelpDesk(SOURCE + members, nodes=1)
+    instance = desk.replica.cache.get(TICKETS, desk.ticket).instance
+    reader = Principal("document:bots/triage", "moot")
+    instance.roles.set_verdict(reader, f"orgs.is_agent/{desk.org}", True)
+    assert instance.admits(reader)
+    assert instance.exported("summary", reader) is None
 
 
 def test_a_connect_handler_has_the_verdicts_of_its_viewer():
