@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from cluster.documents.deploy import bundle
+from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Code, Invocation, Outcome, Settings
@@ -28,6 +29,12 @@ def loaded(
 ) -> DocumentProgram:
     """The program of a source that pins its edition unless that is None, as a node loads it."""
     return BundleLoader(settings).load(bundle.from_source(source, name=name, entry=entry).pinned(format).encode())
+
+
+def deployed(source: str, entry: str = "") -> DocumentProgram:
+    """Like `loaded`, with the checks that only a new deployment must pass."""
+    files = bundle.from_source(source, name="document", entry=entry).pinned(bundle.FORMAT)
+    return choose(files, lambda each: BundleLoader().load(each.encode())).program
 
 
 def loaded_from(path: Path, settings: Settings | None = None) -> DocumentProgram:

@@ -30,11 +30,11 @@ class StatelessGate:
     files: maps the file names in tracebacks to paths in the bundle. The program sets it.
     """
 
-    __slots__ = ("_function", "_owner", "_semantics", "_what", "files")
+    __slots__ = ("_owner", "_semantics", "_what", "files", "function")
 
     def __init__(self, kind: str, function: Callable[..., bool], owner: object, semantics: int) -> None:
         self._what = f"{kind} {type(owner).__name__}"
-        self._function = function
+        self.function = function
         self._owner = owner
         self._semantics = semantics
         self.files: Mapping[str, str] = NO_ENTRIES
@@ -42,7 +42,7 @@ class StatelessGate:
     @property
     def is_open(self) -> bool:
         """Whether the policy is `anyone`."""
-        return self._function is anyone
+        return self.function is anyone
 
     def admits(self, who: Principal) -> Verdict:
         """Whether a principal passes the gate. Raises ApplyHalted for a fault in the runtime."""
@@ -59,7 +59,7 @@ class StatelessGate:
             METER.begin(GATE_STEPS_MAX, GATE_DEPTH_MAX, self._semantics)
             admitted = False
             try:
-                admitted = verdict_of(self._function(self._owner, who))
+                admitted = verdict_of(self.function(self._owner, who))
                 failed: BaseException | None = METER.refusal or (Exhausted(METER.limit) if METER.limit else None)
             except FAULTS:
                 raise
@@ -77,7 +77,7 @@ class StatelessGate:
         """Format an error. This may run author code, so call it while metering."""
         if isinstance(error, Exhausted):
             return budget_error(error, self.files, Settings(steps_max=GATE_STEPS_MAX, call_depth_max=GATE_DEPTH_MAX))
-        return shortened(traceback_of(error, self.files, self._function))
+        return shortened(traceback_of(error, self.files, self.function))
 
     def _failure_verdict(self, text: str, steps: int) -> Verdict:
         return Verdict(False, steps, CodeFailure(self._what, read_error_id(type(self._owner).__module__, self._what), text))

@@ -13,6 +13,8 @@ from dataclasses import dataclass
 from textwrap import indent
 from typing import Final
 
+from cluster.documents.deploy.roles.entry_points import ENTRY_POINTS, Unattended
+
 _IMPORTED: Final = re.compile(
     r"\b(Aggregate|Before|Blob|Command|Document|Event|Presence|Principal|Record|Refused|Table|anyone|field|link|measure|on|read)\b"
 )
@@ -692,6 +694,19 @@ _STATE: Final = (
         ),
     ),
 )
+_UNATTENDED: Final = [name for name, entry in ENTRY_POINTS.items() if isinstance(entry, Unattended)]
+_STAFFED: Final = (
+    _class(
+        "gate = anyone\n\nagents: list[Principal] = field.private()\n\n@read.policy(shared_with='stage')\n"
+        "def is_agent(self, who: Principal) -> bool:\n    return who in self.agents",
+        "Team",
+    )
+    + "\n\n"
+    + _class(
+        "gate = anyone\nis_agent = read.policy_of(Team.is_agent, key='team')\n\nteam: str = field.public('acme')\n\n"
+        "@read.view\ndef staffed(self{}) -> bool:\n    return self.is_agent({})"
+    )
+)
 _OTHERS: Final = (
     Explanation(
         "link",
@@ -707,6 +722,16 @@ _OTHERS: Final = (
             "Profile",
         )
         + _class("gate = anyone\n\nhost = link(Profile.known, key=lambda self: 'ann')"),
+        entry="document:Stage",
+    ),
+    Explanation(
+        "role",
+        f"A call of a `read.policy_of` policy from {'; '.join(_UNATTENDED[:-1])}; or {_UNATTENDED[-1]}",
+        "a check in a message handler, a policy, or a view with `who`",
+        "The other document decides only for the sender of a command or for a viewer, and this code has neither. "
+        "A call that deployment does not detect raises an exception.",
+        _STAFFED.format("", "Principal('ann', 'acme')"),
+        _STAFFED.format(", who: Principal", "who"),
         entry="document:Stage",
     ),
     Explanation(

@@ -16,7 +16,7 @@ from cluster.documents.deploy.checks import lint_rules
 from cluster.documents.deploy.lint_explanations import EXPLANATIONS, Explanation, page, whole
 from cluster.documents.deploy.version_check import audiences_grown
 from cluster.errors import InvalidBundle
-from tests.documents.conftest import loaded
+from tests.documents.conftest import deployed, loaded
 
 SOURCES = Path(cluster.documents.__file__).parent
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "refusals.md"
@@ -33,7 +33,7 @@ WARNINGS = [each for each in EXPLANATIONS.values() if each.warns]
 def test_breaking_the_rule_is_refused_with_a_place_a_reason_and_a_replacement(each: Explanation) -> None:
     module = whole(each.broken)
     with pytest.raises(InvalidBundle) as refused:
-        loaded(module, entry=each.entry)
+        deployed(module, each.entry)
     for line in str(refused.value).splitlines():
         found = re.fullmatch(r"document(?:\.py)?(?::\w+)?:(\d+): ([a-z-]+): (.+); (.+)", line)
         assert found is not None, line
@@ -43,7 +43,7 @@ def test_breaking_the_rule_is_refused_with_a_place_a_reason_and_a_replacement(ea
 
 @pytest.mark.parametrize("each", FIRST, ids=lambda each: each.code)
 def test_the_repaired_code_is_accepted(each: Explanation) -> None:
-    program = loaded(whole(each.repaired), entry=each.entry)
+    program = deployed(whole(each.repaired), each.entry)
     assert program.declaration.gate is not None
 
 
@@ -68,10 +68,10 @@ def test_only_the_repaired_code_can_follow_what_is_deployed(
 
 @pytest.mark.parametrize("each", WARNINGS, ids=lambda each: each.code)
 def test_only_the_broken_code_gets_the_warning(each: Explanation) -> None:
-    deployed = loaded(whole(each.deployed))
-    (warning,) = audiences_grown(deployed, loaded(whole(each.broken)))
+    before = loaded(whole(each.deployed))
+    (warning,) = audiences_grown(before, loaded(whole(each.broken)))
     assert f": {each.code}: " in warning
-    assert audiences_grown(deployed, loaded(whole(each.repaired))) == []
+    assert audiences_grown(before, loaded(whole(each.repaired))) == []
 
 
 def test_the_page_is_generated_from_the_table() -> None:

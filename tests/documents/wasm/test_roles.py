@@ -7,6 +7,7 @@ import pytest
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation
 from cluster.errors import InvalidBundle
@@ -27,7 +28,7 @@ MANIFEST = {
 
 def load(**changes):
     files = (("document.json", json.dumps(MANIFEST | changes).encode()), ("ticket.wasm", compiled(ECHO)))
-    return BundleLoader().load(Bundle("document", files).pinned(8).encode())
+    return choose(Bundle("document", files).pinned(8), lambda each: BundleLoader().load(each.encode())).program
 
 
 def test_a_view_receives_the_verdict_or_fails():
@@ -43,7 +44,7 @@ def test_a_view_receives_the_verdict_or_fails():
 
 
 def test_a_message_needs_only_the_roles_that_it_reads():
-    program = load(messages={"say": {}, "note": {"reads": ["is_agent"]}, "close": {"allow": "is_agent"}})
+    program = load(messages={"say": {}, "note": {"reads": ["is_agent"]}, "close": {"allow": "is_agent"}}, alarms={"ring": {}})
     for uses in (program.role_uses, program.role_needs):
         assert [bool(uses.of_request(name, b"{}")) for name in ("say", "note", "close")] == [False, True, True]
 
@@ -56,6 +57,9 @@ def test_a_message_needs_only_the_roles_that_it_reads():
         ({"listing": "self.is_agent(who)"}, "cannot be part of a condition"),
         ({"shared_with": {"is_agent": ["notes"]}}, "there is no policy 'is_agent'"),
         ({"policies": {"is_open": "True"}, "shared_with": {"is_open": ["No space"]}}, "shared_with.is_open"),
+        ({"alarms": {"ring": {"reads": ["is_agent"]}}}, "role: an alarm .* ring -> is_agent"),
+        ({"exports": {"size": {"result": "int", "to": "is_agent"}}}, "role: the to= policy of an export"),
+        ({"policies": {"is_staff": "self.is_agent(who)"}, "shared_with": {"is_staff": ["notes"]}}, "role: a policy or gate"),
     ],
 )
 def test_an_invalid_manifest_is_rejected(changes, reason):
