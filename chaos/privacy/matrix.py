@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 from functools import cache, partial
 from itertools import groupby
 from pathlib import Path
@@ -32,7 +33,7 @@ from chaos.privacy.circumstances import CIRCUMSTANCES
 from chaos.privacy.classes import EXITS, RULES, VIEWER, Level, Shape
 from chaos.privacy.model import Script
 from chaos.privacy.revocation import cells as revocation
-from chaos.privacy.revocation.cells import Cell
+from chaos.privacy.roles import cells as roles
 from chaos.privacy.source import source_of
 from chaos.privacy.variants import varied
 from chaos.privacy.world import Code, World, turned_away
@@ -47,6 +48,13 @@ PIN: Final = f'# moot: edition = "{NEWEST}"\n'
 """Without a pin, the checks for likely mistakes only warn."""
 TRIES_MAX: Final = 20
 """The maximum number of classes to try for a pair of action and circumstance that is still uncovered."""
+Cell = revocation.Cell | roles.Cell
+
+
+def matching(pattern: str) -> list[Cell]:
+    """Return the revocation and role cells whose names match a shell pattern of four parts, such as `*/*/frozen/*`."""
+    cells: list[Cell] = [*revocation.all_cells(), *roles.all_cells()]
+    return [cell for cell in cells if pattern.count("/") == len(cell) - 1 and fnmatchcase(str(cell), pattern)]
 
 
 class Failure(NamedTuple):
@@ -105,17 +113,17 @@ class Matrix:
                         break
 
     def run_named(self, name: str) -> None:
-        """Run the case that a failure names, or the revocation cells that match a pattern. Raises ValueError if none exists."""
-        if cells := revocation.matching(name):
+        """Run the case that a failure names, or the cells that match a pattern. Raises ValueError if none exists."""
+        if cells := matching(name):
             self.run_revocations(cells)
         else:
             case = Case.parse(name)
             self.run_class(case.shape, [case])
 
     def run_revocations(self, cells: Iterable[Cell]) -> None:
-        """Run revocation cells, each of which counts as an episode."""
-        for guard, group in groupby(cells, lambda cell: cell.guard):
-            with revocation.loaded(guard) as code:
+        """Run revocation or role cells, each of which counts as an episode."""
+        for source, group in groupby(cells, lambda cell: cell.source):
+            with revocation.loaded(source) as code:
                 for cell in group:
                     self.episodes += 1
                     try:

@@ -11,7 +11,6 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import timedelta
-from fnmatch import fnmatchcase
 from itertools import combinations, product
 from pathlib import Path
 from types import ModuleType
@@ -44,6 +43,11 @@ class Cell(NamedTuple):
     def is_possible(self) -> bool:
         """Whether the values can be combined."""
         return not {self.condition, self.residence} & set(PROBES[self.probe].excludes)
+
+    @property
+    def source(self) -> str:
+        """The source of the cell's classes."""
+        return GUARDS[self.guard].source
 
     def check(self, code: ModuleType, seed: int) -> None:
         """Replace the staff at the source, and raise Violation unless access follows. code: see `loaded`."""
@@ -93,11 +97,6 @@ def all_cells() -> list[Cell]:
     return [cell for cell in map(Cell._make, names) if cell.is_possible]
 
 
-def matching(pattern: str) -> list[Cell]:
-    """Return the cells whose names match a shell pattern of four parts, such as `*/*/frozen/*`."""
-    return [cell for cell in all_cells() if pattern.count("/") == len(cell) - 1 and fnmatchcase(str(cell), pattern)]
-
-
 def covering_cells(chance: random.Random) -> list[Cell]:
     """Return cells that pair each guard and each probe with each condition and residence, and those two with each other."""
     cells, chosen = all_cells(), set[Cell]()
@@ -110,10 +109,10 @@ def covering_cells(chance: random.Random) -> list[Cell]:
 
 
 @contextmanager
-def loaded(guard: str) -> Iterator[ModuleType]:
-    """Yield the module of a guard's classes. Its file exists until the `with` block ends."""
+def loaded(source: str) -> Iterator[ModuleType]:
+    """Yield the module of a cell's classes. Its file exists until the `with` block ends."""
     with tempfile.TemporaryDirectory(prefix="moot-privacy-") as directory:
         file = Path(directory, "subject.py")
         # The loader caches classes by source, and a cached one may have been loaded under another mutant.
-        file.write_text(f'{GUARDS[guard].source}# {Path(directory).name}\n# moot: edition = "{NEWEST}"\n', encoding="utf-8")
+        file.write_text(f'{source}# {Path(directory).name}\n# moot: edition = "{NEWEST}"\n', encoding="utf-8")
         yield sys.modules[load(f"{file}:Subject").__module__]

@@ -41,28 +41,29 @@ class Probe:
     keeps_copy: bool = False
 
 
-def _response(target: Simulation, who: str, kind: Kind, channel: str = "", payload: object = None) -> bytes | None:
+def response(target: Simulation, who: str, kind: Kind, channel: str = "", payload: object = None) -> bytes | None:
     """Return the body of the reply, or None if the request was denied."""
     reply = request(target, who, kind, channel, payload)
     assert reply.failure is None or reply.failure.reason in DENIALS, f"the request of {who} failed: {reply.failure}"
     return None if reply.failure else reply.payload
 
 
-def _reveals(secret: str, body: bytes | None) -> bool:
+def reveals(secret: str, body: bytes | None) -> bool:
+    """Whether a response contains the secret."""
     return secret.encode() in (body or b"")
 
 
 def _read(world: World, subject: Simulation, who: str) -> Attempt:
-    return lambda secret: _reveals(secret, _response(subject, who, Kind.READ))
+    return lambda secret: reveals(secret, response(subject, who, Kind.READ))
 
 
 def _command(kind: Kind, channel: str, world: World, subject: Simulation, who: str) -> Attempt:
-    return lambda secret: _response(subject, who, kind, channel) is not None
+    return lambda secret: response(subject, who, kind, channel) is not None
 
 
 def _http(kind: Kind, world: World, subject: Simulation, who: str) -> Attempt:
     def run(method: str, payload: bytes) -> dict[str, Any]:
-        body = _response(subject, who, kind, HTTP_CHANNEL, payload)
+        body = response(subject, who, kind, HTTP_CHANNEL, payload)
         if body is None:
             raise PermissionError
         return msgspec.json.decode(body, type=dict[str, Any])
@@ -78,20 +79,20 @@ def _http(kind: Kind, world: World, subject: Simulation, who: str) -> Attempt:
 
 def _query(world: World, subject: Simulation, who: str) -> Attempt:
     page = sent_values.encode_arguments(IndexQuery({}, None, None, PAGE_SIZE_DEFAULT, False, ""))
-    return lambda secret: _reveals(secret, _response(subject, who, Kind.QUERY, "Lines.mine", page))
+    return lambda secret: reveals(secret, response(subject, who, Kind.QUERY, "Lines.mine", page))
 
 
 def _search(world: World, subject: Simulation, who: str) -> Attempt:
     def attempt(secret: str) -> bool:
         page = sent_values.encode_arguments(IndexQuery({"text": f"{secret}*"}))
-        return _reveals(secret, _response(subject, who, Kind.QUERY, "Lines.searched", page))
+        return reveals(secret, response(subject, who, Kind.QUERY, "Lines.searched", page))
 
     return attempt
 
 
 def _scoped_query(world: World, subject: Simulation, who: str) -> Attempt:
     page = {"where": {"name": subject.key}}
-    return lambda secret: _reveals(secret, _response(subject, who, Kind.QUERY, "Lines.scoped", page))
+    return lambda secret: reveals(secret, response(subject, who, Kind.QUERY, "Lines.scoped", page))
 
 
 class _PageWatcher(Watcher):
@@ -111,7 +112,7 @@ def _open_query(world: World, subject: Simulation, who: str) -> Attempt:
         subject.advance(timedelta(seconds=1))  # updates are paced
         if not watcher.is_open:
             return _scoped_query(world, subject, who)(secret)
-        return _reveals(secret, msgspec.json.encode(watcher.view))
+        return reveals(secret, msgspec.json.encode(watcher.view))
 
     return attempt
 
@@ -125,7 +126,7 @@ def _watch(world: World, subject: Simulation, who: str, *, resumed: bool = False
 
     def attempt(secret: str) -> bool:
         _open(subject, watcher)
-        return any(_reveals(secret, delta.body) for delta in watcher.deltas)
+        return any(reveals(secret, delta.body) for delta in watcher.deltas)
 
     return attempt
 
@@ -138,7 +139,7 @@ def _open_watch(world: World, subject: Simulation, who: str) -> Attempt:
     def attempt(secret: str) -> bool:
         if not watcher.is_open:
             return _watch(world, subject, who)(secret)
-        return _reveals(secret, msgspec.json.encode(watcher.view))
+        return reveals(secret, msgspec.json.encode(watcher.view))
 
     return attempt
 
@@ -155,7 +156,7 @@ def _new_link(world: World, subject: Simulation, who: str) -> Attempt:
 
 def _through_reader(world: World, subject: Simulation, who: str) -> Attempt:
     reader = world.add_reader(subject, who)
-    return lambda secret: _reveals(secret, _response(reader, who, Kind.READ))
+    return lambda secret: reveals(secret, response(reader, who, Kind.READ))
 
 
 PROBES: Final = {

@@ -37,7 +37,8 @@ def privacy(
     The command generates document classes that cover all pairs of four dimensions: where a secret is stored, the rule that
     hides it, how the rule is written, and the path by which it could leak. It runs each class through scripted sequences of
     commands, called episodes. Every episode runs twice with different hidden values, and a viewer must receive identical bytes.
-    It also revokes access at the source of a link while a document is evicted, full, frozen, out of balance or cut off.
+    It also revokes access at the source of a link while a document is evicted, full, frozen, out of balance or cut off,
+    and at an organization whose policy a document uses.
     A full run takes about ten minutes, and --quick half a minute.
 
     Exit codes: 0 no case failed. 1 one failed, or a pair was never reached. 2 no such case.
@@ -45,8 +46,9 @@ def privacy(
     Example: moot chaos privacy --seed 7 --quick
     """
     from chaos.privacy.cases import Case
-    from chaos.privacy.matrix import Failure, Matrix
-    from chaos.privacy.revocation.cells import all_cells, covering_cells, matching
+    from chaos.privacy.matrix import Failure, Matrix, matching
+    from chaos.privacy.revocation.cells import all_cells, covering_cells
+    from chaos.privacy.roles import cells as roles
     from chaos.privacy.source import source_of
 
     def tell(failure: Failure) -> None:
@@ -70,6 +72,7 @@ def privacy(
     else:
         matrix.run_cover(every_episode=not quick)
         matrix.run_revocations(covering_cells(random.Random(seed)) if quick else all_cells())
+        matrix.run_revocations(roles.sampled_cells(random.Random(seed)) if quick else roles.all_cells())
         unreached = [" with ".join(f"{dimension} {value!r}" for dimension, value in pair) for pair in matrix.unreached]
     failures = [{"case": str(each.case), "checker": each.checker, "report": each.report} for each in matrix.failures]
     refused = {"/".join(shape): reason for shape, reason in matrix.refused.items()}

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from chaos.privacy.matrix import Matrix
-from chaos.privacy.revocation.cells import all_cells, covering_cells, matching
+from chaos.privacy.matrix import Matrix, matching
+from chaos.privacy.revocation.cells import all_cells, covering_cells
 from chaos.privacy.revocation.probes import PROBES, Probe
 from tests.seeds import first_seed
 

@@ -1,0 +1,57 @@
+"""Tests for the role cells of the privacy matrix: each entry point follows the organization, or is rejected at deployment."""
+
+import random
+import re
+
+import pytest
+
+from chaos.privacy.matrix import Matrix
+from chaos.privacy.roles.cells import sampled_cells
+from chaos.privacy.roles.guards import GUARDS, SPELLINGS
+from chaos.privacy.roles.probes import PROBES
+from chaos.privacy.roles.rejected import REJECTED
+from cluster.documents.api.roles import Role
+from cluster.documents.deploy.roles.entry_points import ENTRY_POINTS, Attended, Unattended
+from cluster.errors import InvalidBundle
+from tests.documents.conftest import deployed
+from tests.seeds import first_seed
+
+
+@pytest.mark.slow
+def test_access_follows_the_organization():
+    matrix = Matrix(first_seed())
+    matrix.run_revocations(sampled_cells(random.Random(matrix.seed)))
+    assert not matrix.failures, (
+        f"moot chaos privacy --seed {matrix.seed} --case '{matrix.failures[0].case}'\n{matrix.failures[0]}"
+    )
+
+
+@pytest.mark.parametrize("name", REJECTED)
+def test_deployment_rejects_a_use_that_never_has_a_verdict(name):
+    guard = REJECTED[name]
+    source = guard.source(random.Random(first_seed()).choice(list(SPELLINGS)))
+    with pytest.raises(InvalidBundle) as rejection:
+        deployed(source, "document:Subject")
+    instead = ENTRY_POINTS[guard.entry_point].instead
+    for finding in str(rejection.value).splitlines():
+        assert re.fullmatch(rf"document.py:\d\d+: role: {re.escape(guard.entry_point)} .*; {re.escape(instead)}", finding)
+
+
+@pytest.mark.parametrize(("kind", "guards"), [(Attended, GUARDS), (Unattended, REJECTED)])
+def test_every_entry_point_has_a_case(kind, guards):
+    assert {guard.entry_point for guard in guards.values()} == {
+        n for n, entry in ENTRY_POINTS.items() if isinstance(entry, kind)
+    }
+
+
+def test_every_probe_is_used():
+    assert {probe for guard in GUARDS.values() for probe in guard.probes} == PROBES.keys()
+
+
+def test_a_missing_verdict_that_counts_as_a_denial_is_detected(monkeypatch):
+    monkeypatch.setattr(
+        Role, "admits", lambda role, document, who: document._moot_caller.verdicts.get(role.source(document), False)
+    )
+    matrix = Matrix(1)
+    matrix.run_named("role in field policy/*/read/cut off")
+    assert [(failure.case.spelling, failure.checker) for failure in matrix.failures] == [("not is_banned", "revocation")]
