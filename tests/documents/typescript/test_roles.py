@@ -104,6 +104,14 @@ MISTAKES = {
     "chain": ('export const other = m.policyOf(isAgent, { key: "org" });', r"cannot take another policyOf\(\)"),
     "key": ('export const other = m.policyOf(agents, { key: "team" });', "key.ts:5.*not a field that holds a string"),
     "third": ("export const other = desk.policy((doc, who) => isAgent(doc, doc.boss));", "only with the document and `who`"),
+    "alarm": (
+        'const ask = (doc) => isAgent(doc, "al@acme"); export const ring = desk.alarm({ run(doc) { ask(doc); } });',
+        r"alarm.ts:5.*an alarm never has the result of policyOf\(\)",
+    ),
+    "shared": (
+        'export const other = desk.policy(isAgent, { sharedWith: "notes" });',
+        "shared.ts:5.*decides for another document",
+    ),
     "private": (
         'import { is_open } from "./source.ts"; export const other = m.policyOf(is_open, { key: "org" });',
         "source.is_open is not shared",

@@ -17,6 +17,7 @@ from cluster.documents.api.roles import role_of
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.declaration.reachability import Reachability
 from cluster.documents.deploy.checks.findings import Finding
+from cluster.documents.deploy.checks.typescript_terms import spelt
 from cluster.documents.deploy.roles.entry_points import ASKED_POLICY, ENTRY_POINTS, RESUMED_FLOW, Unattended
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.sandbox.rewrite.flow_syntax import PAUSES
@@ -44,7 +45,7 @@ def roles_without_verdicts(program: DocumentProgram) -> Iterator[Finding]:
             if path := calls.path_to_role(cls, function, is_unattended=name != RESUMED_FLOW):
                 names = " -> ".join(each.__name__ for each in path)
                 reason = f"{name} never has the result of `read.policy_of`, but needs it here: {names}"
-                yield Finding(*calls.place_of(cls, path[0]), "role", reason, entry.instead)
+                yield spelt(Finding(*calls.place_of(cls, path[0]), "role", reason, entry.instead), program.text)
 
 
 def _asked_policies(declaration: Declaration) -> Iterator[tuple[type, object]]:
