@@ -26,8 +26,8 @@ const EARLY_EDITION = "0.3";
 const LENIENT_EDITIONS = [undefined, "0.1", "0.2", EARLY_EDITION, "0.4"];
 /** The pins under which a Yjs document that names no readers admits everyone who passes the gate. */
 const OPEN_EDITIONS = [...LENIENT_EDITIONS, "0.5"];
-/** The pins under which `measure.count`, `sum`, `min`, `max` and `group` ignore unknown options. */
-const UNSCOPED_EDITIONS = [...OPEN_EDITIONS, "0.6", "0.7"];
+/** The pins under which `policy`, and the measures `count`, `sum`, `min`, `max` and `group`, ignore unknown options. */
+const EDITIONS_BEFORE_08 = [...OPEN_EDITIONS, "0.6", "0.7"];
 const BEGIN_MS_MAX = 10_000;
 /** What nodes can run, and what browsers can. */
 const NODE = "es2023", BROWSER = "es2022";
@@ -137,7 +137,7 @@ async function compiled(bundle, source, others, program, edition) {
       "globalThis.mootIsEarlyEdition": `${edition === EARLY_EDITION}`,
       "globalThis.mootIsStrictEdition": `${!LENIENT_EDITIONS.includes(edition)}`,
       "globalThis.mootHas05Rules": `${edition !== undefined && OPEN_EDITIONS.includes(edition)}`, // for the chat and Yjs bases
-      "globalThis.mootChecksMeasures": `${!UNSCOPED_EDITIONS.includes(edition)}`,
+      "globalThis.mootHas08Rules": `${!EDITIONS_BEFORE_08.includes(edition)}`,
       "globalThis.mootRequiresReaders": `${!OPEN_EDITIONS.includes(edition)}`,
     };
     const { outputFiles } = await bundle({ ...options, define });

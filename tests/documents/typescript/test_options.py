@@ -143,6 +143,7 @@ const measures = {
   count: count(odd), sum: sum("n", odd), min: min("n", odd), max: max("n", odd), group: group("n", count(), odd),
 };
 export const Lines = note.aggregate(line, { gate: m.anyone, measures });
+export const isAnn = note.policy(policy, odd);
 """
 
 
@@ -152,7 +153,7 @@ def pinned_project(folder: Path, name: str, text: str, edition: str) -> Path:
     return made
 
 
-def test_measures_reject_unknown_options_only_from_edition_0_8(installed: Path) -> None:
+def test_measures_and_policies_reject_unknown_options_only_from_edition_0_8(installed: Path) -> None:
     old = load(pinned_project(installed, "lenient", HEAD + MEASURES, "0.7")).simulate()
     assert old.aggregate("Lines").value == {"count": 1, "sum": 7, "min": 7, "max": 7, "group": {"7": 1}}
     with pytest.raises(InvalidBundle, match="colour"):
