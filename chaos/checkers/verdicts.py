@@ -10,6 +10,7 @@ replicas run a command with the same verdicts, because a handler stores them.
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,7 +18,7 @@ import msgspec
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from chaos.plans.faults import ClockSlew, LeaderCut
+from chaos.plans.faults import ClockSlew, DiskStalls, LeaderCut, LeaderPause, LongStep, Pause
 from cluster.shard.apply.cold_storage import COLD_STORAGE_KINDS
 from cluster.shard.model.entries import SUBSCRIBER, TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.model.failures import HandlerFailure
@@ -108,16 +109,26 @@ class Verdicts(Checker):
         ends_ms = [roster.replaced_ms for roster in self._rosters[org] if who in roster.agents]
         if not ends_ms:
             raise Violation("verdicts", f"{who} {what}, but was never an agent of {org}")
-        late_ms = since_ms - max(ends_ms)
+        late_ms = since_ms - max(ends_ms) - self._blocked_ms(max(ends_ms), since_ms)
         if late_ms > self.bound_ms:
             raise Violation(
                 "verdicts",
                 f"{who} {what} at least {late_ms:.0f} ms after her removal from {org} was acknowledged, "
-                f"but the bound is {self.bound_ms:.0f} ms",
+                f"not counting blocked time, but the bound is {self.bound_ms:.0f} ms",
             )
         self.world.marks["verdicts_admitted"] += 1
         if late_ms > GRACE_MS / 2:
             self.world.marks["verdicts_in_grace"] += 1
+
+    def _blocked_ms(self, from_ms: float, until_ms: float) -> float:
+        """The most time that one node was blocked in a period. A leader starts the grace period only when it runs again."""
+        world = self.world
+        blocked_ms: defaultdict[str | int, float] = defaultdict(float)
+        for fault in world.scenario.faults:
+            if isinstance(fault, LongStep | Pause | DiskStalls | LeaderPause):
+                overlap_ms = min(until_ms, world.safety_ms(fault.end_ms)) - max(from_ms, world.safety_ms(fault.start_ms))
+                blocked_ms[fault.shard if isinstance(fault, LeaderPause) else fault.node] += max(0.0, overlap_ms)
+        return max(blocked_ms.values(), default=0.0)
 
     def denied(self, who: str, what: str) -> None:
         """Check a denial. An agent whom every roster lists may find a ticket unavailable, but is never denied."""

@@ -1,5 +1,7 @@
 """Tests the simulator's help desk, and that its checker rejects what it should."""
 
+from dataclasses import replace
+
 import pytest
 
 from chaos.checkers.violation import Violation
@@ -16,7 +18,7 @@ REVOCATIONS = ROUTINES["revocations"]
 @pytest.fixture
 def checker():
     """A checker that knows that Al was removed at time 0, and that Bo is still an agent."""
-    checker = World(REVOCATIONS.draw(first_seed())).verdicts
+    checker = World(replace(REVOCATIONS.draw(first_seed()), faults=())).verdicts
     checker.roster_sent("acme", 1, frozenset(("al", "bo")))
     checker.roster_sent("acme", 2, frozenset(("bo",)))
     checker.roster_acknowledged("acme", 2)
