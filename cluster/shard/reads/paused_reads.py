@@ -119,7 +119,8 @@ class PausedReads:
 
 def _may_pause(replica: ShardReplica, live: LiveDocument) -> bool:
     """Return whether a read can be slow, and may make its document busy."""
-    assert live.instance is not None, "only existing documents are read"
+    if live.instance is None:  # it was deleted while its round was deferred, so its viewers are refused
+        return False
     if not live.instance.reads_run_code and live.weighed_bytes < LARGE_BYTES:
         return False
     cache = replica.cache
