@@ -325,8 +325,8 @@ admits too.
 SEARCH_INDEXES: Final = 6
 """With a pin, an index accepts `words`, `tags` and `disclose`.
 
-Document code never splits text into terms, so replay does not depend on how. During an upgrade from 0.6, each leader applies
-its own rules. If they split a query differently, its page tokens fail with `INVALID_REQUEST`.
+Document code never splits text into terms, so replay does not depend on how. During an upgrade, each leader applies its own
+rules. A node of release 0.7 rejects a page token of release 0.6 if they split the query differently.
 """
 STRICT_BASES: Final = 6
 """With a pin, a class must not shadow a member of its base, and a Yjs document must declare `may_read` or `mayRead`."""
@@ -373,6 +373,16 @@ such a user, the same or older claims succeed without running the handler.
 """
 STRICT_PROJECT_KEYS: Final = 7
 """With a pin, a key that has no effect in a project's configuration is an error."""
+ADJACENT_IDEOGRAPHS: Final = 7
+"""With a pin, Chinese characters that are adjacent in a search must be adjacent in the document.
+
+Release 0.7.0 required this in every edition. All editions store the same terms.
+"""
+HIDDEN_COUNTS: Final = 7
+"""With a pin, an aggregate that hides the number of documents also hides it from the callers that `listing` admits.
+
+Release 0.7.0 did so in every edition.
+"""
 
 # Edition 0.8
 

@@ -1,15 +1,15 @@
 """Splits documents and queries into the terms that a search compares.
 
 Invariant: a word or phrase of a text finds both that text and its distinct `words`, which workers may store in its place.
-Every supported Python gives the same terms: characters newer than Unicode 14 are separators, and Unicode never changes the
-decomposition, case folding or combining class of an assigned character.
+Canonically equivalent texts have the same terms. So does a text on every supported Python: characters newer than Unicode 14 are
+separators, and Unicode never changes the decomposition, case folding or combining class of an assigned character.
 """
 
 from __future__ import annotations
 
 import re
 from itertools import pairwise
-from typing import Final
+from typing import Final, Literal
 from unicodedata import category, combining, normalize
 
 from cluster.documents.portable.unicode_versions import without_newer
@@ -35,6 +35,8 @@ _JOINER: Final = re.compile("['\xb4\u02bb\u02bc\u2018\u2019\u200b]")
 _BROKEN_PAIR: Final = re.compile(f"([{_HAN}])[\\s\U000e0100-\U000e01ef]+(?=([{_HAN}]))")
 _NAME: Final = re.compile(r"[CFcf](?<!\w.)(?:\+\+|#)", re.ASCII)
 _INITIAL: Final = re.compile(r"[cf](?<!\w.)(?!\S)", re.ASCII)
+_MANY_MARKS: Final = re.compile(r"([^\w\0-\x7f]{32})")
+"""A run that may have more adjacent marks than any language uses."""
 PAIR: Final = "+"
 """The start of the term for two adjacent ideographs. With only one, the term stands for every pair that starts with it."""
 
@@ -49,6 +51,7 @@ def words(text: str) -> list[str]:
 
 def document_terms(text: str) -> list[str]:
     """Return the terms by which a text is found, including other spellings of its words. Terms may repeat."""
+    text = _normalize("NFC", text)
     # A "c" or an ideograph that stands alone may have lost its neighbors to `words`.
     names = [f"{letter}++ {letter}#" for letter in _INITIAL.findall(text)]
     if text.isascii():
@@ -58,11 +61,19 @@ def document_terms(text: str) -> list[str]:
     symbols = {ord(each): f" {each} " for each in set(text) if category(each) in ("No", "Sc", "So") and _fold(each).strip()}
     apart = (text.translate(symbols) if symbols else text).replace("\u200c", " ")
     spellings = dict.fromkeys(" ".join([text, apart, _JOINER.sub("", apart), *names]).split())
-    return split_terms(" ".join(spellings), is_query=False) + [PAIR + each for each in pairs]
+    return _sort_marks(split_terms(" ".join(spellings), is_query=False)) + [PAIR + each for each in pairs]
+
+
+def query_terms(text: str) -> list[str]:
+    """Return the terms that a document needs to match a query. The last term ends the text."""
+    return _sort_marks(split_terms(_normalize("NFC", text), is_query=True))
 
 
 def split_terms(text: str, *, is_query: bool) -> list[str]:
-    """Return the words of a text, and its characters and pairs in scripts without spaces. The last term ends the text."""
+    """Return the words of a text, and its characters and pairs in scripts without spaces. The last term ends the text.
+
+    Page tokens hash the terms of a query and the result of `words`, so neither may change.
+    """
     folded = _fold(text)
     terms = [name for name in dict.fromkeys(map(str.lower, _NAME.findall(text))) if name[0] in _INITIAL.findall(folded)]
     if folded.isascii():
@@ -76,6 +87,18 @@ def split_terms(text: str, *, is_query: bool) -> list[str]:
         else:
             terms += [word] if word else [*(PAIR + "".join(each) for each in pairwise(ideographs)), *ideographs]
     return terms
+
+
+def _sort_marks(terms: list[str]) -> list[str]:
+    """Restore the canonical order of marks, which is lost where `_fold` expands or deletes a character between them."""
+    return _normalize("NFD", " ".join(terms)).split()
+
+
+def _normalize(form: Literal["NFC", "NFD"], text: str) -> str:
+    """Normalize a text in pieces, because sorting adjacent marks takes quadratic time."""
+    if text.isascii():
+        return text
+    return "".join([normalize(form, piece) for piece in _MANY_MARKS.split(without_newer(text))])
 
 
 def _fold(text: str) -> str:

@@ -16,6 +16,7 @@ from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.checks.record_strings import record_strings
 from cluster.documents.deploy.wasm_loading import module_of
 from cluster.documents.edition_rules import (
+    ADJACENT_IDEOGRAPHS,
     ADOPTION_BY_GUEST,
     ASK_GATING,
     CATCHABLE_REFUSALS,
@@ -25,6 +26,7 @@ from cluster.documents.edition_rules import (
     EXTENDED_API,
     FLOWS,
     HELD_ANSWERS,
+    HIDDEN_COUNTS,
     IDENTITY_BY_VALUE,
     IN_PLACE_REPETITION,
     INDEX_LIMITS,
@@ -148,6 +150,16 @@ def _adoptions(program: DocumentProgram) -> list[SourceLine]:
 
 def _indexed_exports(program: DocumentProgram) -> list[SourceLine]:
     return [program.place_of(each.export) for each in program.declaration.aggregates.values() if each.indexes]
+
+
+def _searched_exports(program: DocumentProgram) -> list[SourceLine]:
+    aggregates = program.declaration.aggregates.values()
+    return [program.place_of(each.export) for each in aggregates if any(order.search.words for order in each.indexes.values())]
+
+
+def _counts_for_listing(program: DocumentProgram) -> list[SourceLine]:
+    aggregates = program.declaration.aggregates.values()
+    return [program.place_of(each.export) for each in aggregates if each.hides_count and program.declaration.listing]
 
 
 def _restricted_presence(program: DocumentProgram) -> list[SourceLine]:
@@ -278,6 +290,10 @@ CHANGES: Final = (
         "an index limit fails only a client's write; after any other command, the document leaves the index",
         lambda program: _indexed_exports(program) if program.declaration.conflict_semantics >= INDEX_LIMITS else [],
         advisory="an alarm, an answer or another document's message is lost if it leaves this export too large for its index",
+    ),
+    EditionChange(ADJACENT_IDEOGRAPHS, "a search finds Chinese characters only in the query's order", _searched_exports),
+    EditionChange(
+        HIDDEN_COUNTS, "`documents` is 0 even for callers that `listing` admits; declare measure.count()", _counts_for_listing
     ),
     EditionChange(
         CLAIMS_PER_DEPLOYMENT,

@@ -63,6 +63,18 @@ SAMPLES = {
     "@on.identify": PASS + "    @on.identify\n    def take(self, ctx: Command, user: Identity) -> None:\n" + PASS,
 }
 SAMPLES["an index limit"] = SAMPLES["too large for its index"]
+SAMPLES["Chinese characters"] = SAMPLES["`listing` admits"] = f"""{PASS}    listing = anyone
+    @read.export
+    def row(self) -> "Row":
+        return Row("", [])
+class Row(Record):
+    text: str
+    members: list[Principal]
+from cluster import Aggregate, measure
+class Polls(Aggregate, source=Poll.row):
+    gate = anyone
+    mine = measure.index(of="members", words="text")
+"""
 (RECORD_STRINGS,) = [change for change in CHANGES if "string of a record" in change.what]
 IN_PYTHON = [change for change in CHANGES if "TypeScript" not in change.what and not change.is_in_base]
 

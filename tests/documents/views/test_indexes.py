@@ -12,8 +12,9 @@ import pytest
 
 from cluster.documents.views import indexes
 from cluster.documents.views.contributions import encode_sortable
+from cluster.documents.views.exports import EXPORT_BYTES_MAX
 from cluster.documents.views.indexes import Order
-from cluster.errors import InvalidRequest
+from cluster.errors import InvalidRequest, TooLarge
 from cluster.shard.indexes import store
 from tests.seeds import tiered
 from tests.shard.indexes.stored import StoredIndex, declare, merge_pages
@@ -155,6 +156,24 @@ def test_a_token_is_valid_only_for_its_own_query() -> None:
             shards.page(LISTED, **other, after=token)
     with pytest.raises(InvalidRequest, match="`after` is not a token"):
         shards.page(MINE, "ann@acme", after=token)
+
+
+@pytest.mark.parametrize("letter", ["a", "é", "\0"])
+def test_paging_continues_after_a_title_that_fills_the_export(letter) -> None:
+    title = "b" + letter * ((EXPORT_BYTES_MAX - 20) // len(json.dumps(letter, ensure_ascii=False).encode()[1:-1]))
+    shard = StoredIndex(declare("title: str", 'titles = measure.index("title")'))
+    shard.put("k" * 200, {"title": title})
+    shard.put("last", {"title": "c"})
+    token = merge_pages([shard], "titles", {"limit": 1}, "")["next"]
+    assert [row["document"] for row in merge_pages([shard], "titles", {"after": token}, "")["rows"]] == ["last"]
+
+
+@pytest.mark.parametrize(
+    "query", [{"after": "a" * 200_000}, {"start": "a" * 20_000}, {"start": "a" * 20_000, "after": "a"}, ["a" * 20_000]]
+)
+def test_only_a_token_may_exceed_the_size_of_a_query(query) -> None:
+    with pytest.raises(TooLarge):
+        LISTED.range(json.dumps(query).encode())
 
 
 def test_values_may_be_strings_as_in_urls() -> None:

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from cluster.errors import TooLarge
 from cluster.foundation.guests import guest_of
 from cluster.foundation.session.operations import Consistency, Kind, Operation
 from cluster.router.auth.identity import key_of_call
@@ -173,3 +174,17 @@ def list_page(**fields):
 def test_input_is_accepted_up_to_its_limit(build, valid, invalid, reason):
     build(valid)
     assert attempt(build, invalid) == reason
+
+
+def test_the_page_token_of_a_live_query_does_not_count_toward_its_arguments():
+    def watch(key, page, **options):
+        return codec.watch_operation(wire.Document(space="notes", key=key), None, 0, ANN, LIMITS, page, **options)
+
+    resumed = b'{"after":"%b"}' % (b"a" * 90_000)
+    change = wire.Operation(id=2, arguments={"watch": 1, "arguments": resumed})
+    assert watch("", resumed, query="Library.titles").arguments == resumed
+    assert codec.arguments_operation(change, "notes", "", ANN).arguments == resumed
+    with pytest.raises(TooLarge):
+        watch("a", resumed)
+    with pytest.raises(TooLarge):
+        watch("", b'{"start":"%b"}' % (b"a" * 5_000), query="Library.titles")

@@ -47,6 +47,7 @@ class QueryKey(NamedTuple):
     who: the principal that sent the query, if the index's results depend on the principal. Otherwise empty.
     public: whether a feed has only the documents that a public index shows.
     scope: the document from which each request needs its own permit, if any.
+    hides_count: whether the result hides the number of documents (see `DeclaredAggregate.hides_count`).
     """
 
     space: str
@@ -55,6 +56,7 @@ class QueryKey(NamedTuple):
     who: str
     public: bool = False
     scope: Scope | None = None
+    hides_count: bool = False
 
 
 @dataclass(slots=True)
@@ -68,14 +70,13 @@ class _Round:
     question: QueryKey
     merged: MergedResult
     askers: list[Requester]
-    hides_count: bool
     missing: int = 0
     complete: bool = True
     left_out: int = 0
 
     def answer(self) -> bytes:
         """Encode the response for clients. An aggregate's result supplies its own `left_out`."""
-        left_out = min(self.left_out, 1) if self.hides_count else self.left_out
+        left_out = min(self.left_out, 1) if self.question.hides_count else self.left_out
         return msgspec.json.encode({"complete": self.complete, "left_out": left_out, **self.merged.result()})
 
 
@@ -177,11 +178,17 @@ class Aggregates:
         _, aggregate, index = self.find(query.space, query.aggregate)
         if not self._gates.admits(aggregate.admits, query.space, query.principal):
             raise PermissionDenied("access denied by the aggregate's gate")
+        hides_count = self.hides_count(query.space, aggregate, query.principal)
         if not index:
             public = bool(query.page) and self._needs_public_feed(query, aggregate)
-            return QueryKey(query.space, query.aggregate, query.page, "", public)
+            return QueryKey(query.space, query.aggregate, query.page, "", public, hides_count=hides_count)
         page = aggregate.page(index, query.page)
-        return QueryKey(query.space, query.aggregate, query.page, query.principal if page.personal else "", scope=page.scope)
+        who = query.principal if page.personal else ""
+        return QueryKey(query.space, query.aggregate, query.page, who, scope=page.scope, hides_count=hides_count)
+
+    def hides_count(self, space: str, aggregate: DeclaredAggregate, caller: str) -> bool:
+        """Whether an aggregate hides the number of documents from a caller."""
+        return aggregate.hides_count and not self._gates.admits(aggregate.shows_count_to, space, caller)
 
     def _needs_public_feed(self, query: Operation, aggregate: DeclaredAggregate) -> bool:
         """Whether the caller may not have the full feed, which reveals every key. Raises PermissionDenied if it has neither."""
@@ -207,7 +214,7 @@ class Aggregates:
 
     def _begin(self, question: QueryKey, askers: list[Requester], now_ms: float) -> None:
         """Start a round by sending the query to the shards."""
-        space, name, page, who, public, _ = question
+        space, name, page, who, public, _, hides_count = question
         admitted_by = self._admitted_by.pop(question)
         try:
             code_hash, aggregate, index = self.find(space, name)
@@ -220,7 +227,7 @@ class Aggregates:
                 merged = changes = MergedChanges(mark_of(self._cluster_id, space, name), after, shards)
                 parts = changes.asked
             else:
-                merged = aggregate.page(index, page) if index else aggregate.total()
+                merged = aggregate.page(index, page) if index else aggregate.total(hides_count)
                 parts = [(shard, page) for shard in shards]
         except ClusterError as error:
             self._answer(askers, b"", failure_for_clients(error), now_ms)
@@ -228,7 +235,7 @@ class Aggregates:
 
         self._running.add(question)
         number = self._streams.open(self._keep)
-        asked = self._rounds[number] = _Round(question, merged, askers, aggregate.hides_count)
+        asked = self._rounds[number] = _Round(question, merged, askers)
         for shard, wanted in parts:
             asked.missing += 1
             part = Operation(asked.missing, Kind.QUERY, space, "", who)

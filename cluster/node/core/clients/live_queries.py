@@ -395,7 +395,7 @@ class LiveQueries:
         if not any(watcher.is_permitted for watcher in live.watchers.values()):
             return  # a stranger must not be able to time a search of the rows
 
-        answer = aggregate.total() if page is None else page
+        answer = aggregate.total(live.question.hides_count) if page is None else page
         if not live.parts.fits(self._routing.map, code_hash):
             if code_hash != live.code_hash:  # the new gate may deny access, and results may have a different shape
                 live.code_hash, live.answer = code_hash, None
@@ -424,12 +424,16 @@ class LiveQueries:
     def _divide(self, live: _SharedQuery, now_ms: float) -> None:
         """Subscribe each viewer again, because new code has made this index personal, or has changed its scope."""
         for watcher in list(live.watchers.values()):
-            again = Operation(0, Kind.ARGUMENTS, live.question.space, "", watcher.principal)
-            again.page, again.version = live.question.page, watcher.version
-            try:
-                self._join(watcher.asker, again, now_ms)
-            except ClusterError as error:
-                self._refuse(watcher, failure_for_clients(error))
+            self._rejoin(live, watcher, now_ms)
+
+    def _rejoin(self, live: _SharedQuery, watcher: _Watcher, now_ms: float) -> None:
+        """Move a viewer to the query that the latest code gives it."""
+        again = Operation(0, Kind.ARGUMENTS, live.question.space, "", watcher.principal)
+        again.page, again.version = live.question.page, watcher.version
+        try:
+            self._join(watcher.asker, again, now_ms)
+        except ClusterError as error:
+            self._refuse(watcher, failure_for_clients(error))
 
     def _wake(self, live: _SharedQuery, at_ms: float) -> None:
         if at_ms < live.wakes_ms:
@@ -458,7 +462,7 @@ class LiveQueries:
         early = b""
 
         if live.parts.changed and (shows or comes):
-            about = live.parts.merge(answer, aggregate.hides_count)
+            about = live.parts.merge(answer, live.question.hides_count)
             patch = answer.changes(live.answer) if live.answer is not None else []
             patch += [
                 {"op": "replace", "path": f"/{name}", "value": value}
@@ -487,7 +491,7 @@ class LiveQueries:
                 watcher.welcome = True
                 if not early:
                     live.late.append(watcher)
-                elif self._admits(live, aggregate, watcher):
+                elif self._admits(live, aggregate, watcher, now_ms):
                     watcher.state, live.ahead = -live.state, True
                     self._tell(live, watcher, self._position(live, now_ms), early)
                     self._open(live, watcher)
@@ -505,7 +509,7 @@ class LiveQueries:
             return
         for _ in range(min(SERVED_AT_ONCE, len(live.late))):
             watcher = live.late.popleft()
-            if not (watcher.welcome and live.has(watcher) and self._admits(live, aggregate, watcher)):
+            if not (watcher.welcome and live.has(watcher) and self._admits(live, aggregate, watcher, now_ms)):
                 continue
             if live.lacks(watcher) and (watcher.credit > 0 or not watcher.answered):
                 if live.patch and watcher.state == live.state - 1 != _NONE:
@@ -516,11 +520,14 @@ class LiveQueries:
                 watcher.state = live.state
             self._open(live, watcher)
 
-    def _admits(self, live: _SharedQuery, aggregate: DeclaredAggregate, watcher: _Watcher) -> bool:
+    def _admits(self, live: _SharedQuery, aggregate: DeclaredAggregate, watcher: _Watcher, now_ms: float) -> bool:
         """Return whether a viewer may see the result now. End the watch if the gate of the result's code denies it."""
         if watcher.code_hash != live.code_hash:
             if not self._gates.admits(aggregate.admits, live.question.space, watcher.principal):
                 self._refuse(watcher, failure_of(PermissionDenied("access denied by the aggregate's gate")))
+                return False
+            if self._aggregates.hides_count(live.question.space, aggregate, watcher.principal) != live.question.hides_count:
+                self._rejoin(live, watcher, now_ms)
                 return False
             watcher.code_hash = live.code_hash
         return watcher.is_permitted
