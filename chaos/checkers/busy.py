@@ -8,6 +8,7 @@ from cluster.ids import Name, ShardId
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -22,6 +23,16 @@ def running_document(node: SimulatedNode, shard: int, command: LogCommand) -> Li
 def peek_idle(cache: DocumentCache, name: Name) -> LiveDocument | None:
     """Return a cached document unless it is busy. The caller must look again later."""
     return None if name in cache.busy else cache.peek(*name)
+
+
+def has_applied(replica: ShardReplica, name: Name, index: int) -> bool:
+    """Whether a document has applied an entry. A busy or parked document lags behind its replica."""
+    cache = replica.cache
+    if name in cache.busy:
+        return index <= replica.applied and index < cache.busy[name].lacked
+    if name in cache.parked:
+        return index < cache.parked[name].next_index
+    return index <= replica.applied
 
 
 def is_unsaved(cache: DocumentCache, name: Name) -> bool:

@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING
 from chaos.checkers.history import Call
 from cluster.foundation.session.operations import Delta, Failure
 from cluster.ids import NodeId
+from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.engine import Batch
 
 if TYPE_CHECKING:
@@ -51,6 +53,9 @@ class Observer:
 
     def applied(self, node: SimulatedNode) -> None:
         """Called after a node has applied committed entries, before it sends the results."""
+
+    def reading(self, replica: ShardReplica, live: LiveDocument) -> None:
+        """Called before a read that may pause. If it does, `applied` finds the document busy, and may never see this state."""
 
     def turned(self, node: SimulatedNode) -> None:
         """Called after each turn of a node."""
