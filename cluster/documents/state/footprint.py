@@ -28,6 +28,9 @@ SAMPLES: Final = 32
 SAMPLES_MIN: Final = 2
 INDEXED_ROW_BYTES: Final = 150
 """One row's share of one index. Indexes count before they are built, because any read may build them."""
+FIELDS_BYTES: Final = 64
+FIELD_BYTES: Final = 20
+"""An instance's `__dict__`, and each field in it. `getsizeof` would depend on how many instances the process has created."""
 _SHARED: Final = (type(None), bool, type, enum.Enum, StateType, Lifetime, Indexes)
 """Objects that do not belong to the value that refers to them."""
 
@@ -49,8 +52,9 @@ def overhead(value: Any, samples: int = SAMPLES) -> int:
     if kind is list or kind is tuple or kind is deque:
         return getsizeof(value) + _estimate_overhead(value, samples)
 
-    if isinstance(value, Record):  # the field names are shared
-        parts, own = list(value.__dict__.values()), getsizeof(value.__dict__)
+    if isinstance(value, Record) or (not isinstance(value, Node) and hasattr(value, "__dict__")):
+        parts = list(value.__dict__.values())  # the field names are shared
+        own = FIELDS_BYTES + FIELD_BYTES * len(parts)
     elif isinstance(value, Node):
         parts = [part for part in gc.get_referents(value) if part is not value._parent and part is not value._slot]
         indexes = value._indexes

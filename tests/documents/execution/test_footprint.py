@@ -131,3 +131,16 @@ def test_cached_views_are_counted_and_bounded_in_bytes():
     for number in range(20):
         stage.instance.view(ALICE, stage.instance.arguments(b'{"page":{"number":%d}}' % number))
     assert SHARED_VIEWS_BYTES_MAX / 2 < stage.instance.memory_bytes() <= SHARED_VIEWS_BYTES_MAX
+
+
+@pytest.mark.parametrize("made", ["Row()", "Point(0.5, 'w')"])
+def test_the_estimate_does_not_depend_on_how_many_instances_the_process_has_created(made):
+    """Otherwise a simulated run would depend on the runs before it."""
+    source = SOURCE.format(declared=f"list[{made.partition('(')[0]}]", fill=f"self.value = [{made}]")
+    stage = Stage(f"{source}\n# with classes that no other test has used\n")
+    stage.create()
+    sizes = set()
+    for _ in range(40):
+        stage.answer("fill")
+        sizes.add(stage.instance.memory_bytes())
+    assert len(sizes) == 1
