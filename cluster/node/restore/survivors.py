@@ -5,11 +5,12 @@ from __future__ import annotations
 import math
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from itertools import chain, pairwise
 
-from cluster.errors import ArchiveDamaged
+from cluster.errors import ArchiveDamaged, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
 from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog, sound
 from cluster.node.restore.catalog.dependencies import Load, MissingObjects
@@ -28,9 +29,10 @@ from cluster.shard.archive.bases import Records
 from cluster.shard.archive.erasure_markers import ErasureMarkerName, parse_erased_name
 from cluster.shard.archive.names import ERASED
 from cluster.shard.map.hashing import HASH_SPACE, Interval, key_hash
+from cluster.shard.model.document import decode_head
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
 from cluster.shard.recovery.plan import Origin, RecoveryPlan, ShardRecovery, StaleEnd
-from cluster.shard.recovery.surveys import UNKNOWN_TERM, ArchivedHistory, SurvivingReplica
+from cluster.shard.recovery.surveys import UNKNOWN_TERM, ArchivedHistory, DocumentEntry, SurvivingReplica
 from cluster.shard.storage.keys import document_of
 
 PORTION_BYTES = 1024 * 1024
@@ -108,7 +110,7 @@ class ArchiveSource:
                 self.histories.append(replace(history, isolations=ranges.isolations_of(shard, number), terms=terms))
 
         sources = {
-            replace(history, last_term=_term_of(archive, source)): source
+            replace(history, last_term=_term_of(archive, source), unhealed=_unhealed(archive, catalog, history, source)): source
             for shard in ranges.newest
             for history, source in ranges.histories(shard, newest.get(shard), earlier=True)
         }
@@ -343,6 +345,23 @@ def _term_of(archive: Archive, source: RestoreSource) -> Term:
     if source.entries:
         return _last_term(archive, (), source.entries[-1])
     return UNKNOWN_TERM if source.base is None else source.base.end.term
+
+
+def _unhealed(archive: Archive, catalog: Catalog, history: ArchivedHistory, source: RestoreSource) -> tuple[DocumentEntry, ...]:
+    """Return the heals that precede a base, but that the replica which wrote it had rejected. Heals are rare."""
+    logged = sorted(catalog.heals.get((history.shard, history.timeline), ()))
+    heals = {each.document: each for each in logged if each.entry <= source.point}
+    if source.base is None or not heals:
+        return ()
+
+    found = []
+    with suppress(ArchiveDamaged, StorageDamaged):  # a plan that loads this base reports the damage
+        for _, records in sound(archive.records(source.base)):
+            for stored, body in records:
+                heal = heals.get(document_of(stored))
+                if heal is not None and decode_head(body).epoch < heal.epoch:
+                    found.append(DocumentEntry(str(heal.document), heal.entry))
+    return tuple(found)
 
 
 def _last_term(archive: Archive, bases: Iterable[Base], end: LogSegment) -> Term:

@@ -110,6 +110,8 @@ def test_a_recovery_without_a_lost_node_skips_shard_ids_within_the_current_block
 
 
 ISOLATED = (UnsafeIsolation(COMMAND, HALF, logged_at=15),)
+OUTVOTED = {"outvoted": (COMMAND,), "applied": 20}
+HEALED = {"isolations": (), "heals": (COMMAND,), "point": 14}
 OVERRULED = {
     "a complete archive": ({}, {}, Origin.ARCHIVE, False),
     "a shorter archive": ({}, {"last": 19}, Origin.SURVIVOR, True),
@@ -127,6 +129,10 @@ OVERRULED = {
     "an unapplied heal": ({"applied": 11}, {"isolations": (), "heals": (COMMAND,), "point": 12}, Origin.ARCHIVE, False),
     "an applied heal": ({"applied": 12}, {"isolations": (), "heals": (COMMAND,), "point": 12}, Origin.SURVIVOR, False),
     "a heal after the base": ({}, {"isolations": (), "heals": (COMMAND,), "point": 11}, Origin.SURVIVOR, True),
+    "a base from the majority": (OUTVOTED, HEALED, Origin.ARCHIVE, False),
+    "a base from an outvoted replica": (OUTVOTED, {**HEALED, "unhealed": (COMMAND,)}, Origin.SURVIVOR, True),
+    "a survivor loaded from that base": ({**OUTVOTED, "loaded": True, "applied": 14}, HEALED, Origin.SURVIVOR, True),
+    "a survivor loaded from another base": ({**OUTVOTED, "loaded": True, "applied": 13}, HEALED, Origin.ARCHIVE, False),
 }
 
 
@@ -137,6 +143,13 @@ def test_a_survivor_with_a_doubtful_document_is_replaced_if_that_loses_nothing(s
     order = Sources([node("a", replica(**survivor)), node("b")], LOST, archived).best(1, 0)
 
     assert (order.origin, order.source, "tally/k may continue" in order.caution) == (origin, "a", warns)
+
+
+@pytest.mark.parametrize("unhealed", [(), (COMMAND,)])
+def test_a_plan_warns_of_a_base_that_an_outvoted_replica_wrote(unhealed):
+    order = Sources([node("a")], LOST, [history(**HEALED, unhealed=unhealed)]).best(1, 0)
+
+    assert (order.origin, "tally/k may continue" in order.caution) == (Origin.ARCHIVE, bool(unhealed))
 
 
 @pytest.mark.parametrize(("last", "origin"), [(20, Origin.ARCHIVE), (19, Origin.SURVIVOR)])

@@ -4,6 +4,8 @@ import pytest
 
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
+from cluster.node.restore.catalog.catalog import Archive
+from cluster.node.restore.survivors import ArchiveSource
 from cluster.shard.archive.names import BASES, parse_base_name
 from cluster.shard.messages.divergence import VerdictItem
 from cluster.shard.recovery.plan import Origin
@@ -11,7 +13,7 @@ from cluster.shard.storage import refused_heals
 from tests.node.core.archiving.identity.archive_checks import until_complete
 from tests.node.core.archiving.store import Store
 from tests.node.core.nondeterminism import MARKER, claim, leader_of, replica_of, state, with_one_that_differs
-from tests.node.core.recoveries import planned, recover
+from tests.node.core.recoveries import names, planned, recover, surveys
 from tests.node.core.replicas.losses import lose
 
 
@@ -92,6 +94,23 @@ def test_a_base_replaces_an_outvoted_survivor_only_if_the_archive_has_its_last_e
     lose(world, *lost)
     order = recover(world, *lost, store=store).shards[1]
     assert (order.origin, order.caution[: len(caution)]) == (origin, caution)
+
+
+@pytest.mark.slow
+def test_a_base_that_the_outvoted_replica_wrote_does_not_replace_it(uninformed):
+    world, odd = uninformed
+    lost = [name for name in world.nodes if name != odd.name]
+    lose(world, *lost)
+    recover(world, *lost)
+    store = Store(world)
+    until_complete(store)
+    (survey,) = surveys(world, names(*lost))
+    source = ArchiveSource(Archive(store, world.cluster_id.hex()), {0: 0, 1: 0})
+
+    (doubt,) = next(each.outvoted for each in survey.replicas if each.shard == 1)
+    histories = [each for each in source.histories if each.shard == 1 and each.complete]
+    assert any(doubt in each.heals and doubt.index <= each.point for each in histories)
+    assert not any(each.repairs(doubt) for each in histories)
 
 
 @pytest.mark.slow
