@@ -8,6 +8,7 @@ import tracemalloc
 import pytest
 
 from cluster.documents.runtime import Code, Invocation
+from cluster.documents.state.footprint import overhead
 from cluster.documents.state.node import Node
 from cluster.documents.views.evaluator import SHARED_VIEWS_BYTES_MAX
 from cluster.ids import DocumentId, Principal
@@ -136,11 +137,13 @@ def test_cached_views_are_counted_and_bounded_in_bytes():
 @pytest.mark.parametrize("made", ["Row()", "Point(0.5, 'w')"])
 def test_the_estimate_does_not_depend_on_how_many_instances_the_process_has_created(made):
     """Otherwise a simulated run would depend on the runs before it."""
-    source = SOURCE.format(declared=f"list[{made.partition('(')[0]}]", fill=f"self.value = [{made}]")
+    source = SOURCE.format(declared=f"{made.partition('(')[0]} | None = None", fill=f"self.value = None; self.value = {made}")
     stage = Stage(f"{source}\n# with classes that no other test has used\n")
     stage.create()
     sizes = set()
     for _ in range(40):
         stage.answer("fill")
-        sizes.add(stage.instance.memory_bytes())
+        value = stage.instance._root.raw("value")
+        vars(value)  # a copy creates the `__dict__` of a frozen value too
+        sizes.add(overhead(value))
     assert len(sizes) == 1
