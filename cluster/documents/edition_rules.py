@@ -391,6 +391,8 @@ SCOPED_MEASURES: Final = 8
 
 Nodes and routers of release 0.7 cannot load such code, and leaders answer only queries under the latest code.
 """
+RANKED_INDEXES: Final = 8
+"""With a pin, an index accepts the option `ranked`, also in manifests. Document code never sees a score."""
 CLAIMS_PER_DEPLOYMENT: Final = 8
 """With a pin, an upgrade or rollback empties `-identities`, because it may reset the fields that those claims have set."""
 SHARED_POLICIES: Final = 8

@@ -64,6 +64,12 @@ def document_terms(text: str) -> list[str]:
     return _sort_marks(split_terms(" ".join(spellings), is_query=False)) + [PAIR + each for each in pairs]
 
 
+def counted_terms(text: str) -> list[str]:
+    """Return a document's terms as often as they occur, without their other spellings."""
+    terms = split_terms(_normalize("NFC", text), is_query=False)
+    return terms if text.isascii() else _sort_marks(terms)
+
+
 def query_terms(text: str) -> list[str]:
     """Return the terms that a document needs to match a query. The last term ends the text."""
     return _sort_marks(split_terms(_normalize("NFC", text), is_query=True))

@@ -18,5 +18,6 @@ measures.py          counts, sums, groups and rankings over the exports of docum
 indexes.py           ordered, paginated indexes over the exports of documents
 scoped_measures.py   measures with a separate result for each scope
 terms.py             encodes the words and tags of documents and queries
+ranking.py           scores a document's relevance to a search
 arguments.py         validates the arguments of views and windows
 """

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import asdict
 
-from cluster.documents.declaration.aggregates import Aggregate, add_scope, measure, scope_measure
+from cluster.documents.declaration.aggregates import Aggregate, add_ranking, add_scope, measure, scope_measure
 from cluster.documents.wasm import manifest as declared
 
 
@@ -38,7 +38,9 @@ def _measure(given: declared.Measure, policy_of: Callable[[str], Callable[..., b
     unscoped: Any
     match given:
         case declared.Index():
+            del options["ranked"]
             unscoped = measure.index(*options.pop("by"), **options)
+            unscoped = add_ranking(unscoped, given.ranked, semantics)
         case declared.Group():
             unscoped = measure.group(given.by, _measure(given.of, policy_of, semantics), disclose=given.disclose)
         case _:

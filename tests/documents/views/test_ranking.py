@@ -1,0 +1,161 @@
+"""Tests for ranked searches, against a model that scores each document alone with the formula of BM25."""
+
+import base64
+import json
+import math
+import random
+from fnmatch import fnmatchcase
+from fractions import Fraction
+
+import pytest
+
+from cluster.documents.views.ranking import score_of, weigh
+from cluster.documents.views.terms import SearchFields
+from cluster.errors import InvalidBundle, InvalidRequest
+from cluster.shard.indexes import store
+from cluster.shard.reads import index_pages
+from tests.documents.conftest import Stage
+from tests.documents.views.test_search import ANN, BEN, SOURCE, TAGS, USERS, WORDS, Shard, drawn_query, some
+from tests.shard.indexes.stored import StoredIndex, declare, merge_pages
+
+RANKED = SOURCE.replace("disclose=True", "ranked=True, disclose=True")
+
+
+def score(text, query):
+    words = (text or "").split()
+    length = math.floor(2 ** ((math.floor(2 * math.log2(len(words))) + 1) / 2)) if words else 0
+    damping = Fraction(12, 10) * (Fraction(1, 4) + Fraction(3, 4) * length / 100)
+    counts = [max(words.count(word) for word in words if fnmatchcase(word, asked)) for asked in set(query.split())]
+    return sum(math.floor(255 * count / (count + damping)) for count in counts)
+
+
+def ranking(shard, query, index, who):
+    sign = 1 if query["reverse"] else -1
+    text = query["where"]["text"]
+    scored = [(sign * score(shard.entries[key]["text"], text), rank, key) for rank, key in shard.model(query, index, who)]
+    return sorted(scored, reverse=query["reverse"])
+
+
+def keys_of(page):
+    return [row["document"] for row in page["rows"]]
+
+
+@pytest.mark.parametrize(
+    ("step_cost", "at_once", "entries", "shares"), [(1, 3, 1, 8), (100, 2, 24, 1), (200, 8, 2, 99), (8192, 256, 24, 8)]
+)
+def test_every_page_equals_the_model_while_documents_change(step_cost, at_once, entries, shares, monkeypatch):
+    """The model ignores the documents of other users, so neither the order nor a token can depend on them."""
+    monkeypatch.setattr(index_pages, "STEP_COST", step_cost)
+    monkeypatch.setattr(index_pages, "ROWS_AT_ONCE", at_once)
+    monkeypatch.setattr(index_pages, "POSTINGS_AT_ONCE", 4 * at_once)
+    monkeypatch.setattr(index_pages, "ENTRIES_AT_ONCE", entries)
+    monkeypatch.setattr(index_pages, "LOOKUP_SHARES", shares)
+    monkeypatch.setattr(index_pages, "EXAMINED_COST", 100)
+    monkeypatch.setattr(store, "PLACE_BYTES_MAX", 2 * at_once)
+    monkeypatch.setattr(store, "POSTED_MAX", 6)
+    source = random.Random(step_cost)
+    shard = Shard(RANKED)
+
+    def change(key=None):
+        text = " ".join(some(source, WORDS, source.choice((2, 9)))) or None
+        entry = {"rank": source.randrange(3), "tags": some(source, TAGS, 2), "text": text, "members": some(source, USERS, 3)}
+        return shard.put(key or f"k{source.randrange(150)}", entry if source.random() < 0.9 else None)
+
+    for number in range(150):
+        change(f"k{number}")
+    for _ in range(30):
+        query = drawn_query(source) | {"limit": source.randint(2, 20)}
+        index = source.choice(("mine", "every"))
+        who = source.choice(USERS)
+        last = None
+        while query.get("after") != "":
+            page = shard.find(query, index, who, lambda: source.random() < 0.05 and change())
+            rest = ranking(shard, query, index, who)
+            if last:
+                rest = [at for at in rest if (at < last if query["reverse"] else at > last)]
+            expected = rest[: query["limit"]]
+            assert (keys_of(page), bool(page["next"])) == ([at[2] for at in expected], rest != expected)
+            query["after"] = page["next"]
+            last = expected and expected[-1]
+    for key in shard.entries:
+        shard.show(key, None)
+    assert shard.kinds_of_keys() == set()
+
+
+def test_a_live_page_follows_a_later_row_that_only_repeats_a_word():
+    shard = Shard(RANKED)
+    shard.fill(5, "tea cake cake")
+    query = {"where": {"text": "tea"}, "limit": 1}
+    assert keys_of(shard.find(query)) == [f"{ANN}0"]
+
+    better = {"rank": 4, "tags": [], "text": "tea tea cake", "members": [ANN]}
+    assert not shard.wakes("mine", shard.put("hidden", better | {"members": [BEN]}))
+    assert shard.wakes("mine", shard.put(f"{ANN}4", better))
+    assert keys_of(shard.find(query)) == [f"{ANN}4"]
+
+
+@pytest.mark.parametrize("text", ["tea", "tea cake", "te*"])
+def test_a_first_page_examines_few_of_many_equal_matches(text, monkeypatch):
+    monkeypatch.setattr(index_pages, "ROWS_AT_ONCE", 16)
+    shard = Shard(RANKED)
+    shard.fill(600, "tea cake")
+    shard.put("best", {"rank": 999, "tags": [], "text": "tea tea cake", "members": [ANN]})
+    assert keys_of(shard.find({"where": {"text": text}, "limit": 2})) == ["best", f"{ANN}0"]
+    assert len(shard.read._examined) < 60
+
+
+def test_the_pages_of_shards_merge_by_score_and_then_by_a_decimal():
+    aggregate = declare("price: Decimal; text: str", 'best = measure.index("price", words="text", ranked=True)')
+    shards = [StoredIndex(aggregate), StoredIndex(aggregate)]
+    offers = {"a": ("10", "tea tea"), "b": ("9.5", "tea pie"), "c": ("10", "tea pie"), "d": ("9.5", "tea tea")}
+    for number, (key, (price, text)) in enumerate(offers.items()):
+        shards[number % 2].put(key, {"price": price, "text": text})
+
+    query = {"where": {"text": "tea"}, "limit": 3}
+    first = merge_pages(shards, "best", query)
+    assert keys_of(first) + keys_of(merge_pages(shards, "best", query | {"after": first["next"]})) == list("dabc")
+
+    mark, _, *sort_key = json.loads(base64.urlsafe_b64decode(first["next"] + "=="))
+    for forged in [mark, *sort_key], [mark, "best", *sort_key], [mark, None, *sort_key]:
+        with pytest.raises(InvalidRequest, match="not a token for this query"):
+            merge_pages(shards, "best", query | {"after": base64.urlsafe_b64encode(json.dumps(forged).encode()).decode()})
+
+
+@pytest.mark.parametrize(
+    ("query", "better", "worse"),
+    [
+        ("cafe", "Café café noir", "café thé noir"),
+        ("dont", "don't", "don't stop me now"),
+        ("東京", "東京と東京", "東京と大阪"),
+        ("ไทย", "ไทยไทย", "ไทยลาว"),
+    ],
+)
+def test_repetition_and_brevity_count_in_every_script(query, better, worse):
+    search = SearchFields("text", "tags")
+
+    def score_in(text):
+        packed = search.pack({"text": text, "tags": ["a"]})
+        return score_of(packed, weigh(text, packed), search.patterns({"text": query}))
+
+    assert score_in(better) > score_in(worse) > 0
+
+
+@pytest.mark.parametrize(
+    ("source", "format", "reason"),
+    [
+        (RANKED, 7, "needs a pin to edition 0.8"),
+        (RANKED.replace("ranked=True", "ranked=False"), 7, "needs a pin to edition 0.8"),
+        (RANKED.replace("ranked=True", "ranked=1"), 8, "True or False"),
+        (RANKED.replace('words="text", ', ""), 8, "needs `words`"),
+    ],
+    ids=["old edition", "old edition, false", "no bool", "no words"],
+)
+def test_an_invalid_declaration_is_rejected(source, format, reason):
+    with pytest.raises(InvalidBundle, match=reason):
+        Stage(source, format=format)
+
+
+def test_only_a_ranked_index_gets_a_new_id():
+    sources = SOURCE, RANKED.replace("ranked=True", "ranked=False"), RANKED
+    plain, unranked, ranked = (Stage(each).program.aggregates["Notes"].indexes["mine"].id for each in sources)
+    assert plain == unranked != ranked
