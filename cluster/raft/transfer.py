@@ -123,9 +123,14 @@ def on_timeout_now(state: State, sender: ReplicaId, message: TimeoutNow, now_ms:
     A stale one is ignored, and the transfer times out.
     """
     if election.is_behind(state) or _is_cut_off(state):
-        state.send_now(sender, RequestVoteReply(state.term, granted=False, pre=False))
+        state.send_now(sender, decline(message))
     elif state.may_campaign and message.last_index == state.log.last_index and state.leader in (sender, None):
         election.campaign_for_transfer(state, now_ms)
+
+
+def decline(message: TimeoutNow) -> RequestVoteReply:
+    """Build the response with which the target of a transfer declines it."""
+    return RequestVoteReply(message.term, granted=False, pre=False)
 
 
 def _is_cut_off(state: State) -> bool:

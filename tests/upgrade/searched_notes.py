@@ -65,7 +65,13 @@ class SearchedNotes:
 
 def is_indexed(store, word):
     with closing(RocksEngine.open(store)) as engine:
-        return any(word.encode() in key + value for key, value in engine.scan(Family.WAITS, b"", b"\xff"))
+        return bool(keys_with(engine, word))
+
+
+def keys_with(engine, word):
+    """The keys, of any column family, whose name or value has a word."""
+    pairs = (pair for family in Family for pair in engine.scan(family, b"", b"\xff" * 16))
+    return [key for key, value in pairs if word.encode() in key + value]
 
 
 def files_with(store, word):

@@ -266,6 +266,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         around.compaction,
         around.entropy,
     )
+    dependencies.services.declines_transfer = system.core.replica_set.changes.builds.declines_transfer
     return system.core
 
 

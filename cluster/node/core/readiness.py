@@ -100,7 +100,7 @@ def observe(core: NodeCore, now_ms: float, *, replicas: bool) -> Observation:
     builders = core.replica_set.changes.builds.builders(None, now_ms) | {core.node} if replicas else ()
     for replica in core.replicas.values() if replicas and in_contact else ():
         target, health = replica.raft.catch_up_index, replica.health
-        if replica.cache.indexer.is_busy and replica.needs_step and has_leader(replica.id):
+        if replica.is_building and has_leader(replica.id):
             behind |= replica.leader_node not in builders  # if all nodes are building, they must still accept writes
         if target == 0:
             probed = True

@@ -101,7 +101,6 @@ def test_the_only_replica_of_a_lost_shard_becomes_ready():
         ({"shard": 2}, BLOCKED),
         ({"target": 5, "building": True}, BEHIND),
         ({"target": 5, "building": True, "shard": 2}, WELL),
-        ({"target": 5, "building": True, "needs_step": False}, WELL),
         ({"target": 5, "building": True, "leader": "n1"}, WELL),
         ({"target": 5, "building": True, "leader": "n3"}, WELL),
         ({"version": 0}, ALONE),
@@ -109,11 +108,9 @@ def test_the_only_replica_of_a_lost_shard_becomes_ready():
     ],
 )
 def test_a_replica_is_behind_only_while_it_can_catch_up(state, expected):
-    def look(
-        shard=1, target=6, may_apply=True, no_room="", building=False, needs_step=True, leader="n2", version=1, examined=True
-    ):
-        replica = Fields(id=shard, applied=5, needs_step=needs_step, leader_node=leader, raft=Fields(catch_up_index=target))
-        replica.health, replica.cache = Fields(may_apply=may_apply, no_room=no_room), Fields(indexer=Fields(is_busy=building))
+    def look(shard=1, target=6, may_apply=True, no_room="", building=False, leader="n2", version=1, examined=True):
+        replica = Fields(id=shard, applied=5, is_building=building, leader_node=leader, raft=Fields(catch_up_index=target))
+        replica.health = Fields(may_apply=may_apply, no_room=no_room)
         routes = Fields(is_led=bool, reachable_leader={1: leader}.get, unreachable_leaders=Fields(sends_away=False))
         core = Fields(
             node="n1",

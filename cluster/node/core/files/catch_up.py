@@ -80,7 +80,7 @@ class FileCatchUpTracker:
         files, asked = self._files, self._liveness.reachable(self._connected).intersection(self._peers) | {node}
         may_come = [hash for hash in files.awaited_files() if not asked.issubset(files.lacked_by.get(hash, ()))]
         if not missing_from(replica, files, may_come).files:
-            healthy_at = replica.applied if replica.health.may_lead and not replica.cache.indexer.is_busy else LogIndex(0)
+            healthy_at = replica.applied if replica.health.may_lead and not replica.cache.indexer.is_building else LogIndex(0)
             self._turn.send_when_durable(node, FilesReply(item.shard, healthy_at))
 
     def on_reply(self, node: NodeId, item: FilesReply, now_ms: float) -> None:

@@ -83,7 +83,7 @@ class PlacementAgent:
         if self.automatic:
             self.reporter.look_at(replica.id)
             self.load.look_at(replica)
-        self._builds.announce(replica)
+        self._builds.announce(replica, now_ms)
         return self.map_sync.look_at(replica, now_ms)
 
     def ran(self, shard: ShardId, for_ms: float) -> None:

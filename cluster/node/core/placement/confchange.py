@@ -146,8 +146,8 @@ class ConfigurationChanges:
 
     def offer_successor(self, node: NodeId, reply: FilesReply, now_ms: float) -> None:
         """Transfer leadership to a node that has the indexes which the local leader is still building."""
-        if self.builds.should_hand_over(node, reply, now_ms):
-            with suppress(ClusterError):  # it is a learner, or another voter has replied first
+        if self.builds.note_reply(node, reply, now_ms):
+            with suppress(ClusterError):  # another voter has replied first
                 self.transfer(reply.shard, node, now_ms)
 
     def move_step(

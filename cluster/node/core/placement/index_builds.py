@@ -3,12 +3,16 @@
 In each housekeeping round of a long build, a replica asks the other members whether they can take over. They thereby learn of
 the build, and a leader transfers leadership to the first voter that confirms.
 
+A building replica declines a transfer that it would have to pass on, so leadership does not bounce. It accepts one only from a
+leader that has been told of the build, and only if no third voter has confirmed. Such a leader cannot wait and has no choice.
+
 Invariant: a build never delays an election or a vote.
 """
 
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass, field
 from typing import Final
 
 from cluster.ids import LogIndex, NodeId, ShardId
@@ -19,26 +23,47 @@ from cluster.shard.messages.files import FilesQuery, FilesReply
 from cluster.shard.replica import ShardReplica
 
 KNOWN_MS: Final = 3_000.0
-"""A build counts as finished once its replica has been silent for this long."""
+"""How long an announcement or a confirmation stays valid. Both are repeated in every round of a long build."""
+
+
+@dataclass(slots=True)
+class _Announcements:
+    """What a local replica and its peers have told each other during its build.
+
+    applied: its applied index at the latest announcement. A reply cannot cover what is applied during its round trip.
+    told_ms: when it last told each peer.
+    confirmed_ms: when each peer last confirmed that it can take over.
+    """
+
+    applied: LogIndex
+    told_ms: dict[NodeId, float] = field(default_factory=dict)
+    confirmed_ms: dict[NodeId, float] = field(default_factory=dict)
 
 
 class IndexBuilds:
-    """One node's knowledge of the index builds on its peers."""
+    """One node's knowledge of the index builds on its peers, and of the peers that can stand in during its own."""
 
     def __init__(self, context: CoreContext) -> None:
         self._context = context
         self._heard_ms: dict[NodeId, dict[ShardId, float]] = {}
-        self._announced_at: dict[ShardId, LogIndex] = {}
-        """The applied index at each build's latest announcement. A reply cannot cover what is applied during its round trip."""
+        self._announced: dict[ShardId, _Announcements] = {}
 
-    def announce(self, replica: ShardReplica) -> None:
+    def announce(self, replica: ShardReplica, now_ms: float) -> None:
         """Tell the other members about a long build. Call it once per housekeeping round."""
-        replica.cache.indexer.count_round()
-        if replica.cache.indexer.is_build_long and (spaces := replica.cache.indexer.building):
-            self._announced_at[replica.id] = replica.applied
-            for _, node in replica.raft.configuration.places:
-                if node in self._context.connected:
-                    self._context.turn.send_now(node, FilesQuery(replica.id, spaces))
+        indexer = replica.cache.indexer
+        indexer.count_round()
+        if not indexer.building:
+            self._announced.pop(replica.id, None)
+        elif indexer.is_build_long:
+            self._tell_members(replica, now_ms)
+
+    def _tell_members(self, replica: ShardReplica, now_ms: float) -> None:
+        announced = self._announced.setdefault(replica.id, _Announcements(replica.applied))
+        announced.applied = replica.applied
+        for _, node in replica.raft.configuration.places:
+            if node in self._context.connected:
+                announced.told_ms[node] = now_ms
+                self._context.turn.send_now(node, FilesQuery(replica.id, replica.cache.indexer.building))
 
     def note_build(self, node: NodeId, shard: ShardId, now_ms: float) -> None:
         self._heard_ms.setdefault(node, {})[shard] = now_ms
@@ -51,15 +76,39 @@ class IndexBuilds:
             if (max(heard.values()) if shard is None else heard.get(shard, -math.inf)) > now_ms - KNOWN_MS
         }
 
-    def should_hand_over(self, node: NodeId, reply: FilesReply, now_ms: float) -> bool:
-        """Return whether the local replica leads during a long build, and the sender of a reply would be a better leader."""
-        context, metadata = self._context, self._context.metadata.current
-        replica = context.replicas.get(reply.shard)
+    def declines_transfer(self, replica: ShardReplica, leader: NodeId, now_ms: float) -> bool:
+        """Return whether a replica declines its leader's transfer because of a build. If so, announce the build first."""
+        if not replica.cache.indexer.building:
+            return False
+        announced = self._announced.get(replica.id, _Announcements(replica.applied))
+        others = (_recent(announced.confirmed_ms, now_ms) & self._context.connected) - {leader}
+        if leader in _recent(announced.told_ms, now_ms) and not others:
+            return False
+        self._tell_members(replica, now_ms)
+        return True
+
+    def note_reply(self, node: NodeId, reply: FilesReply, now_ms: float) -> bool:
+        """Record whether the sender of a reply can take over. Return whether the local replica should hand over to it."""
+        replica = self._context.replicas.get(reply.shard)
+        if replica is None:
+            return False
+        announced = self._announced.get(replica.id, _Announcements(replica.applied))
+        if (reply.healthy_at or 0) <= max(0, announced.applied - BEHIND_ENTRIES) or not self._may_lead(replica, node, now_ms):
+            announced.confirmed_ms.pop(node, None)
+            return False
+        announced.confirmed_ms[node] = now_ms
+        return replica.leads and replica.cache.indexer.is_build_long
+
+    def _may_lead(self, replica: ShardReplica, node: NodeId, now_ms: float) -> bool:
+        clocks = self._context.clocks
+        metadata = self._context.metadata.current
+        member = replica.members.replica_on(node)
         return (
-            replica is not None
-            and replica.leads
-            and replica.cache.indexer.is_build_long
-            and (reply.healthy_at or 0) > max(0, self._announced_at.get(replica.id, replica.applied) - BEHIND_ENTRIES)
-            and replica.members.replica_on(node) not in context.clocks.worse(replica)
-            and node not in not_to_lead(metadata.nodes, metadata.placement.maintenance_holder(context.clocks.read_ms(now_ms)))
+            member in replica.raft.configuration.voters
+            and member not in clocks.worse(replica)
+            and node not in not_to_lead(metadata.nodes, metadata.placement.maintenance_holder(clocks.read_ms(now_ms)))
         )
+
+
+def _recent(times_ms: dict[NodeId, float], now_ms: float) -> set[NodeId]:
+    return {node for node, at_ms in times_ms.items() if at_ms > now_ms - KNOWN_MS}

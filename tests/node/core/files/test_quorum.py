@@ -165,7 +165,7 @@ def test_a_successor_must_have_applied_the_configuration_and_all_isolations(conf
 def test_a_target_replies_once_it_has_all_files_that_a_reachable_node_may_supply():
     node, builds = FileNode(), []
     replica = node.add_replica(1, FILM)
-    replica.cache = Stub(indexer=Stub(progress={"album": None}, is_busy=False))
+    replica.cache = Stub(indexer=Stub(progress={"album": None}, is_building=False))
     node.task.catch_up.note_build = lambda *build: builds.append(build)
 
     def query(*building, shard=1):
@@ -174,10 +174,10 @@ def test_a_target_replies_once_it_has_all_files_that_a_reachable_node_may_supply
 
     assert (query(shard=2), query(), query("album"), query("album", "other")) == ([], [7], [7], [])
     assert builds == [("n2", 1, 9)] * 2
-    replica.health.no_room, replica.cache.indexer.is_busy = "full", True
+    replica.health.no_room, replica.cache.indexer.is_building = "full", True
     assert (query("album"), query()) == ([], [0])
 
-    replica.health.may_lead = replica.cache.indexer.is_busy = False
+    replica.health.may_lead = replica.cache.indexer.is_building = False
     node.files.need(HOLD.hash, 4)
     node.files.lacked_by[HOLD.hash] = {"n1", "n2"}
     assert query() == []

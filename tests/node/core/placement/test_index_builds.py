@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from chaos.bench.search.seeding import SOURCE, SPACE
-from cluster.errors import Unavailable
+from cluster.errors import CodeMissing, Unavailable
 from cluster.foundation.session.operations import Kind
 from cluster.node.admin.shards.incomplete import index_builds
 from cluster.node.core.placement.index_builds import KNOWN_MS
@@ -15,6 +15,7 @@ from cluster.node.core.readiness import observe
 from cluster.node.leader_transfer import start_transfers
 from cluster.shard.faults.salvage import Salvage
 from cluster.shard.indexes.indexer import Indexer
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.placement.move import Action
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Family
@@ -123,6 +124,55 @@ async def test_a_transfer_and_a_rolling_update_wait_for_a_build(rig):
     changes.transfer(SHARD, builder.name, world.now_ms)
     world.run(100)
     assert leader_of(world) is builder
+
+
+def test_a_build_on_a_full_disk_does_not_hold_back_a_rolling_update(rig):
+    builder = rig.world.nodes[followers(rig.world)[0]]
+    rig.build(builder.name)
+    assert is_held_back(builder)
+    builder.core.disk.set_room("full", rig.world.now_ms)
+    rig.world.run(10)
+    assert not is_held_back(builder)
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+def test_a_build_lasts_while_its_code_compiles_but_not_while_the_code_is_lost(rig, is_stored, monkeypatch):
+    world = rig.world
+    builder = world.nodes[followers(world)[0]]
+    get = ProgramCache.get
+
+    def get_elsewhere(programs, code_hash):
+        if programs is not builder.core.context.programs:
+            return get(programs, code_hash)
+        if not is_stored:
+            programs.missing.add(code_hash)
+        raise CodeMissing("not loaded yet")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ProgramCache, "get", get_elsewhere)
+        replica_at(world, builder.name).cache.indexer.note_damage()
+        builder.core.context.look_at_all(world.now_ms)
+        world.run(LONG_MS)
+        assert is_held_back(builder) == is_stored
+        assert (builder.name in rig.leader.core.replica_set.changes.builds.builders(SHARD, world.now_ms)) == is_stored
+    world.run(LONG_MS)
+    assert not replica_at(world, builder.name).cache.indexer.is_unfinished
+
+
+@pytest.mark.parametrize("has_choice", [True, False])
+def test_a_leader_that_stops_learns_of_a_new_build_from_the_declined_transfer(rig, has_choice):
+    world, before = rig.world, term(rig.world)
+    builder, other = followers(world)
+    rig.build(*([builder] if has_choice else [builder, other]))
+    rig.leader.core.replica_set.changes.transfer(SHARD, builder, world.now_ms, is_urgent=True)
+    world.run(100)
+    assert term(world) == before
+
+    for _ in range(2):
+        start_transfers(rig.leader.core, frozenset(), world.now_ms, is_urgent=True)
+        world.run(100)
+    assert term(world) == before + 1
+    assert leader_of(world).name in ([other] if has_choice else [builder, other])
 
 
 def test_a_drain_chooses_the_voter_that_is_ready(rig):

@@ -274,7 +274,7 @@ def test_a_distant_voter_is_ready_although_the_leader_has_applied_much_since_it_
     replica = node.lead(1)
     replica.cache.indexer.is_build_long = True
     replica.cache.indexer.building = ("notes",)
-    node.changes.builds.announce(replica)
+    node.changes.builds.announce(replica, 0)
     replica.applied += 2 * BEHIND_ENTRIES
     node.changes.offer_successor("b", FilesReply(1, LAST_INDEX), 0)
     assert replica.events == [Transfer(2)]

@@ -1,0 +1,18 @@
+"""The `sitecustomize` module of a node whose index builds make no progress while its directory has the file `HELD`."""
+
+import time
+from pathlib import Path
+
+from cluster.shard.indexes.indexer import Indexer
+
+fill = Indexer._fill
+
+
+def fill_unless_held(indexer, *arguments):
+    if not Path("HELD").exists():
+        return fill(indexer, *arguments)
+    time.sleep(0.002)  # in place of the slice's work
+    return b""
+
+
+Indexer._fill = fill_unless_held

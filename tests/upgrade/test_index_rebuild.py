@@ -1,0 +1,129 @@
+"""Tests that the indexes need no procedure when nodes change releases."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from pathlib import Path
+from types import ModuleType
+
+import pytest
+
+from chaos.bench.search.seeding import SOURCE, SPACE
+from chaos.live.processes import until
+from cluster import health
+from cluster.foundation.session.operations import Kind
+from cluster.shard.indexes.validity import claim_indexes
+from cluster.shard.storage.engine import Family
+from cluster.tools.local import launcher
+from tests.node.core.alarm_cluster import authored
+from tests.upgrade.mixed_cluster import MixedCluster
+from tests.upgrade.record import samples_of
+from tests.upgrade.release import files, packed, peer_releases
+from tests.upgrade.searched_notes import MEMBER, SearchedNotes, is_indexed, keys_with, word_of
+
+pytestmark = pytest.mark.slow
+
+NOTES = 300
+"""Enough to fill any block or buffer of postings."""
+LOOKS = 30
+"""The searches during each build. With their pauses, they outlast the time that a building leader takes to hand over."""
+
+
+def released_validity(version):
+    """The module with which a release discards the indexes of another format."""
+    (release,) = (each for each in packed() if each.version == version)
+    module = ModuleType("validity")
+    exec(files(release.archive.read_bytes())["cluster/shard/indexes/validity.py"], vars(module))
+    return module
+
+
+def test_release_0_7_deletes_every_key_that_the_current_indexes_have_written():
+    """It could not update such a key, so the words of a document that it erases would stay there."""
+    world, client = authored(SPACE, SOURCE.read_text(), nodes=1, shards=2, replication_factor=1)
+    for number in range(NOTES):
+        note = {"title": "a", "text": word_of(number).upper(), "members": [MEMBER]}
+        client.result(Kind.CREATE, str(number), payload=note, space=SPACE)
+    (node,) = world.nodes.values()
+    for number in range(3):
+        client.result(Kind.SEND, str(number), "write", {"text": word_of(NOTES + number).upper()}, space=SPACE)
+        client.result(Kind.QUERY, "", "Pages", b"", space=SPACE)
+        for replica in node.core.replicas.values():
+            replica.save_all(node.core._turn)
+        world.run(300)
+    assert not claim_indexes(node.engine, 1)
+    assert keys_with(node.engine, "xjvkw")
+
+    assert released_validity("0.7.0").claim_indexes(node.engine, 2)
+
+    assert keys_with(node.engine, "xjvkw") == []
+    assert list(node.engine.scan(Family.WAITS, b"", b"\xff" * 16)) == [], "a key may also have an encoded word"
+    assert claim_indexes(node.engine, 3), "the next upgrade discards what that release has written"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("release", peer_releases(), indirect=True, ids=lambda release: release.version)
+async def test_an_upgrade_that_waits_only_for_readiness_never_makes_a_builder_lead(tmp_path, release, code, monkeypatch):
+    live = MixedCluster(tmp_path / "cluster", shards=3, settings={"placement_balance_after_ms": 0})
+    live.code = code
+    live.patch = monkeypatch
+    async with live, live.client(principal=MEMBER) as client:
+        await live.deploy(SPACE, SOURCE, format=samples_of(release.version)["versions"]["bundle"])
+        notes = SearchedNotes(live, client)
+        await notes.create()
+        await notes.change()
+
+        with monkeypatch.context() as patch:
+            shutil.copy(Path(__file__).with_name("held_builds.py"), tmp_path / "sitecustomize.py")
+            patch.setenv("PYTHONPATH", str(tmp_path))
+            for node in live.nodes:
+                await upgrade(live, node, notes)
+
+        if release.version != "0.6.0":  # it needs `moot node drop-indexes`
+            await roll_back_and_erase(live, code, notes)
+    assert not [line for node in live.nodes for line in live.errors(node)]
+
+
+async def upgrade(live, node, notes):
+    held = live.local.directory(node) / "HELD"
+    held.touch()
+    await replace_process(live, node, None)
+    await until(lambda: is_building(live, node), f"{node.node_id} builds")
+
+    for _ in range(LOOKS):
+        assert not await is_ready(node)
+        shards = (await live.ask(node, "ListShards")).shards
+        assert node.node_id not in [each.leader for each in shards if each.shard_id]
+        page = await notes.client.find(SPACE, "Pages.mine", {"text": "red"})
+        assert len(page.rows) == list(notes.colors.values()).count("red")
+        await asyncio.sleep(0.1)
+    held.unlink()
+    await until(lambda: is_ready(node), f"{node.node_id} is ready")
+
+
+async def roll_back_and_erase(live, code, notes):
+    for node in live.nodes:
+        await replace_process(live, node, code)
+        await until(lambda node=node: is_ready(node), f"{node.node_id} is ready")
+    word = await notes.change()
+    await asyncio.to_thread(live.local.stop_all)
+    for node in live.nodes:
+        store = live.local.data_path(node) / "store"
+        assert is_indexed(store, word_of(0))
+        assert not is_indexed(store, word)
+
+
+async def replace_process(live, node, code):
+    assert await asyncio.to_thread(live.local.stop, node)
+    live.code = code
+    live.link(node)
+    live.patch.setattr(launcher, "SUPPORTED", False)  # a copy of a process would not import `sitecustomize`
+    live.local.start(node)
+
+
+async def is_building(live, node):
+    return bool((await live.ask(node, "GetStatus")).index_builds)
+
+
+async def is_ready(node):
+    return not await asyncio.to_thread(health.check, node.address)
