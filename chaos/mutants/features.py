@@ -18,6 +18,7 @@ from cluster.documents.local_time.cron import Cron
 from cluster.documents.runtime import Emission, ItemId
 from cluster.node.core.clients.partial_results import PartialResults
 from cluster.node.core.clients.tallies import _Sum
+from cluster.shard.indexes.groups import RememberedGroups
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.indexes.store import IndexStore
 from cluster.shard.model.deduplication import DedupTable, Verdict
@@ -160,6 +161,11 @@ def only_leaders_index(patch: Patch) -> None:
             original(cache, document, live, batch)
 
     original = patch.set(DocumentCache, "index", index)
+
+
+@mutant("a leader does not read a remembered group again after it has changed", only("score"), checker="aggregates")
+def remembered_groups_kept(patch: Patch) -> None:
+    patch.set(RememberedGroups, "touch", lambda groups, entries: None)
 
 
 @mutant("a shard's totals include the documents that a split has moved", only("score", "splits_ms"), checker="indexes")

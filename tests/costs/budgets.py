@@ -35,6 +35,8 @@ BUDGETS = {
     "shard.reads.counted_links": {"AT_ONCE": ROWS // 4},
     "shard.reads.changes": {"PAGE_BYTES": BYTES},
     "shard.reads.index_pages": {"ROWS_AT_ONCE": ROWS, "POSTINGS_AT_ONCE": ROWS},
+    "shard.reads.live_queries": {"COMPARED_AT_ONCE": ROWS},
+    "shard.indexes.groups": {"GROUPS_AT_ONCE": ROWS},
     "shard.reads.outdated": {"UPGRADED_AT_ONCE": 4 * ROWS},
     "shard.indexes.indexer": {"SLICE_ROWS": ROWS, "SLICE_BYTES": BYTES},
     "shard.storage.history": {"ONE_BY_ONE_BYTES": BYTES, "SHORT_ROWS": ROWS},

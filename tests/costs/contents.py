@@ -99,6 +99,9 @@ class Notes(Aggregate, source=Note.summary):
     gate = anyone
     every = measure.index(words="text")
 """
+GROUPED = f"""{NOTE}
+    times = measure.group("text")
+"""
 COUNTED = f"""{MIRROR}
     @read.export
     def seen(self) -> int:

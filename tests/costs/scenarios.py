@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from cluster.documents.views.indexes import AffectedRange
 from cluster.foundation.session.operations import Kind
 from cluster.node.admin.spaces.transfer import UPLOAD_DIGITS
 from cluster.node.core.archiving.config import ArchiveConfig
@@ -15,6 +16,7 @@ from tests.costs.contents import (
     ALARM_DAYS,
     COUNTED,
     DAY_MS,
+    GROUPED,
     ITEM,
     LISTENER,
     NOTE,
@@ -284,6 +286,46 @@ def search_first(world):
         for text in ("tea", "cake", "tea ca*"):
             page = request(world, Kind.QUERY, "", "Notes.every", {"where": {"text": text}, "limit": PAGE}, "notes")
             assert len(page["rows"]) == PAGE
+
+
+def compare_live_searches(world):
+    deploy(world, "notes", NOTE, format=6)
+    create(world, "first", 1, "notes", text="tea")
+    client = world.client(world.leading.name)
+    for number in range(world.size.documents):
+        search = {"where": {"text": f"word{number}"}}
+        watch = client.submit(Kind.WATCH, "", "Notes.every", search, space="notes", credit=BYTES)
+    assert client.reply_to(watch).failure is None
+    world.settle()
+    client.deltas.clear()
+    with world.counting(AffectedRange, "includes"), world.measured():
+        create(world, "second", 1, "notes", **search["where"])
+    assert [delta.watch for delta in client.deltas] == [watch]
+
+
+def add_groups(world):
+    deploy(world, "notes", GROUPED, format=6)
+    for number in range(world.size.documents):
+        request(world, Kind.CREATE, f"note{number}", "", {"text": f"{number:03}"}, "notes")
+    world.settle()
+
+
+def count_groups(world):
+    return len(request(world, Kind.QUERY, "", "Notes", b"", "notes")["value"]["times"])
+
+
+def group_first(world):
+    add_groups(world)
+    with world.measured():
+        assert count_groups(world) == world.size.documents
+
+
+def group_again(world):
+    add_groups(world)
+    count_groups(world)
+    with world.measured():
+        create(world, "new", 1, "notes", text="tea")
+        assert count_groups(world) == world.size.documents + 1
 
 
 def sum_first(world):

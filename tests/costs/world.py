@@ -4,6 +4,7 @@ import heapq
 import itertools
 from contextlib import contextmanager
 from functools import cache
+from unittest.mock import patch
 
 from chaos.determinism.event_loop import SimulatedLoop
 from cluster.documents.deploy.analysis import analyse
@@ -15,6 +16,7 @@ from cluster.node.core.deploy.analyses import AnalysedLoader
 from cluster.raft.config import RaftConfig
 from cluster.router.grpc.admin import to_dict
 from cluster.shard.compaction import CompactionConfig
+from cluster.shard.storage.engine import Family
 from cluster.v1 import admin_pb2
 from tests.costs.admin import Admin
 from tests.costs.budgets import BYTES, ROW_MS, ROWS
@@ -151,6 +153,16 @@ class MeteredWorld(World):
         self.epoch_ms += down_ms
         self.restart_all(lose_unsynced=False)
         self.run_until(self.settled)
+
+    def counting(self, owner, name):
+        """Return a context in which each call of a function counts as reading a row, for work that needs no disk."""
+        original = getattr(owner, name)
+
+        def counted(*arguments):
+            self.meter.count("read", Family.WAITS, b"", None)
+            return original(*arguments)
+
+        return patch.object(owner, name, counted)
 
     @contextmanager
     def measured(self, **options):

@@ -8,12 +8,11 @@ Invariant: no such ID is a prefix of another, or equals that of an unscoped meas
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import msgspec
 
-from cluster.documents import canonical_json
 from cluster.documents.views.contributions import Contribution
 from cluster.documents.views.indexes import LAST, AffectedRange, IndexQuery, Scope, decode_query, is_key, scope_key
 from cluster.documents.views.measures import AggregateTotal, Fields, Group, Measure, StoredMeasures, Sum, Top
@@ -31,7 +30,7 @@ class ScopedSum(Sum):
         to.groups[self.id] = "", msgspec.json.encode(self.amount.of(fields))
 
     def read(self, stored: StoredMeasures) -> Any:
-        return self.amount.read(dict(stored.groups(self.id, 1)).get("", {}))
+        return self.amount.read(stored.group(self.id, ""))
 
 
 class ScopedMeasure(NamedTuple):
@@ -85,11 +84,8 @@ class ScopedTotal(AggregateTotal):
         self.scope: Scope | None = scoped.scope._replace(key=key)
         self.reach = AffectedRange((measure.id,), (measure.id,), (measure.id, LAST))
 
-    def partial(self, stored: Iterable[StoredMeasures], left_out: int) -> bytes:
-        """See runtime.Total. It omits the number of documents, which changes with other scopes."""
-        for each in stored:
-            self.add([0, 0, [measure.read(each) for measure in self._measures.values()]])
-        return canonical_json.encode([0, left_out, self._parts])
+    def _count(self, stored: Sequence[StoredMeasures]) -> int:
+        return 0  # the number of documents changes with other scopes
 
 
 def changed_measures(old: Contribution | None, new: Contribution | None) -> list[str]:

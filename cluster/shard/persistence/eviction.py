@@ -20,6 +20,8 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.slice_budget import BYTES_MAX
 from cluster.shard.storage.engine import Batch
 
+GROUPS_SHARE = 1 / 4
+"""The part of what a cache keeps that remembered groups may take."""
 SORTED_AT_ONCE = 512
 WEIGHED_AT_ONCE = 64
 """The number of documents that are measured, or evicted without a write, between checks of the time slice."""
@@ -50,6 +52,8 @@ def evict(
     pinned, spared: the watched documents and one other, which are not evicted. Nor are those that a load has reserved.
     """
     budget, documents = cache.budget, cache.documents
+    if cache.totals is not None:
+        cache.totals.forget_groups(GROUPS_SHARE * kept_bytes)
     current = cache.eviction = cache.eviction or EvictionPass(least_recently_used(documents))
 
     while cache.size_bytes > kept_bytes and budget.used_bytes > budget.target_bytes:

@@ -1,15 +1,16 @@
 """Live queries: long polls that wait in a shard until their result changes, sent by nodes whose clients watch an aggregate.
 
 Each query is indexed by the prefix that all rows of its page share. An inserted or removed row finds the affected queries with
-one lookup per distinct prefix length, and unaffected queries cost nothing.
+one lookup per distinct prefix length. Thousands of searches may share a prefix, so the comparisons take several turns.
 
 Correctness does not depend on this module: a node that misses a response repeats its query.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import NamedTuple
+from collections import deque
+from collections.abc import Container, Iterator, Mapping
+from typing import Final, NamedTuple
 
 from cluster.documents.runtime import DeclaredAggregate
 from cluster.documents.views.indexes import AffectedRange, Row
@@ -20,8 +21,15 @@ from cluster.shard.indexes.store import Entry
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.reads.waiting_watches import Waiting
 
+COMPARED_AT_ONCE = 8192
+"""The comparisons of a row with a query in one turn, which take a few milliseconds."""
+BYTES_PER_COMPARISON: Final = 4096
+"""A row counts once more for each such amount of terms."""
+BACKLOG_MAX = 1024
+"""The number of uncompared changes above which all queries are evaluated again instead."""
+
 _IndexRow = tuple[str, Row]
-"""The full name of an aggregate or index, and a row prefix."""
+"""The full name of an aggregate or index, and a row or its prefix."""
 
 
 class _LiveQuery(NamedTuple):
@@ -38,19 +46,47 @@ def _standing_of(entry: Entry, name: str, aggregate: DeclaredAggregate) -> tuple
     return entry.is_stale, part.outline if part else b"" if entry.code_hash else aggregate.outline
 
 
+def _changed_rows(
+    aggregates: Mapping[str, DeclaredAggregate], watched: Container[str], old: Entry, new: Entry
+) -> Iterator[_IndexRow]:
+    """Yield the rows that a change inserts or removes. watched: the indexes and scoped measures that have queries."""
+    for name, aggregate in aggregates.items():
+        parts = old.parts.get(name), new.parts.get(name)
+        if parts[0] == parts[1]:
+            continue
+        yield name, ()
+        for scoped in aggregate.scoped.values():
+            for measure in changed_measures(*parts) if scoped.name in watched else ():
+                yield scoped.name, (measure,)
+        for order in aggregate.indexes.values():
+            listings = [(part.listings[order.id], part.value) for part in parts if part and order.id in part.listings]
+            for listing, _ in listings if order.name in watched and listings[:1] != listings[1:] else ():
+                for owner in listing.owners.split(SEPARATOR)[1:-1]:
+                    yield order.name, (owner, *listing.place, listing.terms)
+
+
 class LiveQueryRegistry:
     """An index of the live queries on one space, with at most one query per stream."""
 
-    __slots__ = ("_by_row", "_by_stream", "_lengths")
+    __slots__ = ("_by_row", "_by_stream", "_candidates", "_changes", "_lengths", "_row")
 
     def __init__(self) -> None:
         self._by_stream: dict[StreamKey, _LiveQuery] = {}
         self._by_row: dict[_IndexRow, dict[StreamKey, _LiveQuery]] = {}
         self._lengths: dict[str, dict[int, int]] = {}
         """For each aggregate or index, the number of registered prefixes of each length."""
+        self._changes: deque[Iterator[_IndexRow]] = deque()
+        self._row: Row = ()
+        self._candidates: deque[tuple[StreamKey, _LiveQuery]] = deque()
+        """The queries that have yet to be compared with `_row`, which belongs to the first of `_changes`."""
 
     def __len__(self) -> int:
         return len(self._by_stream)
+
+    @property
+    def backlog(self) -> int:
+        """The number of changes that have not been compared with all queries."""
+        return len(self._changes)
 
     @property
     def streams(self) -> list[StreamKey]:
@@ -94,39 +130,39 @@ class LiveQueryRegistry:
         if not lengths:
             del self._lengths[name]
 
-    def take_affected(self, aggregates: Mapping[str, DeclaredAggregate], old: Entry, new: Entry) -> list[Waiting]:
-        """Remove and return the queries whose result may have changed with a document's entry."""
-        met: list[Waiting] = []
-        for name, aggregate in aggregates.items() if self._by_stream else ():
-            if _standing_of(old, name, aggregate) != _standing_of(new, name, aggregate):  # every response has `left_out`
-                return met + self.take_all()
-            parts = old.parts.get(name), new.parts.get(name)
-            if parts[0] == parts[1]:
-                continue
-            met += self.take_met(name, ())
-            for scoped in aggregate.scoped.values():
-                for measure in changed_measures(*parts) if scoped.name in self._lengths else ():
-                    met += self.take_met(scoped.name, (measure,))
-            for order in aggregate.indexes.values():
-                listings = [(part.listings[order.id], part.value) for part in parts if part and order.id in part.listings]
-                for listing, _ in listings if order.name in self._lengths and listings[:1] != listings[1:] else ():
-                    for owner in listing.owners.split(SEPARATOR)[1:-1]:
-                        met += self.take_met(order.name, (owner, *listing.place, listing.terms))
-        return met
+    def note_change(self, aggregates: Mapping[str, DeclaredAggregate], old: Entry, new: Entry) -> list[Waiting]:
+        """Queue a change of an entry for `take_affected`. If it concerns all queries, remove and return them instead."""
+        if not self._by_stream or self.backlog >= BACKLOG_MAX:
+            return self.take_all()
+        if any(_standing_of(old, *each) != _standing_of(new, *each) for each in aggregates.items()):
+            return self.take_all()  # every response has `left_out`
+        self._changes.append(_changed_rows(aggregates, self._lengths, old, new))
+        return []
 
-    def take_met(self, name: str, row: Row) -> list[Waiting]:
-        """Remove and return the queries whose result may have changed because this index row was inserted or removed."""
-        met = []
-        for length in self._lengths.get(name, ()):
-            for stream, question in self._by_row.get((name, row[:length]), {}).items():
-                if question.reach.includes(row):
+    def take_affected(self) -> list[Waiting]:
+        """Do a slice of the comparisons. Remove and return the queries whose result may have changed."""
+        met, cost = [], 0
+        while self._changes and cost < COMPARED_AT_ONCE:
+            cost += 1
+            if self._candidates:
+                stream, question = self._candidates.popleft()
+                if question.reach.patterns:
+                    cost += len(self._row[-1]) // BYTES_PER_COMPARISON
+                if question.reach.includes(self._row) and self._by_stream.get(stream) is question:
                     met.append((stream, question.operation))
-        for stream, _ in met:
-            self.drop(stream)
+                    self.drop(stream)
+            elif changed := next(self._changes[0], None):
+                name, self._row = changed
+                for length in self._lengths.get(name, ()):
+                    self._candidates += self._by_row.get((name, self._row[:length]), {}).items()
+            else:
+                self._changes.popleft()
         return met
 
     def take_all(self) -> list[Waiting]:
         """Remove and return all queries."""
         taken = [(stream, question.operation) for stream, question in self._by_stream.items()]
         self._by_stream, self._by_row, self._lengths = {}, {}, {}
+        self._changes.clear()
+        self._candidates.clear()
         return taken

@@ -8,6 +8,7 @@ from cluster.documents import canonical_json
 from cluster.documents.runtime import NO_LINK_USES
 from cluster.documents.views.contributions import DOCUMENTS
 from cluster.ids import DocumentId, ShardId
+from cluster.shard.indexes.groups import GroupsRead, RememberedGroups
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.indexes.store import EMPTY, NO_ENTRY
 from cluster.shard.map.hashing import HASH_SPACE
@@ -62,6 +63,7 @@ class StoredIndex:
         self.indexer = Indexer(CheckpointStore(self.engine, ShardId(1)), 0, programs, HASH_SPACE)
         self.indexer.require("items")
         self.store = self.indexer.store("items")
+        self.groups = RememberedGroups(lambda _: None)
         self.position, self.read, self.steps = 0, None, 0
 
     def put(self, key, value):
@@ -74,6 +76,7 @@ class StoredIndex:
         batch, state = Batch(), SimpleNamespace(code_hash=CODE, alive=True, shown=shown, applied_through=self.position)
         change = self.indexer.update(batch, DocumentId("items", key), None if shown is None else state) or (NO_ENTRY,) * 2
         self.engine.write(batch)
+        self.groups.touch(change)
         if self.read is not None:
             self.read.touch(change)
         return change
@@ -92,8 +95,14 @@ class StoredIndex:
         census = self.store.census(HASH_SPACE)
         return census.codes.total() - sum(each.sums.get(name, 0) for each in census.cohorts for name in (DOCUMENTS, EMPTY))
 
-    def partial(self):
-        return self.aggregate.total().partial(self.store.census(HASH_SPACE).cohorts, self.left_out)
+    def partial(self, between_steps=lambda: None):
+        total = self.aggregate.total()
+        self.read, self.steps = GroupsRead(self.groups, self.aggregate.name, total.groups), 1
+        while (groups := self.read.advance(cohorts := self.store.census(HASH_SPACE).cohorts)) is None:
+            self.steps += 1
+            assert self.steps < 1000
+            between_steps()
+        return total.partial(cohorts, self.left_out, groups)
 
     def kinds_of_keys(self):
         return {name[:1] for names in self.store._chunks(b"", 64) for name in names}

@@ -13,8 +13,8 @@ DOUBLED = COUNTER.replace("Line(self.number)", "Line(2 * self.number)").replace(
 class Leader(Authored):
     """A shard that serves aggregates. `due` lists the live queries that have woken."""
 
-    def __init__(self, keys="abc"):
-        super().__init__(COUNTER, keys)
+    def __init__(self, keys="abc", source=COUNTER):
+        super().__init__(source, keys)
         self.watched, self.due = set(), []
         self.totals = self.cache.totals = Totals(self.cache, self.metadata, self.programs, lambda: self.now_ms, self.watched)
 

@@ -17,16 +17,21 @@ def question(id: int, name: str = "Market.listed") -> Operation:
     return operation
 
 
+def take_met(standing, name, row):
+    standing._changes.append(iter([(name, row)]))
+    return standing.take_affected()
+
+
 def test_a_row_finds_the_queries_that_it_affects() -> None:
     standing = LiveQueryRegistry()
     cheap, closed, total = question(1), question(2), question(3, "Market")
     standing.add((NodeId("n1"), 1), cheap, AffectedRange((False,), (False,), (False, 100)))
     standing.add((NodeId("n2"), 2), closed, AffectedRange((True,), (True,), (True, 100)))
     standing.add((NodeId("n3"), 3), total, EVERYWHERE)
-    assert standing.take_met("Market.listed", (False, 100, "a", b"{}")) == []
-    assert standing.take_met("Market.listed", (False, 99, "a", b"{}")) == [((NodeId("n1"), 1), cheap)]
-    assert standing.take_met("Market.listed", (False, 99, "a", b"{}")) == [], "each is answered once"
-    assert standing.take_met("Market", ()) == [((NodeId("n3"), 3), total)]
+    assert take_met(standing, "Market.listed", (False, 100, "a", b"{}")) == []
+    assert take_met(standing, "Market.listed", (False, 99, "a", b"{}")) == [((NodeId("n1"), 1), cheap)]
+    assert take_met(standing, "Market.listed", (False, 99, "a", b"{}")) == [], "each is answered once"
+    assert take_met(standing, "Market", ()) == [((NodeId("n3"), 3), total)]
     assert standing.take_all() == [((NodeId("n2"), 2), closed)]
 
 
@@ -52,7 +57,7 @@ def test_queries_with_prefixes_of_any_length_are_found_until_they_are_dropped() 
                 model.pop(stream, None)
             case 1:
                 met = {each for each, first in model.items() if row[: len(first)] == first}
-                assert {each for each, _ in standing.take_met("Market.listed", row)} == met
+                assert {each for each, _ in take_met(standing, "Market.listed", row)} == met
                 model = {each: first for each, first in model.items() if each not in met}
             case _:
                 first = model[stream] = row[: source.randrange(3)]

@@ -10,7 +10,7 @@ from cluster.errors import Unavailable
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.persistence import slice_budget
-from cluster.shard.reads import index_pages, outdated, totals
+from cluster.shard.reads import index_pages, live_queries, outdated, totals
 from cluster.shard.reads.outdated import OutdatedDocuments
 from tests.shard.parts import STREAM
 from tests.shard.persistence.disk import name
@@ -114,6 +114,23 @@ def test_saved_changes_are_compared_with_live_queries_early_only_if_they_pile_up
         assert leader.totals.busy == is_busy
     advance(leader)
     assert (leader.totals.due, leader.totals.busy) == ([waiting], True)
+
+
+@pytest.mark.parametrize("backlog_max", [1, 99])
+def test_comparisons_continue_in_later_turns_unless_too_many_changes_wait(backlog_max, monkeypatch):
+    monkeypatch.setattr(live_queries, "COMPARED_AT_ONCE", 2)
+    monkeypatch.setattr(live_queries, "BACKLOG_MAX", backlog_max)
+    leader = Leader()
+    waiting = [leader.stand(("n1", number)) for number in range(5)]
+    leader.put("a", 1)
+    leader.put("b", 1)
+
+    woken = []
+    while leader.totals.stands:
+        leader.now_ms = max(leader.now_ms, math.ceil(leader.totals.deadline_ms))
+        advance(leader)
+        woken.append(len(leader.totals.due))
+    assert (leader.totals.due, woken) == (waiting, [5] if backlog_max == 1 else [1, 3, 5])
 
 
 def test_the_rest_after_work_for_live_queries_grows_with_its_duration_and_the_watched_shards():

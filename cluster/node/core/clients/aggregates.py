@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
@@ -19,6 +19,7 @@ import msgspec
 
 from cluster.documents.runtime import DeclaredAggregate, MergedResult
 from cluster.documents.views.indexes import Scope
+from cluster.documents.views.measures import AggregateTotal
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, Unavailable
 from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply
@@ -64,6 +65,7 @@ class _Round:
     """One scatter-gather execution of a query across the shards, shared by all clients that are waiting for it.
 
     missing: the number of partial results that have not been merged yet.
+    pieces: what remains to be merged of the current one.
     left_out: the number of documents that are excluded from the result (see `PartialResult`).
     """
 
@@ -73,6 +75,7 @@ class _Round:
     missing: int = 0
     complete: bool = True
     left_out: int = 0
+    pieces: list[bytes] = field(default_factory=list)
 
     def answer(self) -> bytes:
         """Encode the response for clients. An aggregate's result supplies its own `left_out`."""
@@ -248,7 +251,7 @@ class Aggregates:
         self._arrived += [(number, event) for event in events]
 
     def _merge(self, number: int, reply: Reply | Delta, now_ms: float) -> int:
-        """Merge one shard's response and return its size. The last response or the first failure ends the round."""
+        """Merge a piece of a shard's response and return the cost. The last response or the first failure ends the round."""
         asked = self._rounds[number]
         assert isinstance(reply, Reply), "nothing is watched on this stream"
         if reply.failure is not None and asked.question.public and reply.failure.reason == InvalidRequest.reason:
@@ -256,10 +259,16 @@ class Aggregates:
             reply.failure = failure_for_clients(error)
 
         if reply.failure is None:
-            part = _decode_part(reply.payload)
-            asked.complete &= part.upgraded
-            asked.left_out += part.left_out
-            asked.merged.absorb(bytes(part.merged))
+            if not asked.pieces:
+                part = _decode_part(reply.payload)
+                asked.complete &= part.upgraded
+                asked.left_out += part.left_out
+                asked.pieces = pieces_of(asked.merged, bytes(part.merged))
+            piece = asked.pieces.pop()
+            asked.merged.absorb(piece)
+            if asked.pieces:
+                self._arrived.appendleft((number, reply))
+                return len(piece)
             asked.missing -= 1
 
         if reply.failure is not None or not asked.missing:
@@ -270,6 +279,11 @@ class Aggregates:
             self._streams.close(number)
             self._answer(asked.askers, b"" if reply.failure else asked.answer(), reply.failure, now_ms)
         return len(reply.payload)
+
+
+def pieces_of(merged: MergedResult, part: bytes) -> list[bytes]:
+    """Divide a partial result into what is merged at once. Pages have a size limit, and so does each measure."""
+    return merged.divide(part) if len(part) > MERGED_BYTES and isinstance(merged, AggregateTotal) else [part]
 
 
 _decode_part = msgspec.json.Decoder(PartialResult).decode

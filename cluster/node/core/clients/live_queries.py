@@ -30,7 +30,7 @@ from cluster.errors import ClusterError, InvalidArguments, InvalidRequest, Overl
 from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply, code_name
-from cluster.node.core.clients.aggregates import Aggregates, QueryKey
+from cluster.node.core.clients.aggregates import MERGED_BYTES, Aggregates, QueryKey
 from cluster.node.core.clients.inflight import REMOTE_OPERATION_TIMEOUT_MS
 from cluster.node.core.clients.partial_results import PartialResults
 from cluster.node.core.clients.permits import Permit, Permits
@@ -43,7 +43,7 @@ QUESTIONS_MAX: Final = 4_096
 QUESTIONS_OF_ONE_MAX: Final = 1_024
 """The maximum number of distinct live queries on a node, in total and started by one principal."""
 LOOKED_AT_ONCE: Final = 64
-"""The maximum number of queries processed per turn. Merging the partial results of one takes up to a millisecond."""
+"""The maximum number of queries processed per turn. They also share MERGED_BYTES for decoding and merging."""
 SERVED_AT_ONCE: Final = 256
 """The maximum number of viewers of one query that are served per turn."""
 PACE_MS: Final = 50.0
@@ -100,7 +100,7 @@ class _SharedQuery:
     arrived: unprocessed responses from shards.
     coming: new viewers that are waiting for the current round of requests.
     next: new viewers that are waiting for the following round.
-    answer, about, state: the published result, the extra fields that `PartialResults.merge` returned with it, and the result's
+    answer, about, state: the published result, the extra fields that `PartialResults.about` returned with it, and the result's
     version.
     at: the latest position sent to any viewer.
     patch: the JSON Patch from the previous version, or empty if all viewers need the full view.
@@ -178,6 +178,8 @@ class LiveQueries:
         self._order = count()
         self._seen: tuple[int, int] = (-1, 0)
         """The versions of the cluster metadata and shard map for which all queries have been checked or scheduled."""
+        self._bytes_left = 0
+        """What this tick may still decode and merge."""
 
         streams.live = self
 
@@ -213,7 +215,10 @@ class LiveQueries:
                 live.wakes_ms = math.inf
                 self._stirred[live] = None
 
+        self._bytes_left = MERGED_BYTES
         for live in list(islice(self._stirred, LOOKED_AT_ONCE)):
+            if self._bytes_left <= 0:
+                break
             del self._stirred[live]
             if live.watchers:
                 self._advance(live, now_ms)
@@ -400,8 +405,9 @@ class LiveQueries:
             if code_hash != live.code_hash:  # the new gate may deny access, and results may have a different shape
                 live.code_hash, live.answer = code_hash, None
             live.parts.reshape(self._routing.map, code_hash, now_ms)
-        arrived, live.arrived = live.arrived, []
-        for reply in arrived:
+        while live.arrived and self._bytes_left > 0 and not live.parts.unmerged:
+            reply = live.arrived.pop(0)
+            self._bytes_left -= len(reply.payload)
             failure = live.parts.take(reply, answer, now_ms, live.next_ms)
             if failure is not None:
                 self._fail(live, failure, now_ms)
@@ -416,7 +422,7 @@ class LiveQueries:
             live.coming, live.next = live.next, []
             live.parts.begin_round(now_ms)
         live.parts.ask(now_ms)
-        if live.late:
+        if live.late or live.arrived or live.parts.unmerged:
             self._stirred[live] = None
         shows = live.parts.changed and live.parts.whole
         self._wake(live, min(live.parts.deadline_ms, live.next_ms if shows else math.inf))
@@ -461,8 +467,12 @@ class LiveQueries:
         shows = now_ms >= live.next_ms and not live.late
         early = b""
 
-        if live.parts.changed and (shows or comes):
-            about = live.parts.merge(answer, live.question.hides_count)
+        if live.parts.unmerged or (live.parts.changed and (shows or comes)):
+            self._bytes_left -= live.parts.merge(answer, self._bytes_left)
+            if live.parts.unmerged or live.parts.merged is None:
+                return
+            answer = live.parts.merged
+            about = live.parts.about(live.question.hides_count)
             patch = answer.changes(live.answer) if live.answer is not None else []
             patch += [
                 {"op": "replace", "path": f"/{name}", "value": value}

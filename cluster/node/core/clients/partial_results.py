@@ -10,6 +10,7 @@ request. A partial result is therefore never replaced by an older one, even acro
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -18,7 +19,7 @@ import msgspec
 from cluster.documents.runtime import LiveResult
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 from cluster.ids import SYSTEM_SHARD, ShardId
-from cluster.node.core.clients.aggregates import QueryKey
+from cluster.node.core.clients.aggregates import QueryKey, pieces_of
 from cluster.node.core.clients.streams import Streams
 from cluster.shard.map.map import ShardMap
 from cluster.shard.reads.totals import PartialResult, mark_of
@@ -33,7 +34,7 @@ _decode_part = msgspec.json.Decoder(PartialResult).decode
 class _Shard:
     """One shard's latest partial result for a live query, and the state of the request for its next one.
 
-    read: the partial result as decoded by `LiveResult.read`, or None before the first response.
+    read: the pieces of the partial result, each with its size and as decoded by `LiveResult.read`. Empty at first.
     complete, left_out: see `Found`.
     mark, term: a fingerprint of the latest response, and the term of the leader that sent it.
     asked: the ID of the outstanding request, or 0.
@@ -44,7 +45,7 @@ class _Shard:
     start: int
     end: int
     ask_ms: float
-    read: Any = None
+    read: Sequence[tuple[int, Any]] = ()
     complete: bool = True
     left_out: int = 0
     mark: int = 0
@@ -58,9 +59,22 @@ class PartialResults:
 
     number: the number of the internal stream that carries the requests.
     changed: whether any partial result differs from what was last published.
+    merged, unmerged: the result of the latest `merge`, and the pieces that it still lacks.
     """
 
-    __slots__ = ("_asked", "_code_hash", "_last_id", "_map", "_number", "_question", "_shards", "_streams", "changed")
+    __slots__ = (
+        "_asked",
+        "_code_hash",
+        "_last_id",
+        "_map",
+        "_number",
+        "_question",
+        "_shards",
+        "_streams",
+        "changed",
+        "merged",
+        "unmerged",
+    )
 
     def __init__(self, question: QueryKey, number: int, streams: Streams) -> None:
         self._question = question
@@ -73,11 +87,13 @@ class PartialResults:
         self._code_hash = b""
         self._last_id = 0
         self.changed = False
+        self.merged: LiveResult | None = None
+        self.unmerged: list[tuple[int, Any]] = []
 
     @property
     def whole(self) -> bool:
         """Whether every shard has returned a partial result."""
-        return all(shard.read is not None for shard in self._shards.values())
+        return all(shard.read for shard in self._shards.values())
 
     @property
     def round_runs(self) -> bool:
@@ -97,6 +113,7 @@ class PartialResults:
         """Adapt to a new shard map or new code, keeping the partial results that remain valid."""
         before = self._shards if code_hash == self._code_hash else {}
         self._map, self._code_hash, self._shards = shards, code_hash, {}
+        self.unmerged = []
         for shard in shards.shards:
             known = before.get(shard.shard)
             if shard.shard == SYSTEM_SHARD:
@@ -140,6 +157,7 @@ class PartialResults:
         answer: decodes the partial result.
         next_ms: the earliest time for the next request to this shard.
         """
+        assert not self.unmerged, "a merge sees one state of the partial results"
         shard = self._asked.pop(reply.id, None)
         if shard is None:
             return None
@@ -150,18 +168,29 @@ class PartialResults:
             return reply.failure
 
         mark = mark_of(reply.payload)
-        if mark != shard.mark or shard.read is None:
+        if mark != shard.mark or not shard.read:
             part = _decode_part(reply.payload)
-            shard.read, shard.mark = answer.read(bytes(part.merged)), mark
+            shard.read = [(len(piece), answer.read(piece)) for piece in pieces_of(answer, bytes(part.merged))]
+            shard.mark = mark
             shard.complete, shard.left_out = part.upgraded, part.left_out
             self.changed = True
         shard.term, shard.awaited, shard.ask_ms = reply.epoch, False, max(now_ms, next_ms)
         return None
 
-    def merge(self, answer: LiveResult, hides_count: bool) -> dict[str, Any]:
-        """Add all partial results to `answer`. Returns the remaining fields of the response (see `Found`)."""
+    def merge(self, empty: LiveResult, bytes_max: int) -> int:
+        """Begin or continue to merge the partial results, until a piece reaches `bytes_max`. Return the cost."""
+        if self.merged is None or not self.unmerged:
+            self.merged = empty
+            self.unmerged = [piece for shard in self._shards.values() for piece in shard.read]
+        cost = 0
+        while self.unmerged and (not cost or cost < bytes_max):
+            size, piece = self.unmerged.pop()
+            self.merged.add(piece)
+            cost += size
+        return cost
+
+    def about(self, hides_count: bool) -> dict[str, Any]:
+        """Return the fields of the response that `merged` lacks (see `Found`)."""
         shards = self._shards.values()
-        for shard in shards:
-            answer.add(shard.read)
         left_out = sum([shard.left_out for shard in shards])
         return {"complete": all(shard.complete for shard in shards), "left_out": min(left_out, 1) if hides_count else left_out}

@@ -2,6 +2,7 @@
 
 import math
 import random
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -9,6 +10,7 @@ import msgspec
 import pytest
 
 from cluster.documents.views.indexes import Scope
+from cluster.documents.views.measures import AggregateTotal, Amount, Group
 from cluster.errors import CodeMissing
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply, code_name
 from cluster.node.core.clients import aggregates, live_queries, permits
@@ -259,6 +261,34 @@ def test_a_query_that_the_gate_of_replaced_code_admitted_must_be_retried(joined)
 
     waiting.read()
     assert waiting.replies == [(1, "UNAVAILABLE")]
+
+
+@pytest.mark.parametrize("kind", [Kind.QUERY, Kind.WATCH])
+def test_a_turn_merges_one_large_measure_of_one_shard(kind, monkeypatch):
+    node, merged, merge = Gateway(), [], Group.merge
+    measures = {name: Group(name, "by", Amount()) for name in "abc"}
+    node.programs[node.code_hash].aggregates["Sum"].total = partial(AggregateTotal, measures)
+    for shard, part in node.parts.items():
+        part["merged"] = [2, shard, [{"both": 1, f"{name}{shard}": 1} for name in measures]]
+    monkeypatch.setattr(aggregates, "MERGED_BYTES", 1)
+    monkeypatch.setattr(live_queries, "MERGED_BYTES", 1)
+    monkeypatch.setattr(Group, "merge", lambda group, total, part: merged.append(bool(part)) or merge(group, total, part))
+    client = Viewer(node, kind)
+    node.wait()
+    node.answer()
+    node.run()
+
+    task, turns = node.live if kind == Kind.WATCH else node.clients.aggregates, []
+    while task.busy:
+        merged.clear()
+        task.tick(node.now_ms)
+        turns.append(sum(merged))
+    assert (max(turns), sum(turns)) == (1, 6)
+
+    first = node.take_events(client.stream)[0]
+    result = msgspec.json.decode(first.payload if kind == Kind.QUERY else first.body)
+    assert (result["documents"], result["left_out"]) == (4, 3)
+    assert result["value"] == {name: {"both": 2, f"{name}1": 1, f"{name}2": 1} for name in measures}
 
 
 def test_a_turn_merges_a_bounded_number_of_bytes(monkeypatch):

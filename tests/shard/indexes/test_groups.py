@@ -1,0 +1,119 @@
+"""Tests for remembered groups: their results, the work of each step, and their memory."""
+
+import json
+import random
+from collections import Counter
+
+import pytest
+
+from cluster.documents.views import measures
+from cluster.shard.indexes import groups
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.persistence.eviction import GROUPS_SHARE, evict
+from cluster.shard.reads import totals
+from tests.shard.indexes.stored import StoredIndex, declare
+from tests.shard.reads.authored import COUNTER
+from tests.shard.reads.leader import Leader
+
+GROUPED = COUNTER + '    times = measure.group("number")\n    sums = measure.group("number", measure.sum("number"))\n'
+NAMES = ["", "a", "a\0", "ab", "b", "c", "d", "é", "\uffff", "😀"]
+
+
+@pytest.mark.parametrize("at_once", [1, 3, 99])
+def test_groups_equal_a_recount_while_documents_change_between_steps(at_once, monkeypatch):
+    monkeypatch.setattr(groups, "GROUPS_AT_ONCE", at_once)
+    monkeypatch.setattr(measures, "GROUPS_MAX", 7)
+    source, model, overflows = random.Random(at_once), {}, set()
+    shard = StoredIndex(declare("name: str; n: int", 'a = measure.group("name"); b = measure.group("name", measure.sum("n"))'))
+    shard.indexer._split_at = HASH_SPACE // 2  # two cohorts
+
+    def change():
+        for key in source.choices("abcdefghijklmnop", k=3):
+            model[key] = {"name": source.choice(NAMES), "n": source.randrange(-1, 3)} if source.random() < 0.8 else None
+            shard.put(key, model[key])
+
+    for _ in range(200):
+        change()
+        if source.random() < 0.3:
+            shard.groups.forget()
+        found = json.loads(shard.partial(change))[2]
+        counts, sums = Counter(), Counter()
+        for value in filter(None, model.values()):
+            counts[value["name"]] += 1
+            sums[value["name"]] += value["n"]
+        overflows.add(len(counts) > 7)
+        expected = [None if len(each) > 7 else sorted(each.items()) for each in (counts, sums)]
+        assert [each and list(each.items()) for each in found] == expected
+    assert (overflows, len(shard.store.census(HASH_SPACE).cohorts)) == ({False, True}, 2)
+
+
+def grouped():
+    leader = Leader("abc", GROUPED)
+    for number, key in enumerate("abc"):
+        leader.put(key, number)
+    return leader
+
+
+def times(leader):
+    return json.loads(leader.ask(leader.make_query()))["merged"][2][1]
+
+
+def remembered_bytes(leader):
+    return leader.cache.size_bytes - sum(live.weighed_bytes for live in leader.cache.documents.values())
+
+
+@pytest.mark.parametrize("is_remembered", [False, True])
+@pytest.mark.parametrize("at_once", [1, 99])
+def test_a_change_that_is_unwritten_during_a_query_reaches_the_next_one(is_remembered, at_once, monkeypatch):
+    monkeypatch.setattr(groups, "GROUPS_AT_ONCE", at_once)
+    leader = grouped()
+    times(leader)
+    if not is_remembered:
+        leader.totals.forget_groups()
+    query = leader.make_query()
+    query.last_change = leader.totals.last_change
+    leader.put("a", 2)
+    with leader.batch() as batch:
+        leader.cache.save_older_than(leader.index + 1, batch)
+        leader.totals.answer(query)
+    assert times(leader) == {"1": 1, "2": 2}
+
+
+@pytest.mark.parametrize("cause", ["end", "deployment", "idleness", "pressure", "discard"])
+def test_remembered_groups_count_toward_the_cache_until_they_are_dropped(cause, monkeypatch):
+    leader = grouped()
+    times(leader)
+    size = remembered_bytes(leader)
+    assert size > 6 * groups.GROUP_BYTES
+    assert leader.cache.budget.used_bytes >= leader.cache.size_bytes
+    leader.put("a", 7)
+    leader.save_all()
+    assert remembered_bytes(leader) > size, "the names of changed groups take memory too"
+    times(leader)
+    assert remembered_bytes(leader) == size
+
+    if cause == "end":
+        leader.totals.end()
+    elif cause == "deployment":
+        leader.deploy(GROUPED + "# A comment.\n")
+        leader.totals.housekeep()
+    elif cause == "idleness":
+        monkeypatch.setattr(totals, "FORGOTTEN_AFTER", 0)
+        leader.totals.housekeep()
+    elif cause == "discard":
+        leader.cache.discard()
+        leader.totals.end()
+    else:
+        for kept_bytes in size, size // 2, 0:
+            with leader.batch() as batch:
+                evict(leader.cache, batch, (), lambda: False, kept_bytes / GROUPS_SHARE)
+            assert remembered_bytes(leader) == kept_bytes
+    assert remembered_bytes(leader) == 0
+
+
+def test_eviction_cannot_starve_a_query(monkeypatch):
+    monkeypatch.setattr(groups, "GROUPS_AT_ONCE", 1)
+    leader = grouped()
+    times(leader)
+    query = leader.make_query()
+    assert any(leader.totals.forget_groups() or leader.totals.answer(query) for _ in range(9))
