@@ -99,6 +99,28 @@ class Notes(Aggregate, source=Note.summary):
     gate = anyone
     every = measure.index(words="text")
 """
+OWNED = f"""{HEAD}
+class Summary(Record):
+    text: str
+    owner: Principal
+
+class Note(Document):
+    gate = anyone
+    value: Summary | None = field.public(None)
+
+    @on.construct
+    def create(self, ctx: Command, text: str, owner: Principal) -> None:
+        self.value = Summary(text, owner)
+
+    @read.export
+    def summary(self) -> Summary | None:
+        return self.value
+
+class Notes(Aggregate, source=Note.summary):
+    gate = anyone
+    mine = measure.index(of="owner", words="text")
+    by_text = measure.index("text")
+"""
 GROUPED = f"""{NOTE}
     times = measure.group("text")
 """

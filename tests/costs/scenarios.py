@@ -1,6 +1,7 @@
 """The operations of the table. Each prepares a cluster, runs in `world.measured()`, and checks that it had its effect."""
 
 from dataclasses import replace
+from unittest.mock import patch
 
 from cluster.documents.views.indexes import AffectedRange
 from cluster.foundation.session.operations import Kind
@@ -8,10 +9,12 @@ from cluster.node.admin.spaces.transfer import UPLOAD_DIGITS
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.retention import history
 from cluster.shard.archive.names import PACKS
+from cluster.shard.indexes.store import PLACE_BYTES_MAX, IndexStore
 from cluster.shard.placement.rules import PlacementRules
+from cluster.shard.reads import index_pages
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.files import PART_BYTES
-from tests.costs.budgets import BYTES
+from tests.costs.budgets import BYTES, ROWS
 from tests.costs.contents import (
     ALARM_DAYS,
     COUNTED,
@@ -20,6 +23,7 @@ from tests.costs.contents import (
     ITEM,
     LISTENER,
     NOTE,
+    OWNED,
     ROOM,
     SPARE_FIELD,
     SPARE_HANDLER,
@@ -288,6 +292,38 @@ def search_first(world):
             assert len(page["rows"]) == PAGE
 
 
+def find_in_short_steps(world, index, **query):
+    """Measure a query of `OWNED`, including its work on postings and hits in memory. Return the rows."""
+    number, row = world.metered(bytes), world.metered(tuple)
+    read_postings, make_hit = IndexStore.postings, index_pages.PageRead._hit
+
+    def postings(*arguments, **options):
+        for chunk in read_postings(*arguments, **options):
+            yield {number(each): weight for each, weight in chunk.items()}
+
+    world.settle()
+    with (
+        patch.multiple(index_pages, STEP_COST=ROWS, ENTRIES_AT_ONCE=ROWS),
+        patch.object(IndexStore, "postings", postings),
+        patch.object(index_pages.PageRead, "_hit", lambda read, entry: (hit := make_hit(read, entry)) and row(hit)),
+        world.measured(),
+    ):
+        return request(world, Kind.QUERY, "", f"Notes.{index}", {"limit": PAGE, **query}, "notes")["rows"]
+
+
+def search_word_of_others(world):
+    deploy(world, "notes", OWNED, format=6)
+    create(world, "mine", world.size.documents, "notes", text="tea", owner="alice@acme")
+    create(world, "other", 2 * world.size.documents, "notes", text="cake", owner="bob@acme")
+    assert find_in_short_steps(world, "mine", where={"text": "cake"}) == []
+
+
+def page_long_sort_value(world):
+    deploy(world, "notes", OWNED, format=6)
+    create(world, "long", world.size.documents, "notes", text="x" * PLACE_BYTES_MAX, owner="alice@acme")
+    assert [row["document"] for row in find_in_short_steps(world, "by_text")] == [f"long{each:03}" for each in range(PAGE)]
+
+
 def compare_live_searches(world):
     deploy(world, "notes", NOTE, format=6)
     create(world, "first", 1, "notes", text="tea")
@@ -298,7 +334,7 @@ def compare_live_searches(world):
     assert client.reply_to(watch).failure is None
     world.settle()
     client.deltas.clear()
-    with world.counting(AffectedRange, "includes"), world.measured():
+    with patch.object(AffectedRange, "includes", world.counting(AffectedRange.includes)), world.measured():
         create(world, "second", 1, "notes", **search["where"])
     assert [delta.watch for delta in client.deltas] == [watch]
 

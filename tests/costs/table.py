@@ -93,6 +93,8 @@ TABLE = [
     Row("first grouped query", result("documents"), scenarios.group_first),
     Row("later grouped query", CONSTANT, scenarios.group_again),
     Row("comparing live searches", shard("documents"), scenarios.compare_live_searches),
+    Row("searching for a word of others", shard("documents"), scenarios.search_word_of_others),
+    Row("paging a long sort value", shard("documents"), scenarios.page_long_sort_value),
     Row("building an index", SPACE, scenarios.build_index),
     Row("later query", result(), scenarios.query_again),
     Row("first page of a feed", result(), scenarios.follow_feed),

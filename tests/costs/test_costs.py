@@ -38,6 +38,8 @@ IN_CI = {
     "first grouped query",
     "later grouped query",
     "comparing live searches",
+    "searching for a word of others",
+    "paging a long sort value",
     "later query",
     "first page of a feed",
     "listing",

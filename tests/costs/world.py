@@ -4,7 +4,6 @@ import heapq
 import itertools
 from contextlib import contextmanager
 from functools import cache
-from unittest.mock import patch
 
 from chaos.determinism.event_loop import SimulatedLoop
 from cluster.documents.deploy.analysis import analyse
@@ -154,15 +153,19 @@ class MeteredWorld(World):
         self.restart_all(lose_unsynced=False)
         self.run_until(self.settled)
 
-    def counting(self, owner, name):
-        """Return a context in which each call of a function counts as reading a row, for work that needs no disk."""
-        original = getattr(owner, name)
+    def counting(self, function):
+        """Return a function whose calls count as reading a row, for work that needs no disk."""
 
         def counted(*arguments):
             self.meter.count("read", Family.WAITS, b"", None)
-            return original(*arguments)
+            return function(*arguments)
 
-        return patch.object(owner, name, counted)
+        return counted
+
+    def metered(self, base):
+        """Return a subclass whose instances count their comparisons and hashes, which reveals sorts and walks in memory."""
+        names = "__lt__", "__gt__", "__hash__"
+        return type(base.__name__, (base,), {name: self.counting(getattr(base, name)) for name in names})
 
     @contextmanager
     def measured(self, **options):
