@@ -10,9 +10,9 @@ from __future__ import annotations
 import re
 from itertools import pairwise
 from typing import Final, Literal
-from unicodedata import category, combining, normalize
+from unicodedata import category, combining, is_normalized, normalize
 
-from cluster.documents.portable.unicode_versions import without_newer
+from cluster.documents.portable.unicode_versions import has_newer, without_newer
 
 _ASCII: Final = {code: chr(code).lower() if chr(code).isalnum() else " " for code in range(128)}
 _BASE_LETTERS: Final = {"æ": "ae", "đ": "d", "ħ": "h", "\u0131": "i", "ł": "l", "ø": "o", "œ": "oe"}
@@ -51,7 +51,7 @@ def words(text: str) -> list[str]:
 
 def document_terms(text: str) -> list[str]:
     """Return the terms by which a text is found, including other spellings of its words. Terms may repeat."""
-    text = _normalize("NFC", text)
+    text = _compose(text)
     # A "c" or an ideograph that stands alone may have lost its neighbors to `words`.
     names = [f"{letter}++ {letter}#" for letter in _INITIAL.findall(text)]
     if text.isascii():
@@ -66,13 +66,13 @@ def document_terms(text: str) -> list[str]:
 
 def counted_terms(text: str) -> list[str]:
     """Return a document's terms as often as they occur, without their other spellings."""
-    terms = split_terms(_normalize("NFC", text), is_query=False)
+    terms = split_terms(_compose(text), is_query=False)
     return terms if text.isascii() else _sort_marks(terms)
 
 
 def query_terms(text: str) -> list[str]:
     """Return the terms that a document needs to match a query. The last term ends the text."""
-    return _sort_marks(split_terms(_normalize("NFC", text), is_query=True))
+    return _sort_marks(split_terms(_compose(text), is_query=True))
 
 
 def split_terms(text: str, *, is_query: bool) -> list[str]:
@@ -95,6 +95,13 @@ def split_terms(text: str, *, is_query: bool) -> list[str]:
     return terms
 
 
+def _compose(text: str) -> str:
+    """Return the one spelling that stands for all canonically equivalent ones."""
+    if not text.isascii() and has_newer("".join(set(text))):  # searching the whole text costs as much as splitting it
+        text = without_newer(text)
+    return _normalize("NFC", text)
+
+
 def _sort_marks(terms: list[str]) -> list[str]:
     """Restore the canonical order of marks, which is lost where `_fold` expands or deletes a character between them."""
     return _normalize("NFD", " ".join(terms)).split()
@@ -102,9 +109,9 @@ def _sort_marks(terms: list[str]) -> list[str]:
 
 def _normalize(form: Literal["NFC", "NFD"], text: str) -> str:
     """Normalize a text in pieces, because sorting adjacent marks takes quadratic time."""
-    if text.isascii():
+    if is_normalized(form, text):
         return text
-    return "".join([normalize(form, piece) for piece in _MANY_MARKS.split(without_newer(text))])
+    return "".join([normalize(form, piece) for piece in _MANY_MARKS.split(text)])
 
 
 def _fold(text: str) -> str:

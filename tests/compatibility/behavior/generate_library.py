@@ -19,8 +19,10 @@ SPACED = {
 UNSPACED = {
     "Chinese": "会议 记录 预算 北京 红 色 的 苹果 ： \uf900",
     "Japanese": "東京 の 天気 カタカナ ﾃﾞｰﾀ がき か\u3099き",
-    "Thai": "ก\u0e38\u0e49ง ก\u0e49\u0e38ง น้ำ เครื่อง อย\u0e39\u0e48 อย\u0e48\u0e39",
+    "Thai": "ก\u0e38\u0e49ง ก\u0e49\u0e38ง น้ำ เครื่อง ผ\u0e39\u0e49ใช\u0e49 ผ\u0e49\u0e39ใช\u0e49",
 }
+CHANGED_SEARCHES = ["预算会议", "红苹果", "東京天気", "ก\u0e49\u0e38ง", "ผ\u0e49\u0e39ใช\u0e49"]
+"""Searches on which releases disagree, and which every seed therefore includes."""
 TITLES = ["Agenda", "agenda", "Éthiopie", "Zimbabwe", "", "北京", "🎉", "Budget, in full. " * 200]
 TAGS = ["work", "Work", "家"]
 LISTINGS = {
@@ -94,7 +96,8 @@ def generate_library(seed, edition):
 
     queries = [_query(random) | {"start": random.choice([None, "B", "a"])} for _ in range(4)]
     if can_search:
-        queries += [_search(random, script) for script in [*SPACED, *UNSPACED] * 3 + [*UNSPACED] * 7]
+        queries += [_search(random, script) for script in [*SPACED, *UNSPACED] * 2 + [*UNSPACED] * 4]
+        queries += [_query(random) | {"index": "Library.notes", "where": {"text": text}} for text in CHANGED_SEARCHES]
     return Library(name, source, LISTINGS[listing], notes, queries)
 
 

@@ -63,10 +63,12 @@ def reference_query(query, edition):
     return query | {"where": query["where"] | {"text": text}}
 
 
-def for_release(library, edition):
-    """The library with normalized notes. Its queries are followed by their references."""
+def reference(library, edition):
+    """The library that gives today's results on 0.7.0."""
     notes = [note | {"text": normalize("NFC", note["text"])} for note in library.notes]
-    return library._replace(notes=notes, queries=library.queries + [reference_query(each, edition) for each in library.queries])
+    queries = [reference_query(each, edition) for each in library.queries]
+    converted = library._replace(notes=notes, queries=queries)
+    return library if converted == library else converted._replace(name=f"{library.name}_reference")
 
 
 def resumptions(library, runs):
@@ -89,8 +91,12 @@ def test_queries_keep_their_results_and_tokens(observe, in_full):
     seeds = range(first_seed(), first_seed() + SEEDS_IN_FULL) if in_full else range(1)
     libraries = [(generate_library(seed, edition), edition) for seed in seeds for edition in editions]
 
-    previous = observe(version, [for_release(*each) for each in libraries])
-    oldest = observe("0.6.0", [for_release(library, edition) for library, edition in libraries if knows("0.6.0", edition)])
+    def observe_release(version):
+        known = [(library, reference(library, edition)) for library, edition in libraries if knows(version, edition)]
+        return observe(version, list({each.name: each for pair in known for each in pair}.values()))
+
+    previous = observe_release(version)
+    oldest = observe_release("0.6.0")
     resumed = {library.name: resumptions(library, [previous, oldest]) for library, _ in libraries}
     assert sum(map(len, resumed.values())) > 10 * len(libraries), "queries without results would prove nothing"
 
@@ -102,18 +108,18 @@ def test_queries_keep_their_results_and_tokens(observe, in_full):
 
     for library, edition in libraries:
         now = today[library.name]
-        check_results(library, now, previous[library.name])
+        reference_name = reference(library, edition).name
+        check_results(library, now, previous[library.name], previous[reference_name])
         check_resumptions(library, now, resumed[library.name])
         if knows("0.6.0", edition):
-            check_restored_results(library, now, oldest[library.name])
+            check_restored_results(library, now, oldest[reference_name])
         else:
             assert now["documents"] == previous[library.name]["documents"], library.name
 
 
-def check_results(library, now, before):
-    count = len(library.queries)
+def check_results(library, now, before, expected):
     for number, query in enumerate(library.queries):
-        assert now["keys"][number] == before["keys"][count + number], (library.name, query)
+        assert now["keys"][number] == expected["keys"][number], (library.name, query)
         if now["keys"][number] == before["keys"][number]:
             assert now["tokens"][number] == before["tokens"][number], f"a rollback rejects the token: {library.name}, {query}"
 
