@@ -71,7 +71,7 @@ def test_a_change_that_is_unwritten_during_a_query_reaches_the_next_one(is_remem
     if not is_remembered:
         leader.totals.forget_groups()
     query = leader.make_query()
-    query.last_change = leader.totals.last_change
+    query.last_change = totals.SOON
     leader.put("a", 2)
     with leader.batch() as batch:
         leader.cache.save_older_than(leader.index + 1, batch)
