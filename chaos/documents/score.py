@@ -33,7 +33,7 @@ class Score(Document, version=1):
 
     @read.export
     def given(self) -> Given | None:
-        text = "Odd score" if self.number % 2 else "Even score"
+        text = "Odd score" if self.number % 2 else "An even score"
         return Given(self.name, self.number, self.owner, text) if self.number else None
 
 

@@ -154,6 +154,17 @@ def old_postings_kept(patch: Patch) -> None:
     original = patch.set(IndexStore, "_change_keys", change)
 
 
+@mutant("a ranked posting keeps its old weight", only("score"), checker="indexes")
+def old_weights_kept(patch: Patch) -> None:
+    def change(store: IndexStore, batch: Any, start: bytes, old: set[bytes], new: set[bytes], end: bytes) -> None:
+        if start.startswith(b"P"):
+            by_term = {posting.partition(b"\n")[0]: posting for posting in old}
+            new = {by_term.get(posting.partition(b"\n")[0], posting) for posting in new}
+        original(store, batch, start, old, new, end)
+
+    original = patch.set(IndexStore, "_change_keys", change)
+
+
 @mutant("a follower does not update the entries in its index", only("score"), checker="indexes")
 def only_leaders_index(patch: Patch) -> None:
     def index(cache: DocumentCache, document: Any, live: Any, batch: Any) -> None:

@@ -54,8 +54,9 @@ def _questions(world: World) -> tuple[str, ...]:
 
 
 def searchable(bundle: bytes) -> bytes:
-    """The same bundle with a search index. The file lacks it, because some seeds deploy the file as release 0.2 would."""
+    """The same bundle with search indexes. The file lacks them, because some seeds deploy the file as release 0.2 would."""
     index = b'    searched = measure.index("number", of="owner", words="text", disclose=True)\n'
+    index += b'    weighed = measure.index("number", of="owner", words="text", ranked=True, disclose=True)\n'
     return decode(edited(bundle, lambda source: source + index)).pinned(FORMAT).encode()
 
 

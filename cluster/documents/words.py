@@ -8,7 +8,7 @@ separators, and Unicode never changes the decomposition, case folding or combini
 from __future__ import annotations
 
 import re
-from itertools import pairwise
+from itertools import filterfalse, pairwise
 from typing import Final, Literal
 from unicodedata import category, combining, is_normalized, normalize
 
@@ -65,9 +65,13 @@ def document_terms(text: str) -> list[str]:
 
 
 def counted_terms(text: str) -> list[str]:
-    """Return a document's terms as often as they occur, without their other spellings."""
-    terms = split_terms(_compose(text), is_query=False)
-    return terms if text.isascii() else _sort_marks(terms)
+    """Return a document's terms as often as they occur, in no order and without their other spellings."""
+    if text.isascii():
+        return split_terms(text, is_query=False)
+    # ASCII splits far faster, and many texts have only a few other characters.
+    pieces = _compose(text).split(" ")
+    others = " ".join(filterfalse(str.isascii, pieces))
+    return counted_terms(" ".join(filter(str.isascii, pieces))) + _sort_marks(split_terms(others, is_query=False))
 
 
 def query_terms(text: str) -> list[str]:

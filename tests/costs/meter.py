@@ -51,6 +51,9 @@ class CountingEngine:
         self._count("read", family, start, None)  # a seek takes time even if it finds nothing
         return self._counted(family, self._engine.scan(family, start, end, **options))
 
+    def scan_keys(self, family, start, end, **options):
+        return [key for key, _ in self.scan(family, start, end, **options)]
+
     def _counted(self, family, pairs):
         for pair in pairs:
             self._count("read", family, *pair)

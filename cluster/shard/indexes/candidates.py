@@ -12,7 +12,7 @@ from collections.abc import Generator, Iterator
 from itertools import chain, cycle, islice
 from typing import Final
 
-from cluster.documents.views.indexes import Range
+from cluster.documents.views.indexes import Order, Range
 from cluster.documents.views.ranking import WEIGHT_LIMIT
 from cluster.shard.indexes.store import IndexStore
 
@@ -20,6 +20,8 @@ ENTRY_COST: Final = 32
 """The cost of reading an entry, or of a seek. The unit is one posting or row that is read."""
 MOVES_PER_COST: Final = 4
 """The postings or rows in memory that can be compared or moved for one unit."""
+COPIES_PER_COST: Final = 32
+"""The same for a copy of a whole collection, which runs no Python code."""
 
 Scores = dict[bytes, int]
 """The scores or weights of documents, by number."""
@@ -34,12 +36,13 @@ class Candidates:
     lower: the documents of the later levels, by score.
     """
 
-    def __init__(self, store: IndexStore, index: str, wanted: Range, at_once: int) -> None:
+    def __init__(self, store: IndexStore, order: Order, wanted: Range, at_once: int) -> None:
         self._wanted = wanted
         self._at_once = at_once
         self._unread = len(wanted.patterns)
         """The number of patterns that `scores` does not reflect."""
-        self._postings = [store.postings(index, each, at_once, is_ranked=bool(wanted.sign)) for each in wanted.patterns]
+        is_ranked = order.search.is_ranked
+        self._postings = [store.postings(order.id, each, at_once, is_ranked=is_ranked) for each in wanted.patterns]
         self.scores: Scores | None = None
         self.level = WEIGHT_LIMIT * len(wanted.patterns) if wanted.sign else 0
         self.remaining: list[bytes] | None = None
@@ -77,11 +80,16 @@ class Candidates:
     def _form_levels(self) -> Iterator[int]:
         """Sort the candidates into levels. While a pattern is unread, any of them may be the best."""
         assert self.scores is not None
+        if self._unread or not self._wanted.sign:
+            self.remaining = list(self.scores)
+            yield 1 + len(self.scores) // COPIES_PER_COST
+            return
+
         levels = defaultdict[int, list[bytes]](list)
         pairs = iter(self.scores.items())
         while some := list(islice(pairs, self._at_once)):
             for number, score in some:
-                levels[self.level if self._unread else score].append(number)
+                levels[score].append(number)
             yield 1 + len(some) // MOVES_PER_COST
 
         self.remaining = levels.pop(self.level, [])
@@ -96,7 +104,9 @@ def _add_weights(before: Scores | None, postings: Iterator[tuple[int, Scores]]) 
         scores = weights
         if before is not None:
             scores = {number: before[number] + weight for number, weight in weights.items() if number in before}
-        found |= {number: score for number, score in scores.items() if score >= found.get(number, 0)}
+        if not found.keys().isdisjoint(scores):  # some documents have several words with a prefix
+            scores = {number: score for number, score in scores.items() if score >= found.get(number, 0)}
+        found |= scores
         yield 1 + cost + len(weights) // MOVES_PER_COST
     return found
 

@@ -94,6 +94,10 @@ class MemoryEngine:
         values = table.values
         return iter([(key, values[key]) for key in keys])
 
+    def scan_keys(self, family: Family, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[bytes]:
+        """Implement `Engine.scan_keys`."""
+        return [key for key, _ in self.scan(family, start, end, limit=limit, reverse=reverse)]
+
     def write(self, batch: Batch) -> None:
         """Implement `Engine.write`. Raises the error set by `refuse_writes`, if any."""
         self._check()

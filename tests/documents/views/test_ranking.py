@@ -4,6 +4,7 @@ import base64
 import json
 import math
 import random
+import sys
 from fnmatch import fnmatchcase
 from fractions import Fraction
 
@@ -102,6 +103,37 @@ def test_a_first_page_examines_few_of_many_equal_matches(text, monkeypatch):
     shard.put("best", {"rank": 999, "tags": [], "text": "tea tea cake", "members": [ANN]})
     assert keys_of(shard.find({"where": {"text": text}, "limit": 2})) == ["best", f"{ANN}0"]
     assert len(shard.read._examined) < 60
+
+
+@pytest.mark.parametrize("source", [SOURCE, RANKED], ids=["unranked", "ranked"])
+@pytest.mark.parametrize("text", ["tea", "tea cake", "p*"])
+def test_the_work_of_a_turn_does_not_grow_with_the_shard(source, text, monkeypatch):
+    """Only others have tea, and the caller's rows share their shortened place. Work is counted in executed lines."""
+    monkeypatch.setattr(index_pages, "STEP_COST", 1)
+    monkeypatch.setattr(index_pages, "ROWS_AT_ONCE", 8)
+    monkeypatch.setattr(index_pages, "POSTINGS_AT_ONCE", 8)
+    monkeypatch.setattr(index_pages, "ENTRIES_AT_ONCE", 8)
+    monkeypatch.setattr(store, "PLACE_BYTES_MAX", 1)
+
+    def longest_turn(count):
+        shard = Shard(source)
+        shard.fill(count, "pie")
+        shard.fill(count, "tea cake", BEN)
+        lines = [0]
+
+        def trace(*_):
+            lines[-1] += 1
+            return trace
+
+        previous = sys.gettrace()
+        sys.settrace(trace)
+        try:
+            shard.page("mine", json.dumps({"where": {"text": text}, "limit": 2}).encode(), ANN, lambda: lines.append(0))
+        finally:
+            sys.settrace(previous)
+        return max(lines)
+
+    assert longest_turn(320) <= 1.2 * longest_turn(40)
 
 
 def test_the_pages_of_shards_merge_by_score_and_then_by_a_decimal():

@@ -281,6 +281,15 @@ def test_an_invalid_aggregate_is_reported_with_its_location(changes: dict[str, A
         BundleLoader().load(bundle(exports={"first": {"result": "Account"}}, aggregates={"All": aggregate}).encode())
 
 
+def test_a_manifest_can_rank_an_index_from_edition_0_8_on() -> None:
+    aggregate = {"source": "title", "gate": "anyone", "measures": {"it": {"kind": "index", "words": "text", "ranked": True}}}
+    records = {"Account": {"owner": "Principal", "cents": "int"}, "Title": {"text": "str"}}
+    ranked = bundle(records=records, exports={"title": {"result": "Title"}}, aggregates={"All": aggregate})
+    assert BundleLoader().load(ranked.pinned(8).encode()).aggregates["All"].indexes["it"].search.is_ranked
+    with pytest.raises(InvalidBundle, match=r"aggregates.All: .*needs a pin to edition 0.8"):
+        BundleLoader().load(ranked.pinned(7).encode())
+
+
 WORDY: dict[str, Any] = {
     "document": "Post",
     "module": "post.js",

@@ -62,6 +62,8 @@ class Agreement(RuleBasedStateMachine):
         pairs = sorted(((k, v) for (f, k), v in self.model.items() if f == family and start <= k < end), reverse=reverse)
         for engine in (self.rocks, self.memory):
             assert list(engine.scan(family, start, end, limit=limit, reverse=reverse)) == pairs[:limit]
+            if limit is not None:
+                assert engine.scan_keys(family, start, end, limit=limit, reverse=reverse) == [key for key, _ in pairs[:limit]]
 
     @rule(family=FAMILIES, key=KEYS)
     def get(self, family: Family, key: bytes) -> None:

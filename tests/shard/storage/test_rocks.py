@@ -709,6 +709,27 @@ def test_a_corrupt_table_file_is_detected_and_never_shortens_a_read(tmp_path: Pa
     assert told >= 1
 
 
+def test_a_scan_of_keys_reports_a_corrupt_block_instead_of_ending_there(tmp_path: Path) -> None:
+    engine = RocksEngine.open(tmp_path)
+    batch = Batch()
+    for number in range(3000):
+        batch.put(Family.WAITS, number.to_bytes(2) + os.urandom(40), b"")
+    engine.write(batch)
+    others = set(tmp_path.glob("*.sst"))
+    engine.flush([Family.WAITS])
+    (table,) = set(tmp_path.glob("*.sst")) - others
+    engine.close()
+    rotten = bytearray(table.read_bytes())
+    rotten[len(rotten) // 2] ^= 0x20
+    table.write_bytes(rotten)
+
+    engine = RocksEngine.open(tmp_path)
+    assert len(engine.scan_keys(Family.WAITS, b"", b"\xff", limit=100)) == 100
+    with pytest.raises(StorageDamaged):
+        engine.scan_keys(Family.WAITS, b"", b"\xff", limit=3000)
+    engine.close()
+
+
 def test_a_lost_table_file_keeps_the_engine_from_opening(tmp_path: Path) -> None:
     engine = RocksEngine.open(tmp_path)
     fill(engine)
