@@ -42,9 +42,9 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core import node_metadata
 from cluster.node.core.context import CoreContext
 from cluster.node.core.replicas.custody import RECOVERED, Custody
-from cluster.node.core.replicas.labels import labels_of
+from cluster.node.core.replicas.labels import labels_of, labels_of_stopped
 from cluster.node.core.replicas.lost_logs import LostLogs
-from cluster.node.core.replicas.registry import ReplicaRegistry, is_empty, retired_record
+from cluster.node.core.replicas.registry import ReplicaRegistry, is_empty
 from cluster.node.core.replicas.retired_store import CopyRelocator
 from cluster.node.core.replicas.survivors import Survivors, surviving
 from cluster.raft.configuration import encode, highest_of, single_survivor
@@ -289,11 +289,8 @@ class QuorumRecovery:
         record = self._held.records[shard]
 
         if storage_id is None:
-            has_duplicate = any(
-                self._held.aside[each].reserve.lost == record.lost for each in self._aside.storage_ids_of(shard)
-            )
-            if salvage.damaged_through and not has_duplicate:  # reviving it cuts off its log
-                self._aside.set_aside(retired_record(record, None, Term(0), "its log is corrupt"), keeps_original=True)
+            if salvage.damaged_through:  # reviving it cuts off its log
+                self._aside.duplicate_stopped(record, labels_of_stopped(record.shard, salvage), "its log is corrupt")
         elif record.replica or record.lost:
             if not record.reserve:
                 self._custody.retire(shard, Term(0), RECOVERED)

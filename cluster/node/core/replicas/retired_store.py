@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from cluster.errors import StorageDamaged
-from cluster.ids import ShardId
+from cluster.ids import LogIndex, ShardId, Term
 from cluster.node.core.context import CoreContext
 from cluster.node.core.node_metadata import Phase, RelocatedCopyRecord, ReplicaRecord
 from cluster.node.core.replicas.labels import within
@@ -146,6 +146,15 @@ class CopyRelocator:
         if record.shard.shard not in self._moving:
             self._begin(record, keeps_original=keeps_original)
 
+    def duplicate_stopped(self, record: ReplicaRecord, labels: tuple[Label, ...], why: str) -> None:
+        """Start to duplicate a stopped replica as a retired copy with these labels, unless such a copy is aside.
+
+        The replica's ID does not identify its data: the record of a loss keeps the ID after the data has been set aside.
+        """
+        aside = [self._held.aside[storage_id].reserve for storage_id in self.storage_ids_of(record.shard.shard)]
+        if not any(each.lost == record.lost and _have_same_entries(each.labels or (), labels) for each in aside):
+            self.set_aside(replace(retired_record(record, None, Term(0), why), labels=labels), keeps_original=True)
+
     def copy_aside(self, replica: ShardReplica, labels: tuple[Label, ...], why: str) -> None:
         """Suspend a running replica, and start to duplicate it as a retired copy with these labels.
 
@@ -256,6 +265,15 @@ class CopyRelocator:
         erase_stored(storage_id, self._turn.batch)
         self._held.drop_aside(storage_id)
         self._salvages.pop(storage_id, None)
+
+
+def _have_same_entries(own: Sequence[Label], other: Sequence[Label]) -> bool:
+    """Whether the labels of two copies are equal, except for how far each copy has replayed its log."""
+
+    def before_replay(labels: Sequence[Label]) -> list[Label]:
+        return [replace(each, history_through=LogIndex(0)) for each in labels]
+
+    return before_replay(own) == before_replay(other)
 
 
 def _includes(own: Label, other: Label) -> bool:

@@ -4,6 +4,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from msgspec import structs
 
 from cluster import errors
 from cluster.node.core.replicas.labels import labels_of
@@ -282,6 +283,38 @@ def test_a_lost_replica_is_revived_under_an_unused_id_and_its_corrupt_log_is_dup
     recovery.recover(order_for(node), node.world.now_ms)
     assert read_numbers(node, "a") == [0]
     assert not recovery.is_source(node.core.replicas[SHARD])
+
+
+def test_a_corrupt_log_is_duplicated_although_an_empty_copy_has_the_id_of_its_replica():
+    node, _ = survive("a")
+    last = node.core.replicas[SHARD].raft.last_index
+    replica_set = restart(node, lambda node: rot_entry(node, last))
+    stored = read_stored(node)
+    assert replica_set.lifecycle.make_way(SHARD, 0)
+    node.world.run_until(lambda: not replica_set.recovery.is_moving(SHARD), 1_000)
+    assert SHARD in replica_set.registry.lost
+
+    finish_moves(node)
+    assert replica_set.recovery.revive(SHARD, (), node.world.now_ms)
+    await_replica(node)
+
+    assert stored in [read_stored(node, storage_id) for storage_id in replica_set.relocator.storage_ids_of(SHARD)]
+
+
+@pytest.mark.parametrize(
+    ("change", "moves"), [({}, 0), ({"history_through": 99}, 0), ({"index": 1}, 1), ({"index": 99}, 1), ({"line": 1}, 1)]
+)
+def test_only_a_copy_with_the_same_entries_counts_as_the_duplicate_of_a_corrupt_log(change, moves):
+    node, _ = survive("a")
+    last = node.core.replicas[SHARD].raft.last_index
+    relocator = restart(node, lambda node: rot_entry(node, last)).relocator
+    assert finish_moves(node) == 1
+    ((storage_id, record),) = relocator.retired_copies()
+
+    labels = tuple(structs.replace(each, **change) for each in record.labels)
+    relocator.update(storage_id, structs.replace(record, labels=labels))
+
+    assert finish_moves(node) == moves
 
 
 def test_a_retired_copy_takes_the_place_of_a_corrupt_replica():
