@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.checker import Checker
+from chaos.checkers.polling import TIMER_MS_MIN
 from chaos.checkers.violation import Violation
 from cluster.ids import NodeId
 from cluster.shard.model.entries import LogCommand
@@ -21,27 +22,46 @@ TURNS_MAX: Final = 1_000
 
 
 class BusyLoops(Checker):
-    """A checker that fails the run if a node spins: it takes too many turns without waiting or running a command."""
+    """A checker that fails the run if a node spins: it takes too many turns without waiting or running a command.
+
+    A turn that continues one of the simulator's long pauses does useful work. It counts only if something else also requests
+    the next turn.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.needed = world.scenario.crowd is None  # thousands of viewers may get a turn each
         self._turns: dict[NodeId, int] = {}
+        self._resumed: set[NodeId] = set()
+        """The nodes that have continued a long pause in their current turn."""
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         self._turns[node.name] = 0
 
+    def resumed(self, node: SimulatedNode) -> None:
+        self._resumed.add(node.name)
+
     def turned(self, node: SimulatedNode) -> None:
-        turns = self._turns[node.name] = 0 if node.waits else self._turns.get(node.name, 0) + 1
-        if turns > TURNS_MAX:
-            raise Violation(
-                "liveness", f"busy loop: {node.name} ran {turns} turns without waiting, because of {', '.join(_causes(node))}"
-            )
+        has_resumed = node.name in self._resumed
+        self._resumed.discard(node.name)
+        if node.waits:
+            self._turns[node.name] = 0
+        elif not has_resumed or _causes(node):
+            turns = self._turns[node.name] = self._turns.get(node.name, 0) + 1
+            if turns > TURNS_MAX:
+                causes = ", ".join(_causes(node)) or "paused work or a sync"
+                raise Violation("liveness", f"busy loop: {node.name} ran {turns} turns without waiting, because of {causes}")
 
 
 def _causes(node: SimulatedNode) -> list[str]:
-    """The background tasks and shards that request the next turn."""
+    """The background tasks, shards and timers that request the next turn."""
     core = node.core
-    parts = [type(part).__name__ for part in core.tasks.all if part.busy or part.deadline_ms <= node.clock_ms]
-    shards = [f"shard {shard}" for shard in core._schedule.ready | core._schedule.to_apply]
-    return [*parts, *shards] or ["a timer"]
+    schedule = core._schedule
+    due_ms = node.clock_ms + TIMER_MS_MIN
+    causes = [type(part).__name__ for part in core.tasks.all if part.busy or part.deadline_ms <= due_ms]
+    causes += [f"shard {shard}" for shard in schedule.ready | schedule.to_apply]
+    if schedule.busy and not causes:
+        causes.append("housekeeping or an election")
+    if min(core.network.heartbeats.due_ms, schedule.deadline_ms, core.context.clocks.at_ms(schedule.due_ms)) <= due_ms:
+        causes.append("a timer")
+    return causes

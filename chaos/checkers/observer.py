@@ -57,6 +57,9 @@ class Observer:
     def reading(self, replica: ShardReplica, live: LiveDocument) -> None:
         """Called before a read that may pause. If it does, `applied` finds the document busy, and may never see this state."""
 
+    def resumed(self, node: SimulatedNode) -> None:
+        """Called when a node gives a slice to work that the simulator has paused for long. A run has few such pauses."""
+
     def turned(self, node: SimulatedNode) -> None:
         """Called after each turn of a node."""
 
