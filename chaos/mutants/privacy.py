@@ -303,5 +303,8 @@ def typed_reads_share_a_response(patch: Patch) -> None:
 
 @mutant("a stranger receives the refusal of an identify handler", case="field/gate/plain/identify/hidden write/live")
 def refusal_of_claims_returned(patch: Patch) -> None:
-    ungated = Trigger("", lambda: None, undone_by_refusal=True)
-    patch.set(DocumentInstance, "_identify", lambda instance, channel, run: instance.run_channel(channel, run, ungated))
+    def identify(self: DocumentInstance, channel: Any, invocation: Any) -> Any:
+        ungated = Trigger("", lambda: None, undone_by_refusal=True)
+        return self.run_channel(channel, invocation, invocation.caller, ungated)
+
+    patch.set(DocumentInstance, "_identify", identify)
