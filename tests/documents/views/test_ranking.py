@@ -50,7 +50,7 @@ def test_every_page_equals_the_model_while_documents_change(step_cost, at_once, 
     monkeypatch.setattr(index_pages, "ROWS_AT_ONCE", at_once)
     monkeypatch.setattr(index_pages, "POSTINGS_AT_ONCE", 4 * at_once)
     monkeypatch.setattr(index_pages, "ENTRIES_AT_ONCE", entries)
-    monkeypatch.setattr(index_pages, "LOOKUP_SHARES", shares)
+    monkeypatch.setattr(index_pages, "RANKED_SHARES", shares)
     monkeypatch.setattr(index_pages, "EXAMINED_COST", 100)
     monkeypatch.setattr(store, "PLACE_BYTES_MAX", 2 * at_once)
     monkeypatch.setattr(store, "POSTED_MAX", 6)
