@@ -60,7 +60,7 @@ connect().query<Measured<typeof Wealth>>("purse", "Wealth").watch((all) => {
   all.coins.trim();
 });
 connect().query<Listed<typeof Wealth>>("purse", "Wealth/listed").watch((rows) => rows.map(({ value }) => value.count.toFixed()));
-const Searched = purse.aggregate(worth, { gate: anyone, measures: { all: measure.index(["count"], { words: "giver" }) } });
+const Searched = purse.aggregate(worth, { gate: anyone, measures: { all: measure.index(["count"], { words: "giver", ranked: true }) } });
 const Sorted = purse.aggregate(worth, { gate: anyone, measures: { all: measure.index(["giver"], { words: "giver" }) } });
 declare const searched: Listed<typeof Searched>[number], sorted: Listed<typeof Sorted>[number];
 searched.value.count.toFixed();
