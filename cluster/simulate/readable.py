@@ -17,6 +17,7 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.calls import Requests
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.documents.views.indexes import PAGE_SIZE_MAX, IndexQuery, Order, Scope
+from cluster.documents.views.ranking import weigh
 from cluster.documents.views.scoped_measures import ScopedMeasure
 from cluster.documents.views.terms import SearchFields
 from cluster.errors import PermissionDenied
@@ -124,10 +125,19 @@ class Reader:
                 return rows
 
     def _terms(self, document: DocumentId, export: str, search: SearchFields) -> list[str]:
-        """Return the terms that find a document. Repeated searches reveal all of them, but not their order in the text."""
+        """Return the terms that find a document, with their weights if the index is ranked.
+
+        Repeated searches reveal all of these, but not the order of the words in the text.
+        """
         exports = instance.exports if (instance := self._node.document(document).instance) is not None else None
         assert exports is not None, "the document has a row"
-        return sorted(search.pack(msgspec.json.decode(exports.shown())[export]).decode().strip("\n").split("\n"))
+        value = msgspec.json.decode(exports.shown())[export]
+        packed = search.pack(value)
+        terms = packed.decode().split("\n")[1:-1]
+        if search.is_ranked:
+            weights = weigh(search.text_of(value), packed)
+            terms = [f"{term} (weight {weight})" for term, weight in zip(terms, weights, strict=True)]
+        return sorted(terms)
 
     def _feed(self, space: str, aggregate: str) -> dict[str, Any]:
         values: dict[str, Any] = {}

@@ -10,7 +10,16 @@ ANN, BOB = "ann@acme", "bob@acme"
 
 @pytest.fixture(scope="module")
 def check(tmp_path_factory):
-    (file := tmp_path_factory.mktemp("tickets") / "tickets.py").write_text(TICKETS)
+    return checker(tmp_path_factory.mktemp("tickets"), TICKETS)
+
+
+@pytest.fixture(scope="module")
+def check_ranked(tmp_path_factory):
+    return checker(tmp_path_factory.mktemp("ranked"), TICKETS.replace('"0.6"', '"0.8"').replace("tags=", "ranked=True, tags="))
+
+
+def checker(folder, source):
+    (file := folder / "tickets.py").write_text(source)
     cls = load(file)
 
     def check(owner, field, secrets):
@@ -37,3 +46,13 @@ def test_the_words_of_a_row_that_the_viewer_cannot_find_are_hidden(check):
 
 def test_the_order_case_and_frequency_of_words_are_hidden(check):
     check(BOB, "text", ["dog bites man", "Man bites dog, dog"])
+
+
+def test_a_ranked_index_reveals_the_frequency_of_words(check_ranked):
+    with pytest.raises(Leak, match=r"(?s)searchable words and tags of Tickets\.mine.*dog \(weight"):
+        check_ranked(BOB, "text", ["dog bites man, man", "dog bites man, dog"])
+
+
+def test_a_ranked_index_hides_the_order_of_words_and_the_rows_of_others(check_ranked):
+    check_ranked(BOB, "text", ["dog bites man", "Man bites dog"])
+    check_ranked(ANN, "text", ["", "dog dog"])
