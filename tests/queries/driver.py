@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
-from itertools import combinations
+from itertools import combinations, count, islice
 
 import msgspec
 
 from cluster.foundation.session.operations import Kind
 from tests.queries.consumers import LiveQuery, Mirror
 from tests.queries.model import comparable
-from tests.queries.notes import KEYS, SCOPED, Query, draw_code, draw_note, draw_query
+from tests.queries.notes import INDEXES, KEYS, SCOPED, Query, draw_code, draw_note, draw_query
 from tests.queries.sites import SPACE
 
 EXTRA_CHECKS_MAX = 200
@@ -46,6 +46,7 @@ class Driver:
         self.mirrors = [Mirror(self.site, public=public) for public in (False, True)]
         self.live = [LiveQuery(self.site, Query())]
         self.live_scoped = []
+        self.live_ranked = []
 
     def log(self, *step):
         print(f"{self.site.world.now_ms:8.0f} ms", *step)
@@ -55,6 +56,16 @@ class Driver:
         name = self.random.choice(self.code.indexes)
         query = draw_query(self.random, name)
         return query if self.model.result(self.code, query)["rows"] else draw_query(self.random, name)
+
+    def draw_ranked(self):
+        """Draw a ranked search, and prefer one with many matches."""
+        names = [name for name in self.code.indexes if INDEXES[name].ranked]
+        drawn = (draw_query(self.random, self.random.choice(names)) for _ in count())
+        return max(islice((each for each in drawn if each.is_ranked), 4), key=lambda query: len(self.matches(query)))
+
+    def matches(self, query):
+        """The keys on all pages of a query, in order."""
+        return [row["document"] for row in self.model.result(self.code, query.asking(limit=len(KEYS)))["rows"]]
 
     def draw_scoped(self):
         return draw_query(self.random, self.random.choice(self.code.scoped))
@@ -112,7 +123,7 @@ class Driver:
 
     def deploy(self, code):
         self.log("deploy", code)
-        for queries in (self.live, self.live_scoped):
+        for queries in (self.live, self.live_scoped, self.live_ranked):
             for live in [each for each in queries if each.query.index not in ("", *code.declared)]:
                 queries.remove(live)
                 live.close()
@@ -126,7 +137,14 @@ class Driver:
 
     def check(self):
         """Make every kind of comparison. The order is random, so that each kind is sometimes the first after a fault."""
-        checks = [self.check_everything, self.check_paging, self.check_race, self.check_feeds, self.check_live]
+        checks = [
+            self.check_everything,
+            self.check_paging,
+            self.check_ranking,
+            self.check_race,
+            self.check_feeds,
+            self.check_live,
+        ]
         for check in self.random.sample(checks, len(checks)):
             check()
 
@@ -135,6 +153,7 @@ class Driver:
         for check, kinds in (
             (self.check_everything, {"where", "start", "stop", "reverse", "text", "prefix", "labels", "team"}),
             (self.check_paging, {"after"}),
+            (self.check_ranking, {"ranked after", "promotion"}),
             (self.check_race, {"race"}),
             (self.check_feeds, {"removal in the full feed", "removal in the public feed"}),
             (self.check_live, {"live page", "live measures", "live scoped measure"}),
@@ -156,6 +175,7 @@ class Driver:
             self.seen.update(name for name in ("start", "stop", "reverse", "after") if query.page.get(name))
             self.seen.update(name if name in ("text", "labels", "team") else "where" for name in where)
             self.seen["prefix"] += where.get("text", "").endswith("*")
+            self.seen["ranked after"] += query.is_ranked and after is not None
         return result
 
     def check_everything(self):
@@ -169,20 +189,38 @@ class Driver:
         for query in [whole, *(self.draw_query() for _ in range(4))]:
             self.check_result(query)
 
-    def check_paging(self):
+    def check_paging(self, query=None):
         """Each page continues after the last row of the previous one, even if that row has moved."""
-        query = self.draw_query()
+        query = query or self.draw_query()
         page = self.check_result(query)
         while page["next"]:
-            last = page["rows"][-1]
+            last = self.model.place(query, page["rows"][-1])
             if self.random.random() < 0.2:
                 self.put(self.random.choice([last["document"], self.random.choice(KEYS)]))
             page = self.check_result(query.asking(after=page["next"], limit=self.random.randint(1, 8)), last)
 
+    def check_ranking(self):
+        """Page through a ranked search. Then its worst match repeats the words, and a live page must follow."""
+        query = self.draw_ranked()
+        if len(self.live_ranked) >= LIVE_PAGES:
+            self.live_ranked.pop(0).close()
+        self.live_ranked.append(live := LiveQuery(self.site, query))
+        self.check_paging(query)
+        self._await_result(live)
+        if not (before := self.matches(query)):
+            return
+
+        key = before[-1]
+        repeated = f" {query.page['where']['text'].rstrip('*')}" * self.random.randint(1, 9)
+        if "hush" not in repeated:  # no note may have the secret of another
+            self.put(key, self.notes[key] | {"text": self.notes[key]["text"] + repeated})
+            self._await_result(live)
+            self.seen["promotion"] += self.matches(query).index(key) < min(before.index(key), query.page["limit"])
+
     def check_race(self):
         """A query reflects the writes that were acknowledged before it began, and each other one wholly or not at all."""
         client = self.site.client
-        (draw,) = self.random.choices((Query, self.draw_scoped, self.draw_query), (3, 2, 7))
+        (draw,) = self.random.choices((Query, self.draw_scoped, self.draw_query, self.draw_ranked), (3, 2, 6, 2))
         query = draw()
         found = [row["document"] for row in self.model.result(self.code, query).get("rows", ())]
         writes = {key: self.draw_edit(key) for key in self.random.sample(found + self.random.sample(list(self.notes), 3), 3)}
@@ -224,13 +262,9 @@ class Driver:
 
     def check_live(self):
         """Every live query reaches the current result. The oldest page is then replaced."""
-        world = self.site.world
-        for live in self.live + self.live_scoped:
-            expected, patches = self.model.result(self.code, live.query), live.patches
-            deadline_ms = world.now_ms + LIVE_WITHIN_MS
-            while live.read() != expected and world.now_ms < deadline_ms:
-                world.run(10)
-            assert live.read() == expected, f"live {live.query}"
+        for live in self.live + self.live_scoped + self.live_ranked:
+            patches = live.patches
+            self._await_result(live)
             kind = "scoped measure" if live.query.index in SCOPED else "page" if live.query.index else "measures"
             self.seen[f"live {kind}"] += live.patches > patches
 
@@ -240,6 +274,14 @@ class Driver:
         if len(self.live_scoped) >= LIVE_PAGES:
             self.live_scoped.pop(0).close()
         self.live_scoped.append(LiveQuery(self.site, self.draw_scoped()))
+
+    def _await_result(self, live):
+        world = self.site.world
+        expected = self.model.result(self.code, live.query)
+        deadline_ms = world.now_ms + LIVE_WITHIN_MS
+        while live.read() != expected and world.now_ms < deadline_ms:
+            world.run(10)
+        assert live.read() == expected, f"live {live.query}"
 
     def check_upgrading(self, old, intact):
         """Compare each query while some notes may still run the `old` code, and return whether the upgrades have ended.

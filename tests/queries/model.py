@@ -1,11 +1,14 @@
-"""The oracle: the notes in SQLite, which filters, sorts, searches and sums them without any of Moot's code."""
+"""The oracle: the notes in SQLite, which filters, sorts, searches, ranks and sums them without any of Moot's code."""
 
 from __future__ import annotations
 
 import json
+import math
 import sqlite3
+from collections import Counter
 from contextlib import contextmanager
 from decimal import Decimal
+from fractions import Fraction
 
 from tests.queries.notes import INDEXES, SCOPED, VALUES
 
@@ -16,12 +19,19 @@ CREATE TABLE notes (
     labels TEXT, members TEXT, team TEXT, draft INT
 );
 CREATE VIRTUAL TABLE texts USING fts5(key UNINDEXED, text, tokenize = 'unicode61 remove_diacritics 2');
+CREATE VIRTUAL TABLE occurrences USING fts5vocab(texts, instance);
 """
 EXPORTS = """
 WITH exports AS (
-    SELECT key, rank + ? AS rank, title, price, places, weight, due, labels, members, team FROM notes WHERE ? OR NOT draft
+    SELECT key, rank + ? AS rank, title, price, places, weight, due, labels, members, team, score_of(key) AS score
+    FROM notes WHERE ? OR NOT draft
 )
 """
+MOST_FREQUENT = """
+SELECT key, doc, max(times) FROM (SELECT doc, count(*) AS times FROM occurrences WHERE term GLOB ? GROUP BY doc, term)
+JOIN texts ON texts.rowid = doc GROUP BY doc
+"""
+"""For each note, how often it has the most frequent of the words that match a pattern."""
 SCALARS = {
     "notes": "count(*)",
     "ranks": "ifnull(sum(rank), 0)",
@@ -43,6 +53,13 @@ def decimal_text(thousandths, places):
     return f"{Decimal(thousandths) / 1000:.{places}f}"
 
 
+def weight(count, length):
+    """BM25 without word rarity, in 255ths. The average length is 100, and lengths grow in steps of the root of 2."""
+    rounded = math.floor(2 ** ((math.floor(2 * math.log2(length)) + 1) / 2))
+    k1, b = Fraction("1.2"), Fraction("0.75")
+    return math.floor(255 * count / (count + k1 * (1 - b + b * rounded / 100)))
+
+
 def comparable(result):
     """A result of the cluster in the form of `Model.result`, which has no token and says only whether rows follow."""
     if "rows" in result:
@@ -54,9 +71,11 @@ class Model:
     """The notes that the cluster has acknowledged. Each query names the version of the code that exports them."""
 
     def __init__(self):
+        self._scores = Counter()
         self._database = sqlite3.connect(":memory:", isolation_level=None)
         self._database.row_factory = sqlite3.Row
         self._database.create_function("decimal_text", 2, decimal_text)
+        self._database.create_function("score_of", 1, lambda key: self._scores[key])
         self._database.executescript(SCHEMA)
 
     def close(self):
@@ -90,7 +109,7 @@ class Model:
             self._database.execute("ROLLBACK")
 
     def result(self, code, query, after=None):
-        """The result of a query. after: the last row of the previous page."""
+        """The result of a query. after: the `place` of the last row of the previous page."""
         if not query.index:
             measures = {name: self._measure(code, name) for name in code.measures}
             return {"documents": measures["notes"], "value": measures}
@@ -101,10 +120,25 @@ class Model:
 
         conditions = list(_conditions(query, after))
         direction = "DESC" if query.page["reverse"] else "ASC"
-        order = ", ".join(f"{name} {direction}" for name in (*INDEXES[query.index].by, "key"))
+        order = ", ".join(["score DESC", *(f"{name} {direction}" for name in (*INDEXES[query.index].by, "key"))])
+        self._scores = self.scores(query)
         clauses = f"WHERE {' AND '.join(sql for sql, *_ in conditions)} ORDER BY {order}"
         rows = self._rows(code, clauses, [value for _, *values in conditions for value in values])
         return {"rows": rows[: query.page["limit"]], "more": len(rows) > query.page["limit"]}
+
+    def scores(self, query):
+        """The score of each note that has a searched word, by key. Empty unless the query is ranked."""
+        scores = Counter()
+        if query.is_ranked:
+            lengths = dict(self._database.execute("SELECT doc, count(*) FROM occurrences GROUP BY doc").fetchall())
+            for pattern in set(query.page["where"]["text"].lower().replace("é", "e").split()):
+                for key, number, count in self._database.execute(MOST_FREQUENT, [pattern]):
+                    scores[key] += weight(count, lengths[number])
+        return scores
+
+    def place(self, query, row):
+        """A row with its current score. The next page starts there, even if the note changes."""
+        return row | {"score": self.scores(query)[row["document"]]}
 
     def feed(self, code, *, public):
         """The values that a consumer holds once it has caught up, by key."""
@@ -161,4 +195,5 @@ def _conditions(query, after):
 
     if after is not None:
         last = [*(to_column(name, after["value"][name]) for name in index.by), after["document"]]
-        yield f"({', '.join(columns)}) {'<' if query.page['reverse'] else '>'} ({', '.join('?' * len(last))})", *last
+        follows = f"({', '.join(columns)}) {'<' if query.page['reverse'] else '>'} ({', '.join('?' * len(last))})"
+        yield f"(score < ? OR score = ? AND {follows})", after["score"], after["score"], *last

@@ -30,11 +30,12 @@ class Index(NamedTuple):
     personal: bool = False
     searchable: bool = False
     scoped: bool = False
+    ranked: bool = False
 
     @property
     def source(self):
         options = ['of="members"'] * self.personal + ['words="text", tags="labels", disclose=True'] * self.searchable
-        options += ['scope="team", allow=Team.is_agent'] * self.scoped
+        options += ['scope="team", allow=Team.is_agent'] * self.scoped + ["ranked=True"] * self.ranked
         return f"measure.index({', '.join([*map(repr, self.by), *options])})"
 
 
@@ -48,6 +49,9 @@ INDEXES = {
     "team_dues": Index(("due", "title"), scoped=True),
     "catalog": Index(("weight",), searchable=True),
     "due_titles": Index(("title", "due"), searchable=True),
+    "my_best": Index(("rank",), personal=True, searchable=True, ranked=True),
+    "team_best": Index(("price",), searchable=True, scoped=True, ranked=True),
+    "best": Index(("due", "title"), searchable=True, ranked=True),
 }
 MEASURES = {
     "notes": "measure.count()",
@@ -68,7 +72,7 @@ SCOPED = {
     for name in ("notes", "ranks", "prices", "first_due", "dearest", "lowest", "per_title", "prices_per_rank")
 }
 """The scoped measures, each with the measure that it computes for one team."""
-PERMANENT = frozenset({"mine", "agenda", "queue", "notes", "team_notes"})
+PERMANENT = frozenset({"mine", "agenda", "queue", "my_best", "notes", "team_notes"})
 """What every version declares. The public feed needs an index without `of`."""
 
 SOURCE = """# moot: edition = "0.8"
@@ -183,6 +187,10 @@ class Query:
     def name(self):
         return f"Notes.{self.index}" if self.index else "Notes"
 
+    @property
+    def is_ranked(self):
+        return self.index in INDEXES and INDEXES[self.index].ranked and "text" in self.page["where"]
+
     def asking(self, **changes):
         return replace(self, page=self.page | changes)
 
@@ -200,11 +208,12 @@ def draw_code(random):
 
 def draw_note(random, key):
     secret = secret_of(key)
+    length = random.randrange(random.choice((9, 9, 9, 9, 150)))
     return {name: random.choice(values) for name, values in VALUES.items()} | {
         "title": random.choice([*VALUES["title"], secret, secret]),
         "due": random.choice([*VALUES["due"], None]),
         "labels": random.choices([*LABELS, secret], k=random.randrange(5)),
-        "text": random.choice([" ", ", ", "\n"]).join([*random.choices(WORDS, k=random.randrange(9)), secret]),
+        "text": random.choice([" ", ", ", "\n"]).join([*random.choices(WORDS, k=length), secret]),
         "members": random.choices(USERS, k=random.randrange(6)),
         "team": random.choice([*TEAMS, *TEAMS, None, "", "red\nred2"]),
         "draft": random.random() < 0.15,
