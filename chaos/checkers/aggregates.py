@@ -4,7 +4,7 @@ A leader's index has the current value of each document whose changes it has pro
 once, with a value that it had at some time since the query began, and includes every document that is known to exist.
 
 A client that pages through an index finds each unmodified document exactly once, in sort order. A search finds only the
-caller's documents that match.
+caller's documents that match, and in a ranked index the best matches first.
 
 A deployment that affects no export upgrades no idle document.
 """
@@ -34,7 +34,9 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 SPACE = "score"
-SEARCHED = "Scores.searched"
+WEIGHED = "Scores.weighed"
+"""A ranked index. The remainder of a document's number by 3 is how often it repeats a searched word."""
+SEARCHED = ("Scores.searched", WEIGHED)
 SEARCH = {"text": "score ev*"}
 """The filter of every query on `SEARCHED`. It matches the documents with an even number."""
 AGGREGATE = "Scores"
@@ -157,7 +159,7 @@ class Aggregates(WorkloadChecker):
         """Check a complete scan of an index. rows: the `Found.rows` of all pages."""
         self.world.marks["indexes_searched"] += 1
         places = [(row["value"]["number"], row["document"]) for row in rows]
-        if places != sorted(set(places), reverse=msgspec.json.decode(call.payload)["reverse"]):
+        if places != in_order(call.channel, places, reverse=msgspec.json.decode(call.payload)["reverse"]):
             raise Violation(
                 "aggregates", f"{call.client} received an index page with unordered or duplicate documents: {places}"
             )
@@ -188,9 +190,17 @@ class Aggregates(WorkloadChecker):
 
 def finds(index: str, principal: str, score: dict[str, Any]) -> bool:
     """Whether a principal's query on an index includes a document with this number and owner."""
-    if index == SEARCHED and score["number"] % 2:
+    if index in SEARCHED and score["number"] % 2:
         return False
     return index == "Scores.ranked" or score["owner"] == principal
+
+
+def in_order(index: str, places: list[tuple[int, str]], *, reverse: bool) -> list[tuple[int, str]]:
+    """The distinct pairs of number and key, in the order in which a query on an index returns them."""
+    ordered = sorted(set(places), reverse=reverse)
+    if index == WEIGHED:
+        ordered.sort(key=lambda place: -(place[0] % 3))
+    return ordered
 
 
 def _contribution_of(live: LiveDocument, replica: ShardReplica) -> Contribution | None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from chaos.checkers.aggregates import SEARCHED, SPACE, finds
+from chaos.checkers.aggregates import SEARCHED, SPACE, finds, in_order
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
 from cluster.documents.state.patches.patch import apply_patch
@@ -86,7 +86,7 @@ class LiveQueryChecker(WorkloadChecker):
             self._compare(page, page.view["value"]["numbers"], None)
             return
         rows, places = page.view["rows"], _places(page.view)
-        if places != sorted(set(places), reverse=page.asked["reverse"]) or len(places) > page.asked["limit"]:
+        if places != in_order(page.name, places, reverse=page.asked["reverse"]) or len(places) > page.asked["limit"]:
             raise Violation(
                 "live pages", f"{page.client} has a live page with unordered, duplicate or too many documents: {places}"
             )
@@ -118,7 +118,7 @@ class LiveQueryChecker(WorkloadChecker):
                 continue
             if key in numbers:
                 wrong = numbers[key] < least
-            elif self.world.aggregates.may_omit or page.name == SEARCHED:  # a later number may not match
+            elif self.world.aggregates.may_omit or page.name in SEARCHED:  # a later number may not match
                 wrong = False
             elif last is None:
                 wrong = True
@@ -154,7 +154,7 @@ class LiveQueryChecker(WorkloadChecker):
                     found.append(f"{page.client} has the aggregate {page.view['value']['numbers']} instead of {numbers}")
             else:
                 places = [(view["number"], key) for key, view in documents.items() if finds(page.name, page.principal, view)]
-                places.sort(reverse=page.pages[max(page.pages)]["reverse"])
+                places = in_order(page.name, places, reverse=page.pages[max(page.pages)]["reverse"])
                 wanted = places[: page.pages[max(page.pages)]["limit"]], len(places) > page.pages[max(page.pages)]["limit"]
                 shown = _places(page.view), bool(page.view["next"])
                 if shown != wanted:

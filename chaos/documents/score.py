@@ -34,6 +34,7 @@ class Score(Document, version=1):
     @read.export
     def given(self) -> Given | None:
         text = "Odd score" if self.number % 2 else "An even score"
+        text += " score" * (self.number % 3)
         return Given(self.name, self.number, self.owner, text) if self.number else None
 
 

@@ -415,7 +415,7 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
     source = streams.named("older code")
     if source.random() < OLDER_CODE_SHARE:
         # A kiosk's asks may end in ways that need format 3, and searches need format 6.
-        known = tuple(work for work in scenario.work if work.space != "kiosk" and work.channel != SEARCHED)
+        known = tuple(work for work in scenario.work if work.space != "kiosk" and work.channel not in SEARCHED)
         scenario = replace(scenario, newest_code_ms=source.uniform(50.0, SAFETY_MS * 0.8), work=known)
     elif theme is not Theme.LEASES:
         share = UPLOADS if archive is None else ARCHIVED_UPLOADS

@@ -50,7 +50,7 @@ _QUESTIONS = ("Scores.ranked", "Scores.ranked", "Scores.own", "Scores")
 
 
 def _questions(world: World) -> tuple[str, ...]:
-    return (*_QUESTIONS, aggregates.SEARCHED) if world.scenario.newest_code_ms is None else _QUESTIONS
+    return (*_QUESTIONS, *aggregates.SEARCHED) if world.scenario.newest_code_ms is None else _QUESTIONS
 
 
 def searchable(bundle: bytes) -> bytes:
@@ -103,7 +103,7 @@ class Watcher(SessionClient):
         self._step(WatchOpened(self._ticket, aggregates.SPACE, "", arguments=msgspec.json.encode(page.asked), query=name))
 
     def _drawn(self, name: str) -> dict[str, Any]:
-        where = aggregates.SEARCH if name == aggregates.SEARCHED else {}
+        where = aggregates.SEARCH if name in aggregates.SEARCHED else {}
         return {"where": where, "limit": self._source.choice((1, 2, 5, 30)), "reverse": self._source.random() < 0.5}
 
     def _leave(self, watch: int) -> None:

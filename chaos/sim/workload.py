@@ -440,8 +440,8 @@ class AggregateWorkload(Workload):
                 self._put(at_ms + source.uniform(0, 10), changed)
             for later_ms in (0.0, 4.0, 8.0, 16.0):  # while other queries are being served
                 self._add(at_ms + later_ms, source.randrange(self.clients), Kind.QUERY, "score", "", "Scores", unary=True)
-            index = source.choice(("Scores.ranked", "Scores.own", SEARCHED))
-            where = SEARCH if index == SEARCHED else {}
+            index = source.choice(("Scores.ranked", "Scores.own", *SEARCHED))
+            where = SEARCH if index in SEARCHED else {}
             page = msgspec.json.encode({"where": where, "limit": source.choice((1, 2, 5)), "reverse": source.random() < 0.5})
             for _ in range(3):  # at the same time
                 self._add(at_ms, source.randrange(self.clients), Kind.QUERY, "score", "", index, page, unary=True)
