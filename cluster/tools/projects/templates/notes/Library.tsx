@@ -14,7 +14,7 @@ async function createNote() {
   location.assign(`/${key}`);
 }
 
-/** The user's notes, most recently changed first. */
+/** The user's notes, most recently changed first. A search lists the best matches first. */
 export function Library({ current }: { current: string }) {
   const [text, setText] = useState("");
   const mine = useMemo(() => search(text), [text]);
