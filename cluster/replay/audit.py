@@ -168,7 +168,7 @@ def _compare(exported: dict[str, Any], changed: dict[str, Any], who: Principal, 
 
     def view_of(instance: Instance | None) -> bytes:
         if isinstance(instance, DocumentInstance):
-            found.roles.apply(instance, who, with_events=True)
+            found.roles.apply(instance, who)
         return _view(instance, who)
 
     for one, row, until_ms in zip(steps(exported), changed["commands"], [*times[1:], 0], strict=True):

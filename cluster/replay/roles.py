@@ -8,7 +8,7 @@ Invariant: a result that may depend on a missing verdict says so.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Instance
@@ -39,25 +39,46 @@ class TracedVerdicts(dict[str, bool]):
         return self.read.keys() - self.keys()
 
 
+class _ViewerVerdicts(dict[str, bool]):
+    """A viewer's verdicts, which report each source that is read without one."""
+
+    def __init__(self, known: Verdicts, report: Callable[[str], None]) -> None:
+        super().__init__(known)
+        self._report = report
+
+    def __missing__(self, source: str) -> bool:
+        self._report(source)
+        raise KeyError(source)
+
+
 class AssumedRoles:
     """The verdicts that a viewer is assumed to have had at every position, by the names of the roles in the class.
 
-    unknown: the other roles on which the results so far may depend. Whatever they guard was withheld.
+    unknown: the other roles that were read for the results so far. Whatever they guard was withheld.
     """
 
     def __init__(self, given: Mapping[str, bool] = NO_ENTRIES) -> None:
         self.given = dict(given)
         self.unknown: set[str] = set()
 
-    def apply(self, instance: DocumentInstance, who: Principal, *, with_events: bool = False) -> None:
-        """Give a viewer these verdicts in the document's current state, whose fields name the sources."""
+    def apply(self, instance: DocumentInstance, who: Principal) -> set[str]:
+        """Give a viewer these verdicts in the document's current state, whose fields name the sources.
+
+        Returns a set that collects the unknown roles that are read in this state.
+        """
+        missed: set[str] = set()
         roles = instance.roles
         if roles is None:
-            return
-        named = roles.named(roles.uses.watch if with_events else roles.uses.view)
-        assume(instance, who, {source: self.given[name] for name, source in named if name in self.given})
-        known = roles.verdicts_of(who)
-        self.unknown |= {name for name, source in named if source not in known}
+            return missed
+        named = roles.named(roles.uses.watch)
+
+        def report(read: str) -> None:
+            missed.update(name for name, source in named if source == read)
+            self.unknown |= missed
+
+        known = {source: self.given[name] for name, source in named if name in self.given}
+        roles.set_verdicts(who, _ViewerVerdicts(known, report))
+        return missed
 
 
 def assume(instance: Instance, who: Principal, verdicts: Verdicts) -> None:
@@ -65,11 +86,3 @@ def assume(instance: Instance, who: Principal, verdicts: Verdicts) -> None:
     if (roles := instance.roles) is not None:
         for source in {*roles.verdicts_of(who), *verdicts}:
             roles.set_verdict(who, source, verdicts.get(source))
-
-
-def unknown_at_gate(instance: DocumentInstance, who: Principal) -> list[str]:
-    """Return the roles that the gate can read, and for which a viewer has no verdict."""
-    roles = instance.roles
-    if roles is None:
-        return []
-    return sorted({name for name, source in roles.named(roles.uses.gate) if source not in roles.verdicts_of(who)})

@@ -24,7 +24,7 @@ from cluster.errors import InvalidRequest, PermissionDenied, PositionMoved, Unkn
 from cluster.ids import Position, Principal
 from cluster.replay.file import epoch_at, position_of
 from cluster.replay.redacted_export import NO_SEED, seen_past
-from cluster.replay.roles import AssumedRoles, unknown_at_gate
+from cluster.replay.roles import AssumedRoles
 from cluster.replay.verify import Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
 
@@ -151,8 +151,14 @@ def at(exported: dict[str, Any], index: int, epoch: int = 0) -> tuple[Position, 
     return reached[0], _existing(exported, *reached)
 
 
+def beginning(exported: dict[str, Any]) -> Position | None:
+    """Return the position at which a truncated or erased history begins, or None if it begins with the creation."""
+    return _begin_replay(exported).live.position if "record" in exported else None
+
+
 def _no_position(exported: dict[str, Any], epoch: int, index: int) -> UnknownDocument:
-    begins = f": it begins at {_begin_replay(exported).live.position}" if "record" in exported else ""
+    start = beginning(exported)
+    begins = "" if start is None else f": it begins at {start}"
     return UnknownDocument(f"{exported['document']} has no position {epoch}.{index} in this history{begins}")
 
 
@@ -242,8 +248,9 @@ def shown(
     """
     if who is None:
         return instance.state()
-    if not _admits(instance, who, roles):
-        unknown = ", ".join(unknown_at_gate(instance, who))
+    missed = set() if roles is None else roles.apply(instance, who)
+    if not instance.admits(who):
+        unknown = ", ".join(sorted(missed))
         why = f", but it depends on {unknown}, and the history has no verdicts of viewers" if unknown else ""
         raise PermissionDenied(f"the document's gate denied access to {who}{why}")
     view: dict[str, Any] = msgspec.json.decode(instance.view(who, instance.arguments(arguments)))

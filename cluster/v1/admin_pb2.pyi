@@ -3652,8 +3652,8 @@ class DeploySpaceResponse(_message.Message):
 
     @_builtins.property
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Warnings about data that will be lost, fields that more viewers may see, and names in the view that clients can read now
-        but that the new code removes. Each warning includes the file, the line and a suggested fix.
+        """Warnings about data that will be lost, fields that more viewers may see, policies that are not shared, and names in the view
+        that clients can read now but that the new code removes. Each warning includes the file, the line and a suggested fix.
         """
 
     def __init__(
@@ -3686,7 +3686,7 @@ class RollbackSpaceRequest(_message.Message):
     keep_fields: _builtins.bool
     """If true, the call changes nothing when the rollback would remove fields from documents, and the response sets `held_back`."""
     keep_audience: _builtins.bool
-    """If true, the call changes nothing when the rollback would show fields to more viewers, and the response sets `held_back`.
+    """If true, the call changes nothing when the rollback has `warnings`, and the response sets `held_back`.
     Releases before 0.5 ignore it.
     """
     def __init__(
@@ -3735,7 +3735,7 @@ class RollbackSpaceResponse(_message.Message):
 
     @_builtins.property
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """A warning for each field that more viewers may see after the rollback."""
+        """A warning for each field that more viewers may see after the rollback, and for each policy that is no longer shared."""
 
     @_builtins.property
     def fields_reset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:

@@ -923,7 +923,7 @@ def steps(
     ] = 1_000_000,
     only: Annotated[str, typer.Option("--only", help="Measure only the operations that contain this text.")] = "",
 ) -> None:
-    """Measure how long a non-terminating handler blocks its node, for each kind of operation.
+    """Measure how long a non-terminating handler runs, for each kind of operation.
 
     Each handler repeats one operation until it exhausts the default step budget. Times are process CPU time and include the
     rollback.

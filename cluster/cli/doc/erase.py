@@ -31,6 +31,7 @@ def erase(
     clients stay connected.
 
     `moot doc delete` keeps a document's history. To remove that history, run this command on the deleted document.
+    To remove refused attempts to create a document, create it and then erase it.
 
     Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected, nothing changed: the document never existed, or
     its replicas have diverged. 5 outcome unknown: retry.

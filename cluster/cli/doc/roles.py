@@ -17,7 +17,7 @@ from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import moment
 from cluster.ids import DocumentId, Principal
 from cluster.replay.roles import AssumedRoles
-from cluster.replay.timeline import Step, denials, role_names
+from cluster.replay.timeline import Step, beginning, denials, role_names
 from cluster.tools.admin.history import what_of
 
 Roles = Annotated[
@@ -31,6 +31,10 @@ Roles = Annotated[
 
 _VERDICTS: Final = {"yes": True, "no": False}
 _DECIDED: Final = {True: "said yes", False: "said no", None: "gave no verdict"}
+_OTHER_CAUSES: Final = (
+    "a verdict is also no if that document's gate denies the sender, its code does not share the policy with {space} or has no "
+    "such policy, the document does not exist, or its space has another owner"
+)
 
 
 def roles_given(options: list[str] | None, who: Principal | None) -> AssumedRoles:
@@ -90,9 +94,10 @@ def explain_denials(exported: dict[str, Any]) -> None:
     """Print the denied commands of a history, with the policies of other documents that they consulted."""
     with reading():
         found = list(denials(exported))
+        begins = beginning(exported)
     space = DocumentId.parse(exported["document"]).space
     rows = [_denial_row(denial, space) for denial in found]
-    if_json({"document": exported["document"], "denials": rows})
+    if_json({"document": exported["document"], "begins": None if begins is None else position_json(begins), "denials": rows})
 
     grid = table(">position", "=time (UTC)", "=who", "what", "ended", "why")
     for denial, row in zip(found, rows, strict=True):
@@ -108,7 +113,11 @@ def explain_denials(exported: dict[str, Any]) -> None:
     if rows:
         out.print(grid)
     else:
-        say("no command was denied", "dim")
+        say("no command in this history was denied", "dim")
+    if begins is not None:
+        say(f"the history begins at {begins}: nothing older is kept", "yellow")
+    if any(each["verdict"] is False for row in rows for each in row["verdicts"]):
+        say(_OTHER_CAUSES.format(space=space), "dim")
     for document, look in {each["document"]: each["next_step"] for row in rows for each in row["verdicts"]}.items():
         say(f"to see what changed in {document}:", hint=look)
     say("denied reads and watches are not logged", "dim")

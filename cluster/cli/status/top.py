@@ -32,8 +32,12 @@ def top(cluster: Cluster, once: Annotated[bool, typer.Option("--once", help="Pri
     """Show the current load by node, shard, document, user, handler and worker.
 
     The display covers the last 30 seconds and refreshes every second until Ctrl-C. Percentages are relative to one core, so a
-    node at 100% is saturated and delays all its clients. A paused document runs so long that nodes serve others in between.
-    Only operators see the names of documents and users. To diagnose high latency, use `moot status`.
+    node at 100% is saturated and delays all its clients. Only operators see the names of documents and users. To diagnose high
+    latency, use `moot status`.
+
+    A paused document runs so long that nodes serve others in between, while its own clients wait. "in handler" names the slow
+    code: `(read)` is a gate, policy, view or GET handler, and `(load)` is the loading of a large document. "now on" lists the
+    nodes on which it is paused at this moment, and is empty once the work has ended.
 
     Exit codes: 0 success. 3 no node is reachable. 4 authentication failed, or you have no role.
 

@@ -725,6 +725,17 @@ _OTHERS: Final = (
         entry="document:Stage",
     ),
     Explanation(
+        "policy-of",
+        "A `read.policy_of` whose policy is not shared or is itself another document's, or whose `key` is not a string field. "
+        "Only a warning: a policy that is shared only with other spaces, or that a new version stops sharing",
+        "`@read.policy(shared_with=...)` with the name of every space that uses the policy",
+        "A verdict reveals who has a role, so a document gives it only to the spaces that its policy names. "
+        "In any other space, the policy admits nobody.",
+        _STAFFED.format(", who: Principal", "who").replace("(shared_with='stage')", ""),
+        _STAFFED.format(", who: Principal", "who"),
+        entry="document:Stage",
+    ),
+    Explanation(
         "role",
         f"A call of a `read.policy_of` policy from {'; '.join(_UNATTENDED[:-1])}; or {_UNATTENDED[-1]}",
         "a check in a message handler, a policy, or a view with `who`",

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from cluster.client import connect
-from cluster.errors import HandlerRefused, PermissionDenied
+from cluster.errors import HandlerRefused, HistoryTrimmed, PermissionDenied
 from cluster.foundation.command_errors import Exit
 from cluster.ids import DocumentId, Principal
 from cluster.tools.dashboard.history_cache import CachedHistory
@@ -37,6 +37,7 @@ TICKET = (
 """
 )
 """The role `is_staff` has another name than its policy."""
+GATE = "who == self.customer or self.is_staff(who)"
 BOT = """
 class Bot(Document, space="bots"):
     gate = anyone
@@ -176,7 +177,7 @@ def test_why_blames_only_the_policies_that_a_command_read(home):
     assert by_role["verdicts"] == [{"document": "orgs/north", "policy": "is_agent", "verdict": False, "next_step": look}]
     assert (by_own_policy["channel"], by_own_policy["verdicts"]) == ("close", [])
     text = moot(home, "doc why t.json --denied").out
-    assert all(each in text for each in ("is_agent of orgs/north said no", "own rules", look)), text
+    assert all(each in text for each in ("is_agent of orgs/north said no", "own rules", "does not share", look)), text
     assert [moot(home, f"doc why t.json {more}").code for more in ("", "/said --denied")] == [Exit.USAGE] * 2
 
 
@@ -188,6 +189,46 @@ async def test_why_explains_a_refused_creation(tmp_path):
         (denial,) = (await node.json("doc why tickets/u --denied"))["denials"]
         assert (denial["code"], denial["verdicts"][0]["policy"]) == ("REFUSED", "is_member")
         await check_replay(node, "tickets/u")
+
+
+@pytest.mark.parametrize("options", ["", "--history"])
+async def test_a_refused_creation_is_erased_with_the_document(tmp_path, options):
+    async with help_desk(tmp_path) as (node, _):
+        with pytest.raises(HandlerRefused):
+            await node.stranger.create("tickets", "u", {"org": "north", "text": "Hi"})
+        erase = f"doc erase tickets/u --reason test {options}"
+        assert "create it first" in (await node.moot(erase)).err
+        await node.member.create("tickets", "u", {"org": "north", "text": "Hi"})
+        refusals = {"document": {"space": "tickets", "key": "u"}, "before_creation": True}
+        assert [row.sender for row in (await node.member.admin("ReadHistory", **refusals)).commands] == ["eve@rival"]
+        await node.json(erase)
+        with pytest.raises(HistoryTrimmed):
+            await node.member.admin("ReadHistory", **refusals)
+
+
+async def test_only_roles_that_were_read_are_suggested(tmp_path):
+    async with help_desk(tmp_path) as (node, _):
+        await deploy(node, "tickets", "Ticket", TICKET.replace(GATE, "self.is_member(who) and self.is_staff(who)"))
+        await node.member.create("tickets", "u", {"org": "north", "text": "Hi"})
+        for options, unknown in (("", "is_member"), ("--role is_member", "is_staff"), ("--role is_member=no", "")):
+            denied = await node.moot(f"doc show tickets/u --as {AGENT} {options}")
+            assert denied.code == Exit.USAGE
+            assert "".join(name for name in ("is_member", "is_staff") if name in denied.err) == unknown
+
+
+async def test_a_policy_that_is_not_shared_is_warned_of(tmp_path):
+    async def warnings(space, cls, source):
+        return "\n".join((await node.member.admin("DeploySpace", space=space, bundle=code_of(cls, source))).warnings)
+
+    withdrawn = "policy-of: is_agent is no longer shared with tickets"
+    mistyped = TICKET.replace('shared_with="tickets"', 'shared_with="ticket"', 1)
+    async with help_desk(tmp_path) as (node, _):
+        assert "policy-of: orgs.is_agent is shared only with ticket," in await warnings("tickets", "Ticket", mistyped)
+        assert await warnings("tickets", "Ticket", TICKET + "# again") == ""
+        assert withdrawn in await warnings("orgs", "Organization", mistyped)
+        assert withdrawn not in await warnings("orgs", "Organization", TICKET + "# again")
+        (warning,) = (await node.json("space rollback orgs"))["warnings"]
+        assert withdrawn in warning
 
 
 async def test_a_check_of_new_code_explains_what_it_cannot_know(tmp_path, monkeypatch):
@@ -265,6 +306,8 @@ async def test_an_erasure_takes_the_verdicts_along(tmp_path, options):
         assert "north" not in json.dumps(await node.json("doc log tickets/t"))
 
         if options:
+            assert (await node.json("doc why tickets/t --denied"))["begins"] == {"epoch": 1, "index": 5}
+            assert "the history begins at 1.5" in (await node.moot("doc why tickets/t --denied")).out
             await node.member.send("tickets", "t", "move", {"org": "north"})
         else:
             await node.member.create("tickets", "t", {"org": "north", "text": "Again"})

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from cluster.documents.api.document import marks_of
+from cluster.documents.api.document import spaces_sharing
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.state import Record
@@ -52,7 +52,7 @@ def _record_policies(declaration: Declaration) -> Iterator[object]:
 
 
 def _shared_policies(declaration: Declaration) -> list[object]:
-    shared = [each for each in declaration.viewer_policies.values() if any(mark.shared_with for mark in marks_of(each))]
+    shared = [each for each in declaration.viewer_policies.values() if spaces_sharing(each)]
     return [*shared, declaration.gate] if shared else []
 
 

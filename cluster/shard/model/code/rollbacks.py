@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.documents.deploy.version_check import audiences_grown, fields_dropped, fields_reset, goes_back
+from cluster.documents.deploy.version_check import audiences_grown, fields_dropped, fields_reset, goes_back, policies_withdrawn
 from cluster.documents.runtime import Program, Renames
 from cluster.documents.state.conversion import moved_fields
 from cluster.errors import InvalidRequest
@@ -31,7 +31,7 @@ class RollbackEffects:
     returns: whether documents with the latest code revert. If that needs a hook, they keep it until a later deployment.
     fields_dropped: the fields whose values documents lose, by their names in the code that the documents leave.
     fields_reset: the fields of the earlier code that start again from their defaults, or get the value of another field.
-    warnings: a warning for each field that more viewers may see.
+    warnings: a warning for each field that more viewers may see, and for each policy that is no longer shared.
     advice: what the operator can do to lose less, if anything.
     """
 
@@ -76,7 +76,7 @@ def predict_rollback(space: Space, program: Callable[[bytes], Program], *, undoe
     renamed = _distinct(old for _, old in missed if old)
 
     dropped: list[str] = []
-    warnings: list[str] = []
+    warnings = policies_withdrawn(program(space.code_hash), program(target))
     for before, after in upgrades:
         dropped += fields_dropped(program(before), program(after), logged_for(before, after))
         warnings += audiences_grown(program(before), program(after), logged_for(before, after))

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.documents.deploy.checks.link_check import broken_links
+from cluster.documents.deploy.checks.link_check import broken_links, may_link, sources_of
+from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program
 from tests.documents.conftest import loaded
+from tests.node.core.roles import help_desk
 
 SOURCE = """
 from cluster import Document, Record, anyone, link, links, read
@@ -58,6 +60,24 @@ def test_compatible_and_unrelated_links_are_not_reported() -> None:
         people = program("Person", "    age: int = 3\n", other)
         assert broken_links("people", {"rooms": program("Room"), "people": people}) == [], other
     assert broken_links("chat", {"rooms": program("Room"), "chat": program("Person")}) == []
+
+
+@pytest.mark.parametrize(
+    ("changed", "whys"),
+    [
+        (("", ""), []),
+        (('shared_with="tickets"', 'shared_with="ticket"'), ["orgs does not share is_agent with tickets"]),
+        (("def is_agent", "def is_staff"), ["orgs has no policy is_agent"]),
+    ],
+)
+def test_a_role_is_checked_against_the_deployed_policy(changed: tuple[str, str], whys: list[str]) -> None:
+    source = help_desk.SOURCE.partition("class Ticket")[0].replace(*changed, 1)
+    bundles = {"orgs": help_desk.code_of("Organization", source), "tickets": help_desk.code_of("Ticket")}
+    programs = {space: BundleLoader().load(bundle) for space, bundle in bundles.items()}
+    assert may_link(bundles["tickets"])
+    assert sources_of("tickets", programs["tickets"]) == {"orgs"}
+    for deployed in programs:
+        assert [each.why for each in broken_links(deployed, programs)] == whys
 
 
 def test_a_link_to_a_space_that_is_not_deployed_is_reported() -> None:
