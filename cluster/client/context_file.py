@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.client.trust import Trust
+from cluster.client.trust import Trust, cluster_authorities
 from cluster.errors import ConfigurationInvalid, InvalidName
 from cluster.foundation.text_files import InvalidToml, plain_pem, toml_of
 from cluster.ids import Principal
@@ -50,6 +50,7 @@ class Context:
     token: the client's bearer token.
     token_command: a command that prints a token, as an alternative to `token`.
     principal: the client's identity in a plain cluster. It cannot be combined with a token or a CA certificate.
+    cluster_only: whether to trust only the cluster's own CA, and neither the other CAs in `ca` nor the system's.
     """
 
     addresses: tuple[str, ...]
@@ -57,6 +58,7 @@ class Context:
     token: str = field(default="", repr=False)
     token_command: str = field(default="", kw_only=True)
     principal: str = field(default="", kw_only=True)
+    cluster_only: bool = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:
         if not self.addresses:
@@ -66,6 +68,8 @@ class Context:
 
         if self.ca:
             check_certificate(self.ca, "ca")
+        if self.cluster_only and not cluster_authorities(self.ca):
+            raise ContextInvalid("cluster_only requires the cluster's own CA certificate in ca", field="cluster_only")
         if self.token and self.token_command:
             raise ContextInvalid("a context cannot have both a token and a token command", field="token_command")
         if self.principal:
@@ -84,6 +88,8 @@ class Context:
     @property
     def trust(self) -> Trust:
         """The CAs that verify the gateways."""
+        if self.cluster_only:
+            return Trust(cluster_authorities(self.ca))
         return Trust(self.ca, from_context=True)
 
     def encode(self) -> str:
@@ -94,6 +100,8 @@ class Context:
             for name in ("principal", "token_command", "token")
             if (value := str(getattr(self, name)))
         ]
+        if self.cluster_only:
+            lines.append("cluster_only = true")
         if self.ca:
             lines.append(f"ca = '''\n{plain_pem(self.ca)}'''")
         return _HEAD + "\n".join(lines) + "\n"
@@ -143,6 +151,7 @@ class Context:
                 _text(values, "token"),
                 token_command=_text(values, "token_command"),
                 principal=_text(values, "principal"),
+                cluster_only=_flag(values, "cluster_only"),
             )
         except ContextInvalid as error:
             field = error.details["field"]
@@ -211,6 +220,13 @@ def _text(values: dict[str, Any], name: str) -> str:
     if not isinstance(value, str):
         raise ContextInvalid(f"{name} must be a string", field=name)
     return value.strip()
+
+
+def _flag(values: dict[str, Any], name: str) -> bool:
+    value = values.get(name, False)
+    if not isinstance(value, bool):
+        raise ContextInvalid(f"{name} must be true or false", field=name)
+    return value
 
 
 def _quote(text: str) -> str:

@@ -31,7 +31,7 @@ from typing import Final
 import msgspec
 
 from cluster.client.context_file import Context, ContextInvalid, check_certificate, check_no_url
-from cluster.client.trust import Trust, tls_context
+from cluster.client.trust import Trust, Verifier
 from cluster.errors import PASSING, Applied, PermissionDenied, TokenExpired, Unauthenticated, Unavailable
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.guests import GUEST_TOKEN, guest_of
@@ -124,7 +124,11 @@ class Credentials:
 
     def tls(self) -> ssl.SSLContext | None:
         """Return the TLS context, or None for plaintext connections."""
-        return _trusting(self.trust) if self.secure else None
+        return _trusting(self.trust).context if self.secure else None
+
+    def note_handshake(self, address: str, connection: ssl.SSLObject) -> None:
+        """See Verifier.note_handshake."""
+        _trusting(self.trust).note_handshake(address, connection)
 
     async def metadata(self) -> Metadata:
         """Return the metadata to send with each call. Raises Unavailable if no token is currently available."""
@@ -306,9 +310,9 @@ def from_command(command: str) -> Callable[[], str]:
 
 
 @functools.lru_cache(maxsize=AUTHORITIES_REMEMBERED_MAX)
-def _trusting(trust: Trust) -> ssl.SSLContext:
-    """Return a cached TLS context. Clients share it, because a context with the system's trust store takes a megabyte."""
-    return tls_context(trust)
+def _trusting(trust: Trust) -> Verifier:
+    """Return a cached verifier. Clients share it, because a TLS context with the system's trust store takes a megabyte."""
+    return Verifier(trust)
 
 
 class Claims(msgspec.Struct, frozen=True):

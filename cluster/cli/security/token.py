@@ -52,6 +52,10 @@ def create(
             metavar="HOST:PORT",
         ),
     ] = None,
+    cluster_only: Annotated[
+        bool,
+        typer.Option("--cluster-only", help="Make the context trust only the cluster's own CA, not a site's or the system's."),
+    ] = False,
 ) -> None:
     """Create a bearer token for a user. Anyone who has it can act as that user until it expires.
 
@@ -73,6 +77,8 @@ def create(
         )
     if gateways and context is None:
         raise WrongUsage("--gateway requires --context FILE.toml", state="nothing was sent")
+    if cluster_only and context is None:
+        raise WrongUsage("--cluster-only requires --context FILE.toml", state="nothing was sent")
     for address in gateways or ():
         check_address(address)
 
@@ -89,7 +95,7 @@ def create(
 
     addresses = tuple(dict.fromkeys(gateways or answer.gateway_addresses))  # members may all advertise one load balancer
     try:
-        Context(addresses, answer.authority, answer.token).save(context)
+        Context(addresses, answer.authority, answer.token, cluster_only=cluster_only).save(context)
     except OSError as error:
         raise CommandFailed(f"cannot write {context}: {error.strerror}", state="the token is lost", code=Exit.USAGE) from None
 

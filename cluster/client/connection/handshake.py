@@ -114,7 +114,8 @@ async def _certificate_error(address: str, credentials: Credentials, error: ssl.
     if credentials.ca:
         problem = (
             "was not signed by the configured CA, which may belong to another cluster or have been rotated; if the node has a "
-            "client_certificate for this address, trust that certificate's CA"
+            "client_certificate for this address, trust that certificate's CA, or use another address in a context with "
+            "cluster_only"
         )
     else:
         problem = "was signed by an unknown CA: configure the client with the cluster's CA certificate"

@@ -165,6 +165,14 @@ async def test_a_context_can_name_a_load_balancer(node: ScriptedNode, tmp_path: 
     assert Context.load(tmp_path / "alice.toml").addresses == ("moot.example:443",)
 
 
+async def test_a_context_can_trust_only_its_cluster(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["CreateToken"] = [TOKEN]
+    asked = ("token", "create", "alice@staff", "--ttl", "1h", "--cluster-only")
+    assert (await typed(node, tmp_path, *asked)).code == Exit.USAGE
+    assert (await typed(node, tmp_path, *asked, "--context", "alice.toml")).code == Exit.DONE
+    assert not Context.load(tmp_path / "alice.toml").trust.includes_system()
+
+
 async def test_roles_are_entered_as_they_are_listed(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["GrantRole"] = node.answers["RevokeRole"] = [{"changed": True}]
     for role in ("operator", "owner:chat", "delegate:acme"):
