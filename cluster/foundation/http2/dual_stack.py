@@ -7,9 +7,15 @@ checks and logs therefore see the same address on any listener.
 from __future__ import annotations
 
 import asyncio
+import errno
+import logging
 import socket
 from collections.abc import Callable
 from typing import Any, Final
+
+from cluster.foundation.logs import log_event
+
+_log = logging.getLogger(__name__)
 
 MAPPED_PREFIX: Final = "::ffff:"
 
@@ -40,7 +46,7 @@ async def create_server(
     loop = asyncio.get_running_loop()
     # asyncio suspends after it starts serving, and a cancellation there would lose the server before anything can close it.
     if is_dual_stack(host):
-        server = await loop.create_server(protocol, sock=_bind(host, port, reuse_port), start_serving=False, **options)
+        server = await loop.create_server(protocol, sock=bind_tcp(host, port, reuse_port), start_serving=False, **options)
     else:
         server = await loop.create_server(protocol, host, port, reuse_port=reuse_port, start_serving=False, **options)
 
@@ -53,14 +59,32 @@ async def create_server(
     return server
 
 
-def _bind(host: str, port: int, reuse_port: bool) -> socket.socket:
+def bind_both(unbound: socket.socket, host: str, port: int) -> None:
+    """Bind an IPv6 socket on `::` to both families, or only to IPv6 if the port is taken on IPv4. Raises OSError."""
+    unbound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, False)
+    try:
+        unbound.bind((host, port))
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE:
+            raise
+        unbound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, True)
+        unbound.bind((host, port))
+        _log.warning("port %(port)d is taken on IPv4, so it is served only on IPv6", log_event("ipv4_port_taken", port=port))
+
+
+def accepts_both(bound: socket.socket) -> bool:
+    """Whether a socket that `bind_both` has bound also serves IPv4."""
+    return not bound.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)
+
+
+def bind_tcp(host: str, port: int, reuse_port: bool) -> socket.socket:
+    """Return a TCP socket that is bound on `::`, and does not listen yet. Raises OSError."""
     # asyncio disables Nagle's algorithm only on sockets that name their protocol.
     listening = socket.socket(socket.AF_INET6, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, True)
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, reuse_port)
-        listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, False)
-        listening.bind((host, port))
+        bind_both(listening, host, port)
     except OSError as error:
         listening.close()
         raise OSError(error.errno, f"cannot bind [{host}]:{port}: {error.strerror}") from None

@@ -22,7 +22,14 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
-from cluster.foundation.http2.dual_stack import MAPPED_PREFIX, create_server, is_dual_stack, unmap_address
+from cluster.foundation.http2.dual_stack import (
+    MAPPED_PREFIX,
+    accepts_both,
+    bind_both,
+    create_server,
+    is_dual_stack,
+    unmap_address,
+)
 from cluster.foundation.http2.listening import stop_listening
 from cluster.foundation.logs import log_event
 from cluster.gossip.core import Gossip
@@ -141,7 +148,7 @@ class GossipTransport:
         """Start listening and gossiping. Raises OSError if the address is in use. A failed or cancelled start keeps no port."""
         assert self._server is None, "started twice"
         sock = await bind_udp(self.host, self.port)
-        self._resolver.family = socket.AF_UNSPEC if is_dual_stack(self.host) else sock.family
+        self._resolver.family = socket.AF_UNSPEC if is_dual_stack(self.host) and accepts_both(sock) else sock.family
         try:
             await asyncio.get_running_loop().create_datagram_endpoint(lambda: _Datagrams(self), sock=sock)
             self._server = await create_server(self._accept, self.host, self.port)
@@ -444,8 +451,9 @@ async def bind_udp(host: str, port: int) -> socket.socket:
     try:
         sock.setblocking(False)
         if is_dual_stack(host):
-            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, False)
-        sock.bind(address)
+            bind_both(sock, host, port)
+        else:
+            sock.bind(address)
     except OSError:
         sock.close()
         raise

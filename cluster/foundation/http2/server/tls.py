@@ -17,7 +17,7 @@ import ssl
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from cluster.foundation.http2.dual_stack import is_dual_stack
+from cluster.foundation.http2.dual_stack import bind_tcp, is_dual_stack
 from cluster.foundation.http2.limits import BACKLOG
 from cluster.foundation.http2.server import descriptor_reserve
 from cluster.foundation.http2.server.protocol import ProtocolDetector
@@ -61,15 +61,11 @@ class TlsListener:
         first = len(self._sockets)
         try:
             for family, address in dict.fromkeys((each[0], each[4]) for each in addresses):
-                self._sockets.append(
-                    socket.create_server(
-                        address,
-                        family=family,
-                        backlog=BACKLOG,
-                        reuse_port=shared,
-                        dualstack_ipv6=is_dual_stack(host) and socket.has_dualstack_ipv6(),
-                    )
-                )
+                if is_dual_stack(host):
+                    self._sockets.append(bind_tcp(host, port, shared))
+                    self._sockets[-1].listen(BACKLOG)
+                else:
+                    self._sockets.append(socket.create_server(address, family=family, backlog=BACKLOG, reuse_port=shared))
         except OSError:
             self.close()
             raise
