@@ -12,7 +12,7 @@ export async function importWorkers(entry) {
   registerHooks({ entry, graph });
 
   const modules = [...graph].filter(([, { format }]) => format === "esm").map(([file]) => pathToFileURL(file).href);
-  if (!reliesOnBundler(graph) && (await canLink(modules))) return import(url);
+  if (!(await reliesOnBundler(entry, graph)) && (await canLink(modules))) return import(url);
 
   const bundle = { url: `${url}?bundle`, source: await buildBundle(entry, graph) };
   registerHooks({ entry, graph, bundle });

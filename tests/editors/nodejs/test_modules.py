@@ -33,6 +33,12 @@ FILES = {
     "lib/thread.ts": 'import { parentPort } from "node:worker_threads"; import { n } from "."; parentPort!.postMessage(n);',
     "lib/hen.ts": 'export { n } from "./egg"; export enum Size { Large = 42 }',
     "lib/egg.ts": 'import { Size } from "./hen"; export const n = Size.Large;',
+    "lib/settings.ts": 'import { state } from "."; state.n = await new Promise((done) => setImmediate(done, 42));',
+    "lib/configured.ts": 'import { state } from "."; export const n = state.n;',
+    "pure/package.json": '{"type": "module", "sideEffects": false}',
+    "pure/index.ts": 'export * from "../lib"; export * from "./theme";',
+    "pure/theme.ts": "export const width = window.innerWidth;",
+    "pure/register.ts": 'import { state } from "../lib"; state.n = 42;',
     "lib/nested.ts": 'export { n } from "inner";',
     "lib/node_modules/inner/index.js": "exports.n = 42;",
     "shared/package.json": '{"type": "module", "exports": "./index.ts"}',
@@ -48,6 +54,10 @@ AS_IN_NODEJS = {
     "one_instance": """
         import { state } from "./lib"; import { add } from "./lib/plugins";
         await add("./plugin.ts"); const result = state.n;""",
+    "one_instance_after_await": """
+        import { state } from "./lib"; import { add } from "./lib/plugins"; import "./lib/settings";
+        state.n = 0; await add("./plugin.ts"); const result = state.n;""",
+    "imported_for_its_effects": 'import "./pure/register"; import { state } from "./lib"; const result = state.n;',
     "thread": """
         import { once } from "node:events"; import { Worker } from "node:worker_threads";
         const [result] = await once(new Worker(new URL("./lib/thread.ts", import.meta.url)), "message");""",
@@ -69,6 +79,8 @@ AS_IN_A_BUNDLE = {
     "default_export": 'import result from "./lib/babel";',
     "require_in_a_module": 'const result = require("./lib/data.json").n;',
     "required_typescript": 'import { n as result } from "./lib/mixed.cjs";',
+    "after_await": 'import "./lib/settings"; import { n as result } from "./lib/configured";',
+    "unused_module": 'import { n as result } from "./pure";',
     "cycle": 'import { n as result } from "./lib/hen";',
 }
 WORKERS = AS_IN_NODEJS | AS_IN_A_BUNDLE
