@@ -105,7 +105,7 @@ REWORDED: Final = {
         "these tokens are those of the authority {} already": "the authority {} already accepts these tokens",
         "the tokens of {} are signed by {}, and a name never goes to another issuer: choose a new one": (
             "the tokens of {} are signed by {}, and an authority's name cannot be reassigned to another issuer; choose a new "
-            "name"
+            "name, or pass --moved-from if a provider has only changed its URL"
         ),
         "the secrets were replaced by somebody else at the same moment; look: moot access changes": (
             "another operator replaced the secrets concurrently; see `moot access changes`"

@@ -8559,17 +8559,19 @@ class AddAuthorityRequest(_message.Message):
     EMAIL_IF_FIELD_NUMBER: _builtins.int
     GROUPS_CLAIM_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
+    OTHER_AUDIENCES_FIELD_NUMBER: _builtins.int
+    MOVED_FROM_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The name of the authority: lowercase letters, digits, dots and hyphens."""
     reason: _builtins.str
     """The reason, which is recorded in the access change log."""
     issuer: _builtins.str
     """The OpenID Connect issuer that signs the users' tokens, exactly as it appears in the tokens. Empty if the cluster signs
-    them. Repeating the call with the same issuer updates the authority with the fields below. An authority's name can never be
-    reassigned to another issuer.
+    them. Repeating the call with the same issuer updates the authority with the fields below. Another issuer is rejected
+    without `moved_from`.
     """
     audience: _builtins.str
-    """The audience (`aud` claim) that the tokens must have."""
+    """The audience (`aud` claim) that the tokens must have, unless they have one of `other_audiences`."""
     keys: _builtins.bytes
     """The issuer's public keys, as a JWK Set. If set, nodes use only these keys. If empty, nodes fetch the keys from the issuer."""
     ca: _builtins.str
@@ -8584,6 +8586,10 @@ class AddAuthorityRequest(_message.Message):
     """
     groups_claim: _builtins.str
     """The claim that lists a user's groups, as a name or a JSON Pointer. Requires `groups`."""
+    moved_from: _builtins.str
+    """The authority's previous issuer, if the provider has moved to `issuer` and has kept its users' IDs. The users keep their
+    principals, and tokens of the previous issuer are rejected.
+    """
     @_builtins.property
     def spaces(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """If not empty, the authority's users can use only the documents of these spaces, and roles have no effect for them."""
@@ -8604,6 +8610,10 @@ class AddAuthorityRequest(_message.Message):
     def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Shell-style patterns for the groups that documents learn. Requires `groups_claim`."""
 
+    @_builtins.property
+    def other_audiences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Up to 15 further audiences. A user is the same principal with each of them."""
+
     def __init__(
         self,
         *,
@@ -8620,10 +8630,12 @@ class AddAuthorityRequest(_message.Message):
         email_if: _abc.Iterable[_builtins.str] | None = ...,
         groups_claim: _builtins.str = ...,
         groups: _abc.Iterable[_builtins.str] | None = ...,
+        other_audiences: _abc.Iterable[_builtins.str] | None = ...,
+        moved_from: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["anonymous", b"anonymous", "audience", b"audience", "ca", b"ca", "client_id", b"client_id", "email_if", b"email_if", "groups", b"groups", "groups_claim", b"groups_claim", "issuer", b"issuer", "keys", b"keys", "name", b"name", "reach", b"reach", "reason", b"reason", "spaces", b"spaces"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["anonymous", b"anonymous", "audience", b"audience", "ca", b"ca", "client_id", b"client_id", "email_if", b"email_if", "groups", b"groups", "groups_claim", b"groups_claim", "issuer", b"issuer", "keys", b"keys", "moved_from", b"moved_from", "name", b"name", "other_audiences", b"other_audiences", "reach", b"reach", "reason", b"reason", "spaces", b"spaces"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -8636,20 +8648,52 @@ class AddAuthorityResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     CHANGED_FIELD_NUMBER: _builtins.int
+    REMOVED_FIELD_NUMBER: _builtins.int
     changed: _builtins.bool
     """False if the authority was already registered with these values."""
+    @_builtins.property
+    def removed(self) -> _containers.RepeatedCompositeFieldContainer[Global___AuthoritySetting]:
+        """The values that the authority had, and that the request did not repeat."""
+
     def __init__(
         self,
         *,
         changed: _builtins.bool = ...,
+        removed: _abc.Iterable[Global___AuthoritySetting] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "removed", b"removed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AddAuthorityResponse: _TypeAlias = AddAuthorityResponse  # noqa: Y015
+
+@_typing.final
+class AuthoritySetting(_message.Message):
+    """One value of a setting of an authority."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    VALUE_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The name of the field in `AddAuthorityRequest`. All audiences have the name `audience`."""
+    value: _builtins.str
+    """The value, or one item of a list. Empty for `keys` and `ca`."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        value: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "value", b"value"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AuthoritySetting: _TypeAlias = AuthoritySetting  # noqa: Y015
 
 @_typing.final
 class RemoveAuthorityRequest(_message.Message):
@@ -9018,6 +9062,7 @@ class RegisteredAuthority(_message.Message):
     EMAIL_IF_FIELD_NUMBER: _builtins.int
     GROUPS_CLAIM_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
+    OTHER_AUDIENCES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The name of the authority."""
     by: _builtins.str
@@ -9050,6 +9095,10 @@ class RegisteredAuthority(_message.Message):
     def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The patterns for the groups that documents learn."""
 
+    @_builtins.property
+    def other_audiences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The audiences that are accepted besides `audience`."""
+
     def __init__(
         self,
         *,
@@ -9065,10 +9114,11 @@ class RegisteredAuthority(_message.Message):
         email_if: _abc.Iterable[_builtins.str] | None = ...,
         groups_claim: _builtins.str = ...,
         groups: _abc.Iterable[_builtins.str] | None = ...,
+        other_audiences: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["anonymous", b"anonymous", "audience", b"audience", "by", b"by", "client_id", b"client_id", "email_if", b"email_if", "groups", b"groups", "groups_claim", b"groups_claim", "issuer", b"issuer", "name", b"name", "reach", b"reach", "since_ms", b"since_ms", "spaces", b"spaces"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["anonymous", b"anonymous", "audience", b"audience", "by", b"by", "client_id", b"client_id", "email_if", b"email_if", "groups", b"groups", "groups_claim", b"groups_claim", "issuer", b"issuer", "name", b"name", "other_audiences", b"other_audiences", "reach", b"reach", "since_ms", b"since_ms", "spaces", b"spaces"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

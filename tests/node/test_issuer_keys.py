@@ -279,3 +279,37 @@ async def test_claims_are_selected_only_without_older_peers_and_then_exclude_the
     assert node.current.protocol == 7
     await access.remove_authority(node.context, {"name": "acme", "reason": ""})
     assert node.current.claims == ()
+
+
+@pytest.mark.parametrize("setting", [{"other_audiences": ["app"]}, {"moved_from": "https://127.0.0.1/old"}])
+async def test_audiences_and_moves_need_release_0_8_everywhere_and_then_exclude_older_ones(setting) -> None:
+    node, provider = Node(), auth0("https://127.0.0.1")
+    keys = json.dumps(provider.key_set).encode()
+    node.context.router_versions = lambda: {"r1": 7}
+    await add(node, provider, keys=keys, issuer=setting.get("moved_from", provider.issuer))
+    before = node.current
+    with pytest.raises(InvalidRequest, match="upgrade r1"):
+        await add(node, provider, keys=keys, **setting)
+    assert (node.current, before.protocol < 8) == (before, True)
+
+    node.context.router_versions = dict
+    assert [(await add(node, provider, keys=keys, **setting))["changed"] for _ in range(2)] == [True, False]
+    assert node.current.protocol == 8
+
+
+async def test_a_refused_move_is_never_logged() -> None:
+    node, provider = Node(), auth0("https://127.0.0.1")
+    node.context.system_document.decide = lambda *order: pytest.fail("an older release would replay this differently")
+    with pytest.raises(InvalidRequest, match="no authority"):
+        await add(node, provider, keys=json.dumps(provider.key_set).encode(), moved_from="https://127.0.0.1/old")
+
+
+async def test_a_repetition_reports_what_it_removes() -> None:
+    node, provider = Node(), auth0("https://127.0.0.1")
+    keys = json.dumps(provider.key_set).encode()
+    lists = {"spaces": ["chat"], "reach": ["https://api.example"], "email_if": ["hd"], "groups": ["a,b"]}
+    texts = {"client_id": "web", "groups_claim": "roles"}
+    await add(node, provider, keys=keys, ca="PEM", other_audiences=["app", "kept"], **lists, **texts)
+    removed = (await add(node, provider, keys=keys, other_audiences=["kept"]))["removed"]
+    expected = {"audience": "app", "ca": "", **texts, **{name: value for name, (value,) in lists.items()}}
+    assert sorted((each["name"], each["value"]) for each in removed) == sorted(expected.items())

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import shlex
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, TypeVar
 
 import typer
+from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster
 from cluster.cli.output import Reason, changing, err, if_json, say, styled
@@ -18,6 +20,8 @@ from cluster.foundation.text_files import json_of, utf8_of
 
 EVERY_CLIENT: Final = "account"
 """The audience that Keycloak puts in the tokens of every client."""
+
+_Value = TypeVar("_Value")
 
 
 @changing("moot access list")
@@ -34,31 +38,41 @@ def add(
             help="Allow HTTP requests without a token in --spaces. Without --spaces, turn anonymous access off.",
         ),
     ] = False,
-    issuer: Annotated[
-        str,
+    issuers: Annotated[
+        list[str] | None,
         typer.Option(
             "--issuer",
-            help="OpenID Connect issuer URL, exactly as in the iss claim of its tokens.",
+            help="OpenID Connect issuer URL, exactly as in the iss claim of its tokens. Not repeatable.",
             metavar="URL",
         ),
-    ] = "",
-    audience: Annotated[
-        str, typer.Option("--audience", help="Required audience (aud claim) of the tokens.", metavar="AUDIENCE")
-    ] = "",
-    keys: Annotated[
-        Path | None,
+    ] = None,
+    audiences: Annotated[
+        list[str] | None,
+        typer.Option("--audience", help="Accepted audience (aud claim) of the tokens. Repeat for several.", metavar="AUDIENCE"),
+    ] = None,
+    previous_issuers: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--moved-from",
+            help="Previous --issuer, if the provider has a new URL and the same users. Not repeatable.",
+            metavar="URL",
+        ),
+    ] = None,
+    key_files: Annotated[
+        list[Path] | None,
         typer.Option(
             "--keys",
-            help="Issuer's public keys as a JWK Set, for nodes that cannot reach the issuer. By default, nodes fetch them.",
+            help="Issuer's public keys as a JWK Set, for nodes that cannot reach the issuer. By default, nodes fetch them."
+            " Not repeatable.",
             metavar="FILE.json",
         ),
     ] = None,
     ca: Annotated[
-        Path | None,
+        list[Path] | None,
         typer.Option(
             "--ca",
             help="CA certificate of the issuer, if it uses a private CA. To pass the cluster's CA, use: moot"
-            " --ca FILE authority add.",
+            " --ca FILE authority add. Not repeatable.",
             metavar="FILE.pem",
         ),
     ] = None,
@@ -70,14 +84,14 @@ def add(
             metavar="SPACES",
         ),
     ] = None,
-    client_id: Annotated[
-        str,
+    client_ids: Annotated[
+        list[str] | None,
         typer.Option(
             "--client-id",
-            help="OAuth client ID at the issuer, which enables login from pages that the cluster serves.",
+            help="OAuth client ID at the issuer, which enables login from pages that the cluster serves. Not repeatable.",
             metavar="ID",
         ),
-    ] = "",
+    ] = None,
     reach: Annotated[
         list[str] | None,
         typer.Option(
@@ -90,12 +104,19 @@ def add(
         list[str] | None,
         typer.Option("--email-if", help="Pass a user's email to documents if all these claims confirm it.", metavar="CLAIMS"),
     ] = None,
-    groups_claim: Annotated[
-        str, typer.Option("--groups-claim", help="Claim that lists a user's groups: a name or JSON Pointer.", metavar="CLAIM")
-    ] = "",
-    groups: Annotated[
+    groups_claims: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--groups-claim", help="Claim that lists a user's groups: a name or JSON Pointer. Not repeatable.", metavar="CLAIM"
+        ),
+    ] = None,
+    group_lists: Annotated[
         list[str] | None,
         typer.Option("--groups", help="Groups to pass to documents, such as 'leads,desk-*'.", metavar="PATTERNS"),
+    ] = None,
+    single_groups: Annotated[
+        list[str] | None,
+        typer.Option("--group", help="Like --groups, but one pattern, which may contain commas.", metavar="PATTERN"),
     ] = None,
     reason: Reason = "",
 ) -> None:
@@ -105,8 +126,8 @@ def add(
     access grant`.
 
     With --issuer, users log in at an OpenID Connect provider such as Firebase, Auth0, Keycloak or Supabase, and present its
-    tokens. A user's name is their ID at the provider. To change the authority's other options later, run the command again with
-    the same NAME and --issuer.
+    tokens. A user's name is their ID at the provider. To change the authority later, run the command again with all the options
+    that it should have. The command prints the values that this removes.
 
     With --client-id, pages that the cluster serves can call client.login(). Register https://NODE/-/login as a redirect URI at
     the issuer.
@@ -119,6 +140,15 @@ def add(
 
     Example: moot authority add staff --cluster; moot authority add acme --issuer https://login.example/ --audience chat
     """
+    issuer = _single("--issuer", issuers) or ""
+    moved_from = _single("--moved-from", previous_issuers)
+    keys = _single("--keys", key_files)
+    ca_file = _single("--ca", ca)
+    client_id = _single("--client-id", client_ids) or ""
+    groups_claim = _single("--groups-claim", groups_claims) or ""
+    audiences = list(dict.fromkeys(filter(None, audiences or ())))
+    groups = [*_split(group_lists), *(single_groups or ())]
+
     signers = (by_cluster, anonymous, bool(issuer)).count(True)
     if signers != 1:
         raise WrongUsage(
@@ -130,10 +160,11 @@ def add(
             " --audience AUDIENCE; for no tokens: --anonymous --spaces SPACES",
         )
 
-    if bool(issuer) != bool(audience) or (not issuer and (keys or ca or client_id or reach)) or (by_cluster and spaces):
+    needs_issuer = keys or ca_file or client_id or reach or moved_from
+    if bool(issuer) != bool(audiences) or (not issuer and needs_issuer) or (by_cluster and spaces):
         raise WrongUsage(
-            "--issuer and --audience must be used together, and --keys, --ca, --spaces, --client-id and --pages-reach"
-            " require them",
+            "--issuer and --audience must be used together, and --keys, --ca, --spaces, --client-id, --pages-reach and"
+            " --moved-from require them",
             state="nothing was sent",
             next_step=f"moot authority add {name} --issuer URL --audience AUDIENCE",
         )
@@ -143,20 +174,30 @@ def add(
     named = [checked_space(space) for each in spaces or () for space in each.split(",")]
     request: dict[str, Any] = {"name": name, "reason": reason, "spaces": named, "anonymous": anonymous}
     if issuer:
-        request |= {"issuer": issuer, "audience": audience}
+        request |= {
+            "issuer": issuer,
+            "audience": audiences[0],
+            "other_audiences": audiences[1:],
+            "moved_from": moved_from or "",
+        }
         request |= {"client_id": client_id, "reach": _split(reach)}
-        request |= {"email_if": _split(email_if), "groups_claim": groups_claim, "groups": _split(groups)}
-        request |= {"keys": _key_set(keys), "ca": certificate_of(ca) if ca is not None else ""}
+        request |= {"email_if": _split(email_if), "groups_claim": groups_claim, "groups": groups}
+        request |= {"keys": _key_set(keys), "ca": certificate_of(ca_file) if ca_file is not None else ""}
 
     answer = cluster.ask("AddAuthority", **request)
     if email_if or groups:
         _check_selected(cluster, name)
+    if len(audiences) > 1:
+        _check_audiences(cluster, name)
 
-    if_json({"authority": name, "changed": answer.changed})
+    removed = [{"option": _option_of(each.name, each.value), "value": each.value} for each in answer.removed]
+    if_json({"authority": name, "changed": answer.changed, **({"removed": removed} if removed else {})})
+    for each in removed:
+        say(f"removed: {shlex.join(filter(None, each.values()))}", "yellow")
     if not answer.changed:
         say(f"the authority {name} already exists")
     elif issuer:
-        say(f"the cluster accepts users of {name} with tokens that {issuer} issues for {audience}")
+        say(f"the cluster accepts users of {name} with tokens that {issuer} issues for {' or '.join(audiences)}")
         say(f"they may use documents of {', '.join(named) or 'all spaces'}")
         if client_id:
             say("next: register /-/login at each address of your pages as a redirect URI at the issuer")
@@ -167,7 +208,8 @@ def add(
     else:
         say(f"the cluster accepts users of {name}\nnext: moot token create alice@{name} --ttl 1h")
 
-    if audience == EVERY_CLIENT:
+    _warn_of_split_names(group_lists or [])
+    if EVERY_CLIENT in audiences:
         err.print(
             styled("warning:", "yellow")
             + " Keycloak issues tokens for `account` to all clients of the realm, so a user who logs in to any of"
@@ -198,6 +240,28 @@ def remove(
     say(f"the cluster no longer accepts users of {name}")
 
 
+def _single(option: str, values: list[_Value] | None) -> _Value | None:
+    """Return an option's value. Raises WrongUsage if it has several, because only one could take effect."""
+    if len(set(values or ())) > 1:
+        raise WrongUsage(f"an authority has only one {option}, but several were given", state="nothing was sent")
+    return values[0] if values else None
+
+
+def _option_of(field: str, value: str) -> str:
+    """Return the option that sets this value of a request's field."""
+    if field == "groups" and "," in value:
+        return "--group"
+    return "--pages-reach" if field == "reach" else "--" + field.replace("_", "-")
+
+
+def _warn_of_split_names(group_lists: list[str]) -> None:
+    """Warn about each list that looks like one LDAP distinguished name."""
+    for text in group_lists:
+        if sum("=" in part for part in text.split(",")) > 1:
+            warning = f"--groups has split {text} at its commas; if that is one name, use --group {shlex.quote(text)}"
+            err.print(Text.assemble(("warning: ", "yellow"), warning), soft_wrap=True)
+
+
 def _split(options: list[str] | None) -> list[str]:
     return [item.strip() for each in options or () for item in each.split(",")]
 
@@ -206,6 +270,12 @@ def _check_selected(cluster: Cluster, name: str) -> None:
     """Raise InvalidRequest if the node has ignored the selection of claims, as releases before 0.7 do."""
     if not any(each.name == name and (each.email_if or each.groups) for each in cluster.ask("ListAccess").authorities):
         raise InvalidRequest(f"{name} was added without claims, which require release 0.7: upgrade, and run this command again")
+
+
+def _check_audiences(cluster: Cluster, name: str) -> None:
+    """Raise InvalidRequest if the node has ignored all audiences but the first, as releases before 0.8 do."""
+    if not any(each.name == name and each.other_audiences for each in cluster.ask("ListAccess").authorities):
+        raise InvalidRequest(f"{name} has only its first audience: several require release 0.8, so upgrade and run this again")
 
 
 def _key_set(path: Path | None) -> bytes:

@@ -43,10 +43,17 @@ def select_groups(claims: Mapping[str, object], selection: ClaimSelection) -> li
 
     found = _find(claims, path)
     groups = [] if found is None else [found] if isinstance(found, str) else found
+    if isinstance(groups, dict) and all(map(_is_organizations, groups.values())):
+        groups = list(groups)
     if not isinstance(groups, list) or not all(isinstance(each, str) for each in groups):
         raise InvalidRequest(f"the claim {selection.groups_claim!r} of this token must be a string or a list of strings")
     wanted = re.compile("|".join(map(fnmatch.translate, selection.groups)))
     return [each for each in groups if wanted.match(each)]
+
+
+def _is_organizations(value: object) -> bool:
+    """Whether a value is what Zitadel maps a role to: the domains, by ID, of the organizations in which the user has it."""
+    return isinstance(value, dict) and bool(value) and all(isinstance(each, str) for each in value.values())
 
 
 def _is_affirmative(value: object) -> bool:

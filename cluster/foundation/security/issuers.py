@@ -7,11 +7,14 @@ The agent is taken from `sub`, never from the email address, which can be reassi
 
 Invariants:
 - The key determines the signature algorithm, never the token.
+- A token is accepted only for an issuer and an audience that an operator has named, or for that issuer's entry in `ALIASES`.
+- Distinct subjects are distinct agents.
 - A verified token is cached until it expires or any authority changes.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from hashlib import sha256
@@ -25,6 +28,7 @@ from cluster.foundation.access import Authority, Issuer
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.security.key_sets import SHARED_SECRET
 from cluster.foundation.security.tokens import REMEMBERED_MAX, SignatureVerifier, Token, check_times, principal_of, refuse
+from cluster.ids import AGENT_BYTES_MAX
 
 KINDS: Final = ("", "jwt", "at+jwt")
 """The accepted `typ` values. Issuers use the same keys for tokens that do not authenticate a user, such as `logout+jwt`."""
@@ -35,6 +39,12 @@ CONFIRMED_S: Final = 3_600
 RETRY_MS: Final = 500
 VALID_S_MAX: Final = 365 * 86_400
 """The maximum lifetime of a token, regardless of its `exp` claim."""
+ALIASES: Final = {"accounts.google.com": "https://accounts.google.com"}
+"""The other `iss` values that providers document for their own tokens, each with the issuer's URL."""
+SUBJECT_CHARACTERS_MAX: Final = 255
+"""The limit that OpenID Connect sets for `sub`."""
+_DIGEST_PREFIX: Final = "moot-sha256-"
+_DIGEST_AGENT: Final = re.compile(_DIGEST_PREFIX + "[0-9a-f]{64}")
 
 
 class KeySource(Protocol):
@@ -68,8 +78,6 @@ class IssuerTokenVerifier:
         self._by_issuer: dict[str, list[tuple[Authority, Issuer]]] = {}
         self._known: dict[bytes, Token] = {}
         """Verified tokens, oldest first. They are keyed by SHA-256 to save memory, because they are long and numerous."""
-        self._published: set[tuple[str, str]] = set()
-        """The (authority, key ID) of every published key."""
 
     def know(self, authorities: tuple[Authority, ...]) -> None:
         """Update the trusted authorities from the cluster metadata."""
@@ -77,19 +85,21 @@ class IssuerTokenVerifier:
             return
         self._authorities, self._known, self._by_issuer = authorities, {}, {}
         self._by_name = {each.name: each for each in authorities}
-        self._published = set()
         for each in authorities:
             if each.issuer is not None:
                 self._by_issuer.setdefault(each.issuer.url, []).append((each, each.issuer))
-                self._published.update((each.name, key.id) for key in each.issuer.keys)
 
     def __bool__(self) -> bool:
         """Whether any issuer is configured."""
         return bool(self._by_issuer)
 
     def counts(self, token: Token) -> bool:
-        """Whether the issuer still publishes the key that signed a valid token."""
-        return (token.principal.authority, token.key) in self._published
+        """Whether a verified token's authority still has its issuer, its audience and the key that signed it."""
+        authority = self._by_name.get(token.principal.authority)
+        if authority is None or (issuer := authority.issuer) is None:
+            return False
+        is_published = any(key.id == token.key for key in issuer.keys)
+        return is_published and token.issuer == issuer.url and token.audience in issuer.audiences
 
     def find_cached(self, token: str, now_s: float) -> Token | None:
         """Return the cached result for a token that was verified before and has not expired."""
@@ -117,7 +127,7 @@ class IssuerTokenVerifier:
 
         Raises Unauthenticated, or Unavailable while the issuer's latest keys are being fetched.
         """
-        candidates = self._by_issuer.get(url)
+        candidates = self._by_issuer.get(ALIASES.get(url, url))
         if candidates is None:
             refuse(
                 "issuer",
@@ -130,7 +140,7 @@ class IssuerTokenVerifier:
             claims = msgspec.json.decode(payload, type=_Claims)
         except UNDECODABLE:
             refuse("malformed", "this token must have valid sub, exp and iat claims")
-        authority, issuer = _for_audience(candidates, claims)
+        authority, issuer, audience = _for_audience(candidates, claims)
         from_s, expires_s = max(claims.iat, claims.nbf), min(claims.exp, claims.iat + VALID_S_MAX)
 
         if str(header.get("alg")).startswith("HS"):
@@ -147,21 +157,33 @@ class IssuerTokenVerifier:
         check_times(from_s, expires_s, now_s)
         self._keys.refresh(authority, CONFIRMED_S)
 
-        valid = Token(principal_of(claims.sub, authority.name), int(expires_s), int(claims.iat), key=key.id)
+        principal = principal_of(_agent_of(claims.sub, authority.name), authority.name)
+        valid = Token(principal, int(expires_s), int(claims.iat), key=key.id, issuer=issuer.url, audience=audience)
         if len(self._known) >= REMEMBERED_MAX:
             del self._known[next(iter(self._known))]
         self._known[_digest(token)] = valid
         return valid
 
 
-def _for_audience(candidates: Iterable[tuple[Authority, Issuer]], claims: _Claims) -> tuple[Authority, Issuer]:
-    """Return the authority whose audience the token names. Raises Unauthenticated."""
+def _agent_of(subject: str, authority: str) -> str:
+    """Return the subject, or its digest if it is valid but too long for a principal. Raises Unauthenticated."""
+    if _DIGEST_AGENT.fullmatch(subject):
+        refuse("malformed", f"a subject (sub) of the form {_DIGEST_PREFIX}DIGEST is reserved for users with long subjects")
+    is_valid = len(subject) <= SUBJECT_CHARACTERS_MAX and subject.isprintable()
+    if is_valid and len(f"{subject}@{authority}".encode()) > AGENT_BYTES_MAX:
+        return _DIGEST_PREFIX + sha256(subject.encode()).hexdigest()
+    return subject
+
+
+def _for_audience(candidates: Iterable[tuple[Authority, Issuer]], claims: _Claims) -> tuple[Authority, Issuer, str]:
+    """Return the first authority with an audience that the token names, and that audience. Raises Unauthenticated."""
     named = [claims.aud] if isinstance(claims.aud, str) else claims.aud
     wanted = []
     for authority, issuer in candidates:
-        if issuer.audience in named:
-            return authority, issuer
-        wanted.append(repr(issuer.audience))
+        for audience in issuer.audiences:
+            if audience in named:
+                return authority, issuer, audience
+            wanted.append(repr(audience))
     actual = ", ".join(repr(each) for each in named if each) or f"missing ({_how_to_name_one(claims)})"
     refuse("audience", f"this token's audience is {actual}, but this cluster requires {' or '.join(wanted)}")
 

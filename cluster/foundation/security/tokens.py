@@ -67,6 +67,7 @@ class Token(msgspec.Struct, frozen=True, gc=False):
     spaces: the spaces to which it is restricted, or empty if it is valid for the whole cluster.
     key: the ID of the signing key, which belongs to the cluster or an external issuer.
     delegate: if a delegate issued the token, that delegate's credentials, on which the token depends.
+    issuer, audience: the configured URL and audience under which an external issuer's token was accepted; otherwise empty.
     """
 
     principal: Principal
@@ -75,6 +76,8 @@ class Token(msgspec.Struct, frozen=True, gc=False):
     spaces: frozenset[str] = frozenset()
     key: str = ""
     delegate: Token | None = None
+    issuer: str = ""
+    audience: str = ""
 
     @property
     def refused_from_s(self) -> int:
@@ -211,7 +214,7 @@ class TokenVerifier:
         """
 
     def counts(self, token: Token, now_s: float) -> bool:
-        """Whether the key that signed a verified token is still trusted."""
+        """Whether a verified token's key is still trusted, and its issuer and audience are still accepted."""
         if token.key in self._keys:
             return self._keys[token.key][1] > now_s
         return self._issued is not None and self._issued.counts(token)

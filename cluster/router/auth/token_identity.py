@@ -187,7 +187,7 @@ class TokenIdentity:
         Raises like `caller_of`.
         """
         if not is_guest(str(proof.token.principal)) and not self._verifier.counts(proof.token, self._clock_s()):
-            _refuse("signature", "the key that signed this token was replaced: get a new token")
+            _refuse("signature", "the key that signed this token was replaced, or its issuer or audience was: get a new token")
         return self.caller_of(proof)
 
     def claims_of(self, proof: VerifiedCredentials, principal: str) -> bytes:
@@ -203,7 +203,7 @@ class TokenIdentity:
             raise PermissionDenied("identify requires the user's own token: delegates and anonymous callers have no claims")
         claims = self._verifier.read_claims(proof.text.strip())
         authority = self.access().authority(token.principal.authority)
-        if authority is not None and authority.issuer is not None and claims["iss"] != authority.issuer.url:
+        if authority is not None and authority.issuer is not None and token.issuer != authority.issuer.url:
             raise PermissionDenied(f"identify requires a token from {authority.issuer.url}: a page token has no claims")
 
         selection = selection_of(self._selections(), token.principal.authority)

@@ -110,6 +110,33 @@ async def test_an_operator_selects_claims(node: ScriptedNode, tmp_path: Path) ->
     assert selection.items() <= (await typed(node, tmp_path, "access", "list", "--json")).json["authorities"][0].items()
 
 
+async def test_no_value_of_an_authority_is_lost_silently(node: ScriptedNode, tmp_path: Path) -> None:
+    add = ("authority", "add", "acme", "--issuer", "https://login.example", "--audience", "web")
+    for option in ("--issuer", "--moved-from", "--keys", "--ca", "--client-id", "--groups-claim"):
+        assert f"only one {option}" in (await typed(node, tmp_path, *add, option, "a", option, "b")).err
+
+    acme = {"name": "acme", "issuer": "https://login.example", "audience": "web", "groups": ["cn=a,ou=b"]}
+    removed = [{"name": "email_if", "value": "hd"}, {"name": "groups", "value": "x y,z"}, {"name": "keys"}]
+    node.answers["AddAuthority"] = [{"changed": True, "removed": removed}]
+    node.answers["ListAccess"] = [{"authorities": [acme]}, {"authorities": [acme | {"other_audiences": ["app"]}]}]
+    assert "only its first" in (await typed(node, tmp_path, *add, "--audience", "app")).err, "an older node ignores the others"
+
+    add = (*add, "--audience", "app", "--moved-from", "https://old.example", "--groups-claim", "roles")
+    done = await typed(node, tmp_path, *add, "--groups", "a,b", "--group", "cn=a,ou=b")
+    sent = {
+        "audience": "web",
+        "other_audiences": ["app"],
+        "moved_from": "https://old.example",
+        "groups": ["a", "b", "cn=a,ou=b"],
+    }
+    assert sent.items() <= node.asked("AddAuthority")[-1].items()
+    assert done.out.splitlines()[:3] == ["removed: --email-if hd", "removed: --group 'x y,z'", "removed: --keys"]
+    assert done.err == ""
+    assert "use --group cn=a,ou=b" in (await typed(node, tmp_path, *add, "--groups", "cn=a,ou=b")).err
+    listed = (await typed(node, tmp_path, "access", "list")).out
+    assert ("web, app" in listed, '"cn=a,ou=b"' in listed) == (True, True)
+
+
 async def test_a_script_can_take_the_token_from_stdout(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["CreateToken"] = [TOKEN]
     done = await typed(node, tmp_path, "token", "create", "alice@staff", "--ttl", "7d")

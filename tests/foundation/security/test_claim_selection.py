@@ -59,7 +59,11 @@ def test_an_overage_is_an_error_for_its_own_claim(name, marker):
     assert groups_of({"roles": ["leads"], **marker}, "roles") == ["leads"]
 
 
-@pytest.mark.parametrize("value", [["leads", 7], {"leads": True}, False, 0])
+def test_the_roles_of_zitadel_are_the_keys_of_an_object():
+    assert groups_of({"groups": {"leads": {"2019": "acme.example"}}}) == ["leads"]
+
+
+@pytest.mark.parametrize("value", [["leads", 7], {"leads": True}, {"leads": {}}, {"leads": {"roles": []}}, False, 0])
 def test_a_malformed_list_is_an_error(value):
     with pytest.raises(InvalidRequest):
         groups_of({"groups": value})

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import sys
+from hashlib import sha256
 from typing import Any
 
 import jwt
@@ -58,6 +59,41 @@ def test_a_token_names_its_user_by_the_id_at_the_provider(made: Any) -> None:
     assert refusal(token, checking, NOW_S + HOUR_S + LEEWAY_S).details["cause"] == "expired"
 
 
+def test_a_user_is_one_principal_with_every_audience() -> None:
+    checking = verifier(registered(KEYCLOAK, audience="web", other_audiences=("app",)))
+    found = {checking.verify(KEYCLOAK.token(NOW_S, aud=each), HERE, NOW_S).principal for each in ("web", "app", ["x", "app"])}
+    assert found == {Principal(KEYCLOAK.agent, "acme")}
+    assert "requires 'web' or 'app'" in refusal(KEYCLOAK.token(NOW_S, aud="other", azp="web"), checking).message
+
+
+@pytest.mark.parametrize("changed", [{"other_audiences": ()}, {"url": "https://new.example"}])
+def test_a_verified_token_stops_counting_with_its_audience_or_issuer(changed: dict[str, Any]) -> None:
+    checking, token = verifier(registered(KEYCLOAK, other_audiences=("app",))), KEYCLOAK.token(NOW_S, aud="app")
+    valid = checking.verify(token, HERE, NOW_S)
+    assert checking.counts(valid, NOW_S)
+    checking.know((registered(KEYCLOAK, **{"other_audiences": ("app",), **changed}),))
+    assert not checking.counts(valid, NOW_S)
+    assert refusal(token, checking).details["cause"] in ("audience", "issuer")
+
+
+def test_google_has_two_names() -> None:
+    google = "https://accounts.google.com"
+    checking = verifier(registered(KEYCLOAK, url=google))
+    valid = checking.verify(KEYCLOAK.token(NOW_S, iss="accounts.google.com"), HERE, NOW_S)
+    assert valid == checking.verify(KEYCLOAK.token(NOW_S, iss=google), HERE, NOW_S)
+    assert refusal(KEYCLOAK.token(NOW_S, iss="http://accounts.google.com"), checking).details["cause"] == "issuer"
+
+
+def test_only_a_subject_that_does_not_fit_becomes_a_digest() -> None:
+    def agent(subject: str) -> str:
+        return verifier().verify(KEYCLOAK.token(NOW_S, sub=subject), HERE, NOW_S).principal.agent
+
+    for subject in ("a" * 251, "é" * 125, "moot-sha256-ann"):
+        assert agent(subject) == subject
+    for subject in ("a" * 252, "a" * 255, "a" * 254 + "b", "é" * 126):
+        assert agent(subject) == f"moot-sha256-{sha256(subject.encode()).hexdigest()}"
+
+
 def shared_secret(kid: str) -> str:
     """Signed with the public key as if it were a secret, by hand: libraries refuse to."""
     public = rsa_key().public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
@@ -100,6 +136,11 @@ ATTACKS = {
     "no user": (KEYCLOAK.token(NOW_S, sub=None), "malformed"),
     "not UTF-8": (not_utf_8(), "malformed"),
     "a user that is no name": (KEYCLOAK.token(NOW_S, sub="ann\n"), "malformed"),
+    "a long user that is no name": (KEYCLOAK.token(NOW_S, sub="a" * 254 + "\n"), "malformed"),
+    "too long a user": (KEYCLOAK.token(NOW_S, sub="a" * 256), "malformed"),
+    "the digest of a long user": (KEYCLOAK.token(NOW_S, sub=f"moot-sha256-{sha256(b'a' * 255).hexdigest()}"), "malformed"),
+    "an issuer without its scheme": (KEYCLOAK.token(NOW_S, iss=KEYCLOAK.issuer.removeprefix("https://")), "issuer"),
+    "the alias of another issuer": (KEYCLOAK.token(NOW_S, iss="accounts.google.com"), "issuer"),
     "opaque": ("Ib1Yq8hGx2Jm0K3T", "opaque"),
     "encrypted": ("e30..aaaa.bbbb.cccc", "opaque"),
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -27,6 +28,7 @@ from tests.shard.system.access_cluster import Cluster
 KEYS, NEW_KEYS = (SigningKey("1", "EdDSA", b"old"),), (SigningKey("2", "EdDSA", b"new"),)
 OWN, OPEN, IDP = AddAuthority("own"), AddAnonymous("open", ("s",)), AddIssuer("idp", "https://idp.example", "moot", KEYS)
 OTHER_IDP = replace(IDP, name="other", audience="other")
+MOVED = replace(IDP, url="https://new.example", moved_from=IDP.url)
 CLAIMS = {"email_if": ("verified",), "groups_claim": "groups", "groups": ("team-*",)}
 
 
@@ -50,6 +52,8 @@ def apply(*requests, to=None, now_ms=1_000):
         (replace(IDP, reach=("https://api.example",)), "log in as no client, and reach https://api.example", 3),
         (replace(IDP, email_if=("verified",)), "the email if verified, and no groups", 7),
         (replace(IDP, groups_claim="in", groups=("x",)), "no email, and the groups in in that match x", 7),
+        (replace(IDP, other_audiences=("app",)), "for moot, app, in all spaces", 8),
+        (MOVED, "moved from https://idp.example to https://new.example", 8),
         (GrantRole("x@own", Role.OWNER, "s"), "granted owner:s x@own", 0),
         (GrantRole("x@own", Role.DELEGATE, authority="idp"), "granted delegate:idp x@own", 3),
         (RevokeRole("x@own", Role.OBSERVER), "revoked observer x@own", 0),
@@ -78,6 +82,34 @@ def test_the_name_of_an_authority_never_goes_to_another_signer(first, second, re
         with pytest.raises(InvalidRequest, match="never goes to another issuer"):
             apply(replace(second, name=first.name), to=before)
         assert apply(replace(second, name="new", **{"audience": "new"} if second is IDP else {}), to=before) != before
+
+
+@pytest.mark.parametrize("history", [[IDP], [IDP, RemoveAuthority("idp")], [IDP, RemoveAuthority("idp"), IDP]])
+def test_a_moved_authority_is_bound_to_its_new_issuer(history) -> None:
+    moved = apply(*history, MOVED)
+    settled = replace(MOVED, moved_from="")
+    assert apply(settled, to=moved) is moved
+    for metadata in (moved, apply(RemoveAuthority("idp"), to=moved)):
+        assert apply(settled, to=metadata).access.authority("idp").issuer.url == MOVED.url
+        with pytest.raises(InvalidRequest, match="never goes to another issuer"):
+            apply(IDP, to=metadata)
+
+
+def test_a_move_keeps_roles_and_cannot_take_the_tokens_of_another_authority() -> None:
+    before = apply(IDP, GrantRole("x@idp", Role.OBSERVER))
+    assert apply(MOVED, to=before).access.grants == before.access.grants
+    with pytest.raises(InvalidRequest, match="authority other already"):
+        apply(replace(OTHER_IDP, url=MOVED.url, other_audiences=(IDP.audience,)), MOVED, to=before)
+
+
+@pytest.mark.parametrize(("others", "fields"), [((), 6), (("app",), 7)])
+def test_other_audiences_are_encoded_only_if_there_are_any(others, fields) -> None:
+    request = replace(IDP, other_audiences=others)
+    metadata = apply(request, RemoveAuthority("idp"), request)
+    raw = dict(zip(ClusterMetadata.__struct_fields__, msgspec.msgpack.decode(metadata.encode()), strict=False))
+    assert [len(authority[3]) for authority in (*raw["access"][1], *raw["removed_authorities"])] == [fields, fields]
+    assert msgspec.msgpack.decode(metadata.encode(), type=ClusterMetadata) == metadata
+    assert (b"other_audiences" in access.encode(request), b"moved_from" in access.encode(request)) == (bool(others), False)
 
 
 def test_a_removed_authority_takes_only_its_own_roles_logins_and_claims_with_it() -> None:
@@ -130,6 +162,10 @@ def test_spaces_are_restricted_to_webassembly_one_by_one() -> None:
     [
         (RemoveAuthority("unknown"), InvalidRequest),
         (replace(IDP, name="twin"), InvalidRequest),
+        (replace(OTHER_IDP, other_audiences=(IDP.audience,)), InvalidRequest),
+        (replace(MOVED, moved_from="https://elsewhere.example"), InvalidRequest),
+        *[(replace(MOVED, name=name), InvalidRequest) for name in ("unknown", "own", "open")],
+        (replace(MOVED, name="own", moved_from="the cluster itself"), InvalidRequest),
         (replace(OPEN, name="twin"), InvalidRequest),
         (GrantRole("x@unknown", Role.OBSERVER), InvalidRequest),
         (GrantRole("x@open", Role.OBSERVER), InvalidRequest),
