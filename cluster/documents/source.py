@@ -6,15 +6,21 @@ Every supported Python version parses the source identically, including syntax t
 from __future__ import annotations
 
 import ast
+import codecs
 import io
 import re
 import tokenize
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final, TypeGuard
+
+from cluster.foundation.text_files import MARKS, utf8_of
 
 COMPREHENSIONS: Final = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
 _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 _TYPE_STATEMENT: Final = re.compile(rb"^([ \t]*)type[ \t]+(\w+[ \t]*=)", re.MULTILINE)
+_CODING: Final = re.compile(rb"((?:[ \t\f]*(?:#[^\r\n]*)?(?:\r\n?|\n))??[ \t\f]*#[^\r\n]*?coding[:=][ \t]*)([-\w.]+)")
+"""The declaration of an encoding in the first two lines (PEP 263). `tokenize` does not tell where it is."""
 _BETWEEN: Final = frozenset({tokenize.INDENT, tokenize.DEDENT, tokenize.COMMENT, tokenize.NL, tokenize.ENCODING})
 """Tokens that may precede a statement."""
 
@@ -31,6 +37,35 @@ class _Branches(dict[type[ast.AST], tuple[str, ...]]):
 _PLAIN_FIELDS: Final = frozenset({"ctx", "op", "ops", "id", "attr", "arg", "asname", "kind", "level", "module", "type_comment"})
 """Fields that hold operators, contexts, or no nodes at all."""
 _BRANCHES: Final = _Branches()
+
+
+def utf8_source(content: bytes) -> bytes:
+    """Convert a Python file to UTF-8, the only encoding that nodes read, by its byte order mark or its `coding` line.
+
+    A file that does not decode is returned as it is, so that the parser reports the error with its location.
+    """
+    with suppress(UnicodeError, LookupError):
+        if content.startswith(MARKS):
+            return _declare_utf8(utf8_of(content))
+        declared = _CODING.match(content)
+        if declared and not _is_utf8(content):
+            return _declare_utf8(content.decode(declared[2].decode()).encode())
+    return content
+
+
+def _is_utf8(content: bytes) -> bool:
+    return content.decode(errors="ignore").encode() == content
+
+
+def _declare_utf8(source: bytes) -> bytes:
+    """Correct a `coding` line by which the parser would misread converted source."""
+    declared = _CODING.match(source)
+    if declared is None or source.isascii():
+        return source
+    with suppress(LookupError):
+        if codecs.lookup(declared[2].decode()).name == "utf-8":
+            return source
+    return declared[1] + b"utf-8" + source[declared.end() :]
 
 
 def parsed(source: bytes, filename: str = "<unknown>") -> ast.Module:

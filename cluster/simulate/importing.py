@@ -24,6 +24,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from cluster.documents.api.document import Document
+from cluster.documents.deploy.analysis import namespace_of
 from cluster.documents.deploy.bundle import (
     MANIFEST,
     Bundle,
@@ -46,6 +47,10 @@ from cluster.simulate.unbuilt_pages import local_bundle
 
 _LOADED: Final[dict[Path, DocumentProgram]] = {}
 """The programs loaded by path. They are retained so that their classes keep their identity."""
+_ORIGINS: Final[dict[str, dict[str, str]]] = {}
+"""The author's files of each bundle, by its namespace and the file names of its modules. Those names differ from the files if
+the same code was first loaded elsewhere, for example by a simulated node.
+"""
 _WARNED: Final[dict[Any, Any]] = {}
 """The registry in which `warnings` notes what it has already shown."""
 
@@ -101,9 +106,19 @@ def local_loader(root: Path, settings: Settings | None = None) -> Callable[[Bund
 
     def load(files: Bundle) -> DocumentProgram:
         bundle = files.encode()
-        return BundleLoader(settings).load(bundle, origins(bundle, root))
+        local = origins(bundle, root)
+        program = BundleLoader(settings).load(bundle, local)
+        _ORIGINS[namespace_of(program.code_hash)] = {name: local[path] for name, path in program.files.items() if path in local}
+        return program
 
     return load
+
+
+def source_file(cls: type) -> Path | None:
+    """Return the file on this machine that defines a class, if there is one."""
+    name = getattr(sys.modules.get(cls.__module__), "__file__", None) or ""
+    origin = _ORIGINS.get(cls.__module__.partition(".")[0], {}).get(name, "")
+    return next((file for file in (Path(name), Path(origin)) if file.is_file()), None)
 
 
 def warn(choice: Choice[DocumentProgram], *others: str) -> None:
