@@ -241,10 +241,16 @@ def remove(
 
 
 def _single(option: str, values: list[_Value] | None) -> _Value | None:
-    """Return an option's value. Raises WrongUsage if it has several, because only one could take effect."""
-    if len(set(values or ())) > 1:
-        raise WrongUsage(f"an authority has only one {option}, but several were given", state="nothing was sent")
-    return values[0] if values else None
+    """Return an option's last value, and warn if it has others."""
+    if not values:
+        return None
+    if len(set(values)) > 1:
+        _warn(f"an authority has only one {option}, so only the last one is used")
+    return values[-1]
+
+
+def _warn(warning: str) -> None:
+    err.print(Text.assemble(("warning: ", "yellow"), warning), soft_wrap=True)
 
 
 def _option_of(field: str, value: str) -> str:
@@ -258,8 +264,7 @@ def _warn_of_split_names(group_lists: list[str]) -> None:
     """Warn about each list that looks like one LDAP distinguished name."""
     for text in group_lists:
         if sum("=" in part for part in text.split(",")) > 1:
-            warning = f"--groups has split {text} at its commas; if that is one name, use --group {shlex.quote(text)}"
-            err.print(Text.assemble(("warning: ", "yellow"), warning), soft_wrap=True)
+            _warn(f"--groups has split {text} at its commas; if that is one name, use --group {shlex.quote(text)}")
 
 
 def _split(options: list[str] | None) -> list[str]:

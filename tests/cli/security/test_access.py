@@ -114,6 +114,8 @@ async def test_no_value_of_an_authority_is_lost_silently(node: ScriptedNode, tmp
     add = ("authority", "add", "acme", "--issuer", "https://login.example", "--audience", "web")
     for option in ("--issuer", "--moved-from", "--keys", "--ca", "--client-id", "--groups-claim"):
         assert f"only one {option}" in (await typed(node, tmp_path, *add, option, "a", option, "b")).err
+    await typed(node, tmp_path, *add, "--issuer", "https://last.example")
+    assert node.asked("AddAuthority")[-1]["issuer"] == "https://last.example", "as in earlier releases"
 
     acme = {"name": "acme", "issuer": "https://login.example", "audience": "web", "groups": ["cn=a,ou=b"]}
     removed = [{"name": "email_if", "value": "hd"}, {"name": "groups", "value": "x y,z"}, {"name": "keys"}]
