@@ -144,6 +144,22 @@ class Room(Document, delete_after=timedelta(seconds=10)):
         self.count += 1
 """
 
+CLUB = f"""{HEAD}
+class Club(Document, space="clubs"):
+    gate = anyone
+
+    @read.policy(shared_with="matches")
+    def is_member(self, who: Principal) -> bool:
+        return True
+
+
+class Match(Document, space="matches"):
+    is_member = read.policy_of(Club.is_member, key="club")
+    gate = anyone
+    club: str = field.public("club000")
+    note: str = field.visible(is_member, "for members")
+"""
+
 
 class Size(NamedTuple):
     """How much a shard stores.

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from unittest.mock import patch
 
+from cluster.documents.edition_rules import SHARED_POLICIES
 from cluster.documents.views.indexes import AffectedRange
 from cluster.foundation.session.operations import Kind
 from cluster.node.admin.spaces.transfer import UPLOAD_DIGITS
@@ -17,6 +18,7 @@ from cluster.shard.storage.files import PART_BYTES
 from tests.costs.budgets import BYTES, ROWS
 from tests.costs.contents import (
     ALARM_DAYS,
+    CLUB,
     COUNTED,
     DAY_MS,
     GROUPED,
@@ -247,6 +249,16 @@ def read_link(world):
     with world.measured():
         write(world, "source")
         assert request(world, Kind.SEND, "link000", "look", space="mirrors") == 1
+
+
+def read_with_role(world):
+    deploy(world, "clubs", CLUB, "Club", SHARED_POLICIES)
+    deploy(world, "matches", CLUB, "Match", SHARED_POLICIES)
+    create(world, "club", 1, "clubs")
+    create(world, "match", 1, "matches")
+    world.restart()
+    with world.measured():
+        assert request(world, Kind.READ, "match000", payload=b"", space="matches")["note"] == "for members"
 
 
 def send_between_documents(world):

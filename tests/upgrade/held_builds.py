@@ -9,9 +9,10 @@ fill = Indexer._fill
 
 
 def fill_unless_held(indexer, *arguments):
-    if not Path("HELD").exists():
-        return fill(indexer, *arguments)
-    time.sleep(0.002)  # in place of the slice's work
+    for _ in range(2):  # waits about as long as a slice would work
+        if not Path("HELD").exists():
+            return fill(indexer, *arguments)
+        time.sleep(0.001)
     return b""
 
 

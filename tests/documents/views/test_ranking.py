@@ -16,7 +16,7 @@ from cluster.errors import InvalidBundle, InvalidRequest
 from cluster.shard.indexes import store
 from cluster.shard.reads import index_pages
 from tests.documents.conftest import Stage
-from tests.documents.views.test_search import ANN, BEN, SOURCE, TAGS, USERS, WORDS, Shard, drawn_query, some
+from tests.documents.views.searched_notes import ANN, BEN, SOURCE, TAGS, USERS, WORDS, Shard, drawn_query, some
 from tests.shard.indexes.stored import StoredIndex, declare, merge_pages
 
 RANKED = SOURCE.replace("disclose=True", "ranked=True, disclose=True")
