@@ -293,14 +293,26 @@ class Client(BlockingClient[asynchronous.Client]):
             for each in self._iterate(aiter(self._call(self._inner.asks, space, take=take, lease=lease, undoes=undoes)))
         )
 
-    def watch(self, space: str, key: str, *, resume_after: Position | None = None, arguments: Arguments | None = None) -> Watch:
+    def watch(
+        self,
+        space: str,
+        key: str,
+        *,
+        resume_after: Position | None = None,
+        arguments: Arguments | None = None,
+        wait: bool = False,
+    ) -> Watch:
         """Subscribe to a document: receive its view, then every change. The watch resumes automatically after a reconnect.
 
         resume_after: the position to resume after. The server does not send the initial view in this case. To receive views as
         well as patches, set `watch.view` to the view at that position, computed with the same `arguments`.
         arguments: the arguments for views and table windows, which `Watch.show` can change later.
+        wait: whether to wait for a document that does not exist yet, instead of raising UnknownDocument. The client retries at
+        least every 2 s until the first view arrives. In a secure cluster, it also waits while the gate denies access.
         """
-        return Watch(self._call(self._inner.watch, space, key, resume_after=resume_after, arguments=arguments), self._opened)
+        return Watch(
+            self._call(self._inner.watch, space, key, resume_after=resume_after, arguments=arguments, wait=wait), self._opened
+        )
 
     def list(self, space: str, prefix: str = "", page_size: int = 100) -> Iterator[tuple[str, Position]]:
         """List the documents of a space as (key, position) pairs, fetching pages as needed. Raises ClusterError."""
@@ -471,9 +483,9 @@ class Document(Blocking[asynchronous.Document]):
         """See Client.delete."""
         return self._wait(self._inner.delete())
 
-    def watch(self, *, resume_after: Position | None = None, arguments: Arguments | None = None) -> Watch:
+    def watch(self, *, resume_after: Position | None = None, arguments: Arguments | None = None, wait: bool = False) -> Watch:
         """See Client.watch."""
-        return Watch(self._call(self._inner.watch, resume_after=resume_after, arguments=arguments), self._opened)
+        return Watch(self._call(self._inner.watch, resume_after=resume_after, arguments=arguments, wait=wait), self._opened)
 
     def edit_text(
         self,
@@ -714,11 +726,11 @@ class Handle(Generic[ViewT]):
         """Delete the document. Raises the same errors as Client.delete."""
         self.document.delete()
 
-    def watch(self) -> TypedWatch[ViewT]:
+    def watch(self, *, wait: bool = False) -> TypedWatch[ViewT]:
         """Subscribe to the document. Open the returned watch with `with`, and iterate with `for view in watch`. The
-        iterator raises the same errors as a Watch, and ClientOutdated.
+        iterator raises the same errors as a Watch, and ClientOutdated. For `wait`, see Client.watch.
         """
-        return TypedWatch(self.document.watch(), self.view_type, self.document.id.space)
+        return TypedWatch(self.document.watch(wait=wait), self.view_type, self.document.id.space)
 
     def _events(self, watch: TypedWatch[ViewT]) -> list[Any]:
         """Return the events of the last consumed change, converted to the schema's types."""
@@ -768,9 +780,11 @@ class HandleWithArguments(Handle[ViewT], Generic[ViewT, ArgumentsT]):
         """Download a blob that appears in the view with these arguments. Raises the same errors as Client.blob."""
         return self.document.blob(blob, consistency=consistency, arguments=plain(arguments))
 
-    def watch(self, *, arguments: ArgumentsT | None = None) -> WatchWithArguments[ViewT, ArgumentsT]:
+    def watch(self, *, arguments: ArgumentsT | None = None, wait: bool = False) -> WatchWithArguments[ViewT, ArgumentsT]:
         """Subscribe to the document with these arguments, like Handle.watch. `watch.show` replaces the arguments."""
-        return WatchWithArguments(self.document.watch(arguments=plain(arguments)), self.view_type, self.document.id.space)
+        return WatchWithArguments(
+            self.document.watch(arguments=plain(arguments), wait=wait), self.view_type, self.document.id.space
+        )
 
 
 class TypedWatch(Generic[ViewT]):

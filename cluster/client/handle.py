@@ -97,11 +97,11 @@ class Handle(Generic[ViewT]):
         """Delete the document. Raises the same errors as Client.delete."""
         await self.document.delete()
 
-    def watch(self) -> TypedWatch[ViewT]:
+    def watch(self, *, wait: bool = False) -> TypedWatch[ViewT]:
         """Subscribe to the document. Open the returned watch with `async with`, and iterate with `async for view in watch`. The
-        iterator raises the same errors as a Watch, and ClientOutdated.
+        iterator raises the same errors as a Watch, and ClientOutdated. For `wait`, see Client.watch.
         """
-        return TypedWatch(self.document.watch(), self.view_type, self.document.id.space)
+        return TypedWatch(self.document.watch(wait=wait), self.view_type, self.document.id.space)
 
     def _events(self, watch: TypedWatch[ViewT]) -> list[Any]:
         """Return the events of the last consumed change, converted to the schema's types."""
@@ -151,9 +151,11 @@ class HandleWithArguments(Handle[ViewT], Generic[ViewT, ArgumentsT]):
         """Download a blob that appears in the view with these arguments. Raises the same errors as Client.blob."""
         return await self.document.blob(blob, consistency=consistency, arguments=plain(arguments))
 
-    def watch(self, *, arguments: ArgumentsT | None = None) -> WatchWithArguments[ViewT, ArgumentsT]:
+    def watch(self, *, arguments: ArgumentsT | None = None, wait: bool = False) -> WatchWithArguments[ViewT, ArgumentsT]:
         """Subscribe to the document with these arguments, like Handle.watch. `watch.show` replaces the arguments."""
-        return WatchWithArguments(self.document.watch(arguments=plain(arguments)), self.view_type, self.document.id.space)
+        return WatchWithArguments(
+            self.document.watch(arguments=plain(arguments), wait=wait), self.view_type, self.document.id.space
+        )
 
 
 class TypedWatch(Generic[ViewT]):

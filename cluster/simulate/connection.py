@@ -152,8 +152,8 @@ class Connection:
         """Remove and return the reply for a ticket, or None if it has not arrived."""
         return self._replies.pop(ticket, None)
 
-    def watch(self, arguments: bytes = b"") -> Screen:
-        """Watch the document."""
+    def watch(self, arguments: bytes = b"", *, wait: bool = False) -> Screen:
+        """Watch the document. For `wait`, see `WatchOpened`."""
         self._tickets += 1
         watch = self._tickets
         screen = Screen(
@@ -162,7 +162,7 @@ class Connection:
             lambda value: self._present(watch, value),
         )
         self._screens[watch] = screen
-        self._step(WatchOpened(watch, self._space, self._key, arguments=arguments))
+        self._step(WatchOpened(watch, self._space, self._key, arguments=arguments, wait=wait))
         return screen
 
     def look(self) -> None:

@@ -629,6 +629,13 @@ def test_a_hidden_page_that_waits_for_an_answer_connects_again() -> None:
     assert script_output("hidden_read.mjs") == {"count": 1}
 
 
+def test_a_watch_waits_for_its_document_until_the_first_view() -> None:
+    assert script_output("waiting_watch.mjs") == {
+        "pauses": [min(100 * attempt, 2000) for attempt in range(1, 26)],
+        "states": [[None, None], [{"turn": 1}, None], [{"turn": 1}, "UNKNOWN_DOCUMENT"]],
+    }
+
+
 @pytest.mark.parametrize("loss", ["closes", "hangs", "before the watch"])
 def test_a_hidden_page_with_a_watch_connects_again(loss: str) -> None:
     """Otherwise its room could expire while the player waits in it."""

@@ -302,6 +302,8 @@ class Connection:
         arguments: bytes = b"",
         refusals: Mapping[str, type[Exception]] = NO_REFUSALS,
         query: str = "",
+        *,
+        wait: bool = False,
     ) -> Watch:
         """Subscribe to a document or a query. For `refusals`, see `failures.error_of`. Raises WrongLoop or ForkedProcess."""
         self.check_use()
@@ -332,7 +334,7 @@ class Connection:
             return watch
         self._watches[name] = watch.arrivals
         weakref.finalize(watch, self._on_left, name).atexit = False
-        self._step(WatchOpened(name, space, key, epoch, index, arguments, query))
+        self._step(WatchOpened(name, space, key, epoch, index, arguments, query, wait))
         self._note_use()
         return watch
 

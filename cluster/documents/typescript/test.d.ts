@@ -8,8 +8,8 @@ type WithComplete<R> = "complete" extends keyof R ? R : R & { readonly complete?
 
 /** The options of `simulate`. */
 export interface Options {
-  /** The principal that creates the document. Default: "creator@test". */
-  by?: string;
+  /** The principal that creates the document, or null to leave that to a message or a visitor. Default: "creator@test". */
+  by?: string | null;
   /** The seed for all randomness. Default: 0. */
   seed?: number;
   /** The document's key within its space. Default: "document". */
@@ -17,7 +17,9 @@ export interface Options {
   /** The path of the document's code, if it is not this project: another project's directory, or a Python file. */
   path?: string;
 }
-type Creation<M, O> = {} extends CreationOf<M> ? [args?: CreationOf<M>, options?: O] : [args: CreationOf<M>, options?: O];
+type Creation<M, O> =
+  | ({} extends CreationOf<M> ? [args?: CreationOf<M>, options?: O] : [args: CreationOf<M>, options?: O])
+  | [args: undefined, options: O & { by: null }];
 
 /**
  * Creates a document in a simulated single-node cluster, without sockets, disks or real delays. M is the type of the document's
@@ -53,6 +55,13 @@ export interface Simulation<M> {
    * whether they revert at all, which they do not if that would need an upgrade hook.
    */
   rollback(): Promise<{ returns: boolean; fieldsDropped: string[]; fieldsReset: string[] }>;
+  /**
+   * Simulates a network partition between this document and another until `join`. Without `other`, all of this document's
+   * messages are delayed, including those that would create a document.
+   */
+  part(other?: Simulation<any>): Promise<void>;
+  /** Heals all partitions that involve this document, and delivers the delayed messages. */
+  join(): Promise<void>;
   /** Advances the clock by the given number of milliseconds. Alarms fire at their scheduled times. */
   advance(ms: number): Promise<void>;
   /** Returns the current time as handlers see it. */
@@ -89,6 +98,8 @@ export interface Visitor<M> {
   identify(claims?: Partial<Identity>): Promise<void>;
   /** Runs the `adopt` handler, as a page does after this guest has logged in. */
   adoptGuest(guest: { readonly who: string }): Promise<void>;
+  /** Creates the document, after a deletion or with `by: null`. */
+  create(...args: {} extends CreationOf<M> ? [args?: CreationOf<M>] : [args: CreationOf<M>]): Promise<unknown>;
   /** Sends a message, as a page would. A refusal rejects the promise with an error whose `name` is the refusal's export name. */
   send<C extends keyof MessagesOf<M> & string>(
     channel: C,
@@ -103,8 +114,11 @@ export interface Visitor<M> {
   http(method: Request["method"], path: string, sent?: Sent): Promise<Answer>;
   /** Returns the principal's current view. `args` holds the view arguments by view name. Rejects if a computed view fails. */
   view(args?: Record<string, object>): Promise<ViewOf<M>>;
-  /** Subscribes to the document. */
-  watch(args?: Record<string, object>): Promise<Screen<M>>;
+  /**
+   * Subscribes to the document. With `wait`, the document need not exist yet. The screen's view is then undefined until the
+   * client's next attempt after the creation, so advance the clock by 2 s.
+   */
+  watch(args?: Record<string, object>, options?: { wait?: boolean }): Promise<Screen<M>>;
   /** Returns the measures of an aggregate over all documents of the space, and `complete` unless a measure has that name. */
   aggregate<A extends keyof AggregatesOf<M> & string>(name: A): Promise<WithComplete<Measured<AggregatesOf<M>[A]>>>;
   /** Returns a scoped measure under its name, such as `aggregate("Board/best", { where: { club: "chess" } })`. */
@@ -133,6 +147,8 @@ export interface Screen<M> {
   readonly error: Refused | undefined;
   /** The events received so far, each with `name` and `fields`. */
   readonly events: readonly Shown<EventsOf<M>>[];
+  /** Replaces all arguments of views and windows. */
+  show(args?: Record<string, object>): Promise<void>;
   /**
    * Publishes a presence value to the other viewers. null clears it. Above 30 updates per second, the latest value appears once
    * the clock advances.

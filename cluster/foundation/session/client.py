@@ -471,6 +471,9 @@ class ClientSession:
         elif failure.details.get("limit") == "presence_bytes_max":  # gateways of older releases have a lower limit
             self._effects.happened.append(ArgumentsRefused(watch.watch, 0, failure))
             watch.refuse(0)
+        elif after is WatchEndAction.WAIT:
+            self._pauses.add(self._now_ms + watch.wait_longer(), watch)
+            return
         elif after is WatchEndAction.END:
             del self._watches[watch.watch]
             watch.document.watches -= 1

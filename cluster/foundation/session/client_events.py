@@ -114,6 +114,7 @@ class WatchOpened(Struct, gc=False):
     epoch, index: the position to resume after. Index -1 requests a full view.
     arguments: the arguments of parameterized view methods and paginated tables, as JSON.
     query: an aggregate or index to watch instead of a document. `key` is then empty.
+    wait: whether to retry while the document does not exist yet.
     """
 
     watch: int
@@ -123,6 +124,7 @@ class WatchOpened(Struct, gc=False):
     index: int = -1
     arguments: bytes = b""
     query: str = ""
+    wait: bool = False
 
 
 class ArgumentsChanged(Struct, gc=False):

@@ -7,13 +7,17 @@ lost connection, the watch resumes from its last position or restarts with a ful
 from __future__ import annotations
 
 import enum
+from typing import Final
 
-from cluster.errors import HistoryTrimmed, OutcomeUnknown, PositionRewound
+from cluster.errors import HistoryTrimmed, OutcomeUnknown, PositionRewound, UnknownDocument
 from cluster.foundation.session.client_events import ArgumentsChanged, PresenceChanged, WatchOpened
 from cluster.foundation.session.client_writes import DocumentWrites
 from cluster.foundation.session.operations import CREDIT_BYTES_MAX, Delta, Failure, Kind, Operation
 
 _START_OVER = frozenset((PositionRewound.reason, HistoryTrimmed.reason))
+WAIT_STEP_MS: Final = 100
+WAIT_MAX_MS: Final = 2_000
+"""A watch that waits for its document pauses one step longer after each attempt, up to this limit."""
 
 
 class DeltaFit(enum.Enum):
@@ -30,6 +34,7 @@ class WatchEndAction(enum.Enum):
 
     RESUME = "resume"
     START_OVER = "start over"
+    WAIT = "wait"
     END = "end"
 
 
@@ -49,6 +54,7 @@ class WatchState:
     opened_version: the version of the arguments with which the last subscription was opened.
     presence: this viewer's presence value, as JSON.
     query: the aggregate that is watched instead of a document, if any.
+    waits: whether a missing document is expected to appear. That ends with the first view, so that a deletion ends the watch.
     """
 
     __slots__ = (
@@ -67,6 +73,7 @@ class WatchState:
         "shown",
         "shown_version",
         "version",
+        "waits",
         "watch",
         "wire_id",
     )
@@ -76,6 +83,7 @@ class WatchState:
         self.version = self.shown_version = self.opened_version = 0
         self.presence = b""
         self.query = wanted.query
+        self.waits = wanted.wait and wanted.index < 0
         self.watch = wanted.watch
         self.document = document
         self.epoch = wanted.epoch
@@ -158,6 +166,7 @@ class WatchState:
             return DeltaFit.DUPLICATE if self.index >= 0 and there <= here else DeltaFit.GAP
         self.epoch, self.index, self.shown_version = there
         self.shown = there[:2]
+        self.waits = False
         if len(self.arguments) > 1 and delta.arguments in self.arguments:
             self.arguments = {number: given for number, given in self.arguments.items() if number >= delta.arguments}
         self.failures = 0
@@ -182,7 +191,14 @@ class WatchState:
         """Decide what to do after the server has ended the subscription with this failure."""
         if failure.reason in _START_OVER:
             return WatchEndAction.START_OVER
+        if self.waits and failure.reason == UnknownDocument.reason:
+            return WatchEndAction.WAIT
         return WatchEndAction.RESUME if failure.retryable or failure.reason == OutcomeUnknown.reason else WatchEndAction.END
+
+    def wait_longer(self) -> int:
+        """Count an attempt that found no document, and return the pause before the next, in milliseconds."""
+        self.failures += 1
+        return min(self.failures * WAIT_STEP_MS, WAIT_MAX_MS)
 
     def start_over(self) -> None:
         """Request a full view in the next subscription."""

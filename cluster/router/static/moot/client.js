@@ -148,9 +148,12 @@ export class Client {
     return () => this.listeners.delete(own);
   };
 
-  /** Returns the document "space/key", by default the page's own. `options.arguments` configures its views and windows. */
-  document(name = ownName(), { arguments: wanted } = {}) {
-    return this.same(LiveDocument, name, jsonOf(wanted));
+  /**
+   * Returns the document "space/key", by default the page's own. `options.arguments` configures its views and windows. With
+   * `options.wait`, its watch waits for the document to be created.
+   */
+  document(name = ownName(), { arguments: wanted, wait } = {}) {
+    return this.same(LiveDocument, name, jsonOf(wanted), !!wait);
   }
 
   /** Returns a live query for an aggregate over a space ("Boards") or for a page of one of its indexes ("Boards/mine"). */

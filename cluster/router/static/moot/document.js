@@ -7,6 +7,8 @@ import { Refused, warn } from "./refused.js";
 import { compare } from "./session.js";
 
 const LEAVE_MS = 1000; // frameworks subscribe, leave, and subscribe again
+const WAIT_STEP_MS = 100; // a watch that waits for its document pauses this much longer after each attempt
+const WAIT_MAX_MS = 2000;
 const CROWDED = 16; // with this many watches, those without listeners give way to a new one, because gateways limit their number
 
 /** The name of a channel, a question or a tally. Gateways read no frame with another type in its place. */
@@ -23,9 +25,10 @@ function checkedName(name) {
  * current: whether `base` belongs to the open watch, rather than to one that has closed.
  * drawn: `base` with the optimistic updates applied.
  * error: the error that ended the subscription. It stays until a write succeeds or a new view arrives.
+ * waits: whether a missing document is expected to appear. That ends with the first view, so that a deletion ends the watch.
  */
 export class LiveDocument {
-  constructor(client, name, wanted) {
+  constructor(client, name, wanted, waits) {
     const slash = name.indexOf("/");
     if (slash < 1) throw new TypeError(`${name} is not "space/key"`);
     this.client = client;
@@ -34,7 +37,8 @@ export class LiveDocument {
     this.incarnation = client.incarnation(name);
     this.arguments = this.initial = wanted;
     this.current = false;
-    this.version = 0;
+    this.waits = waits;
+    this.version = this.pause = 0;
     this.guesses = [];
     this.held = []; // changes that are not shown yet
     this.connection = "";
@@ -246,6 +250,7 @@ export class LiveDocument {
     this.position = { epoch: 0, index: 0, ...delta.position };
     this.incarnation.saw(this.position);
     this.current = true;
+    this.waits = false;
     this.error = undefined;
     if (delta.code) this.client.runs(this, delta.code);
     if ((delta.arguments ?? 0) === this.asked?.version) this.asked.resolve();
@@ -269,6 +274,13 @@ export class LiveDocument {
   }
 
   ended({ error }) {
+    if (this.waits && error.reason === "UNKNOWN_DOCUMENT") {
+      this.leave();
+      clearTimeout(this.timer);
+      this.pause = Math.min(this.pause + WAIT_STEP_MS, WAIT_MAX_MS);
+      this.timer = setTimeout(() => this.follow(), this.pause);
+      return;
+    }
     if (!this.client.isOver) warn(`cannot watch ${this.space}/${this.query ?? this.key}`, error);
     this.closed();
     this.incarnation.failed(error);

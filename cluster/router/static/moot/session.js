@@ -7,6 +7,7 @@
 // - The positions that the page observes for a document never decrease.
 // Only the event `restored`, with which offline.js resumes the writes of an earlier page, and lazy pins (incarnations.js) have no
 // counterpart in Python. This client also forgets idle documents sooner, and then keeps the session with which it connects.
+// The build shortens the member names that package.json lists, so no other module may use them.
 
 const UNWATCH_RESERVE = 64;
 const FORGOTTEN_MAX = 3;
