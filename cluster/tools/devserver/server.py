@@ -14,13 +14,14 @@ what that client does not:
 HTTP-only programs can also use these endpoints. They act as the principal `as`, which counts as connected only while
 `/api/live` is open:
 
-    POST /api/send                        {as, key, kind: create | send | delete, channel, parameters} -> {answer, position}
+    POST /api/send                        {as, key, kind: one of KINDS, channel, parameters} -> {answer, position}
     POST /api/answer                      {as, key, ask, value} -> {answer, position}: answers an ask listed in a `view` event
     POST /api/arguments                   {as, key, arguments: {view: {parameter: value}}}: replaces all view arguments of `as`
     GET  /api/live?as=alice&as=ben&key=main    events: `view` (per principal) and `code`; slow readers skip to the latest state
 
 The optional parameter `space` selects one of several document classes. Errors are JSON: {"error": {reason, message, details,
 frames?}}. All other paths serve a document (/dev/KEY/...) or the browser client, as on a real node; see router/http/app.py.
+At SPACE.localhost, every path belongs to that space's public page; see router/http/virtual_hosts.py.
 
 Invariant: there is one event loop, so the node handles one call at a time.
 """
@@ -97,7 +98,7 @@ FILES: Final = {
 }
 STATUSES: Final = {InvalidRequest.reason: 400, PermissionDenied.reason: 403, TooLarge.reason: 413, Unavailable.reason: 503}
 """The HTTP status for each error reason. All other errors map to 409."""
-KINDS: Final = {"create": Kind.CREATE, "send": Kind.SEND, "delete": Kind.DELETE}
+KINDS: Final = ("create", "send", "delete", "identify")
 
 
 class SendBody(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
@@ -242,8 +243,8 @@ class DevelopmentServer:
         """Serve on the loopback socket `listening` until the process is signalled to stop."""
         host, port = listening.getsockname()[:2]
         assert host == HOST, "only this machine may connect, because callers are not authenticated"
-        site = Site(port)
-        page = Guard(self._app, site, PAGE_RULES)
+        site = Site(port, space_at=lambda name: self._node.hosts().get(name, ""))
+        page = Guard(self._app, Site(port), PAGE_RULES)
         backend = DevelopmentBackend(self._node, self._notify)
         watches = SseWatches(backend, Limits())
         identity = AnyPrincipal(self._node)
@@ -261,7 +262,7 @@ class DevelopmentServer:
         self._sessions = WebSocketSessions(backend, Limits(), identity, _unix_ms, self._dependencies, site)
 
         async def either(scope: Scope, receive: Receive, send: Send) -> None:
-            is_page = scope["type"] != "http" or scope["path"] in FILES or scope["path"].startswith(API)
+            is_page = scope["type"] != "http" or (_is_of_ui(scope["path"]) and not site.resolve_host(scope["headers"]))
             await (page if is_page else documents)(scope, receive, send)
 
         config = settings_of(either, live=self._sessions)
@@ -284,9 +285,11 @@ class DevelopmentServer:
     def _dependencies(self) -> Dependencies:
         """Return the gateway's dependencies.
 
-        The cluster ID changes on each restart, so that pages discard their cached state.
+        The cluster ID changes on each restart, so that pages discard their cached state. As in a deployed project, a page
+        at a host name may use every space.
         """
-        return Dependencies(self._cluster_id)
+        spaces = self._node.spaces
+        return Dependencies(self._cluster_id, open_to_pages={space: {*spaces} for space in spaces})
 
     async def _tick(self, server: uvicorn.Server) -> None:
         """Periodically advance the node's clock and check for changed files."""
@@ -329,14 +332,14 @@ class DevelopmentServer:
 
     async def _send(self, request: Request) -> Response:
         call = await _decode_body(request, SendBody)
-        kind = KINDS.get(call.kind)
-        if kind is None:
+        if call.kind not in KINDS:
             raise InvalidRequest(f"kind must be one of {', '.join(KINDS)}, not {call.kind!r}")
         payload = msgspec.json.encode(call.parameters)
-        if kind != Kind.CREATE:
-            return await self._submit_and_wait(call, kind, call.channel, payload)
+        without_session = {"create": self._node.create, "identify": self._node.identify}.get(call.kind)
+        if without_session is None:
+            return await self._submit_and_wait(call, Kind[call.kind.upper()], call.channel, payload)
         try:
-            return JSONResponse(self._node.create(call.who, self._node.document(call.space, call.key), payload))
+            return JSONResponse(without_session(call.who, self._node.document(call.space, call.key), payload))
         finally:
             self._notify()
 
@@ -468,6 +471,10 @@ class DevelopmentServer:
         assert isinstance(error, ClusterError)
         body = error_body(error, self._node.frames_of(error))
         return JSONResponse({"error": body}, status_code=STATUSES.get(error.reason, 409))
+
+
+def _is_of_ui(path: str) -> bool:
+    return path in FILES or path.startswith(API)
 
 
 def _unix_ms() -> int:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from cluster.errors import Unavailable
+from tests.chaos.authored import club
 from tests.tools.devserver.browser import CHROMIUM, browsing
 from tests.tools.devserver.projects import ERRANDS, PIXEL, ROOM
 from tests.tools.devserver.serving import serving
@@ -108,6 +109,19 @@ async def test_the_forms_of_the_page_answer_asks_set_arguments_and_send_files(tm
             "viewer(1).querySelector('.view img').complete && viewer(1).querySelector('.view img').naturalWidth === 1"
         )
         assert tab.complaints == []
+
+
+@pytest.mark.extended
+async def test_a_denied_user_joins_through_the_form_for_claims(tmp_path: Path) -> None:
+    path = shutil.copy(club.__file__, tmp_path / "club.py")
+    async with (
+        serving(path) as page,
+        browsing(f"http://127.0.0.1:{page.port}/?as=ann@test&as=bob&space=clubs", tmp_path) as tab,
+    ):
+        await tab.press(0, "Create the document")
+        await tab.until("formOf(1, 'identify') && !formOf(1, 'Create the document')")
+        await tab.press(1, "identify", email="bob@example.com", groups="players")
+        await tab.until("viewer(1).querySelector('.view').innerText.includes('bob@local')")
 
 
 async def test_the_page_shows_each_document_type_of_a_file_with_its_errors_events_and_own_page(tmp_path: Path) -> None:

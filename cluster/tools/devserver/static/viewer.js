@@ -7,6 +7,10 @@ import { byId, declared, formComesFirst, make, page, query } from "/parts.js";
 import { show } from "/values.js";
 
 const EVENTS_SHOWN_MAX = 20;
+const CLAIMS = {
+  description: "Runs the identify handler as if a login had verified these claims",
+  parameters: { properties: { email: { type: "string" }, groups: { type: "array", items: { type: "string" } } }, required: [] },
+};
 
 export class Viewer {
   /** changed: called when the principal is another one, or looks with other arguments. */
@@ -185,15 +189,19 @@ export class Viewer {
 
   showForms() {
     const { view, ended } = this.state;
-    const shape = JSON.stringify([declared(), !view]);
+    const isDenied = ended?.reason === "PERMISSION_DENIED";
+    const shape = JSON.stringify([declared(), !view, isDenied]);
     if ((!view && !ended) || shape === this.shape) return; // the forms keep their input
     this.shape = shape;
-    const { construct, channels, deletable } = declared();
+    const { construct, channels, deletable, identifies } = declared();
+    const identifying = identifies ? [form(this, "identify", CLAIMS, (claims) => this.document.identify(claims), isDenied)] : [];
     if (!view) {
-      this.panels.own.forms.replaceChildren(form(this, "Create the document", construct, (parameters) => this.document.create(parameters), true));
+      const creating = form(this, "Create the document", construct, (parameters) => this.document.create(parameters), true);
+      this.panels.own.forms.replaceChildren(...(isDenied && identifies ? identifying : [creating]));
       return;
     }
     const named = Object.entries(channels).map(([name, one]) => [name, form(this, name, one, (parameters) => this.document.send(name, parameters))]);
+    named.push(...identifying.map((made) => ["-identify", made]));
     if (deletable) named.push(["delete", form(this, "delete", {}, () => this.document.delete())]);
     for (const [{ forms }, made] of this.panels.group(named)) {
       const plain = made.filter((each) => each.className === "none-needed");
