@@ -1,6 +1,6 @@
 """`moot doc`: the commands that act on one document.
 
-commands.py     `moot doc create`, `send`, `read`, `blob`, `watch`, `list`, `delete`
+commands.py     `moot doc create`, `send`, `identify`, `read`, `blob`, `watch`, `list`, `delete`
 history.py      `moot doc inspect`, `log`, `replay`
 time_travel.py  `moot doc show`, `diff`, `why`, `audit`
 roles.py        their option `--role`, and `moot doc why --denied`

@@ -1,4 +1,4 @@
-"""`moot doc create`, `send`, `read`, `blob`, `watch`, `list`, `delete`: client operations on documents."""
+"""`moot doc create`, `send`, `identify`, `read`, `blob`, `watch`, `list`, `delete`: client operations on documents."""
 
 from __future__ import annotations
 
@@ -137,6 +137,30 @@ def send(
     _show_answer(target, answer, "committed")
 
 
+@changing("moot doc read {document}")
+def identify(
+    cluster: Cluster,
+    document: Address,
+    email: Annotated[str, typer.Option("--email", help="Email address to claim. Only in a plain cluster.")] = "",
+    groups: Annotated[
+        list[str] | None, typer.Option("--group", help="Group to claim; repeatable. Only in a plain cluster.")
+    ] = None,
+    who: AsPrincipal = "",
+) -> None:
+    """Send your email address and groups to a document's identify handler.
+
+    In a secure cluster, they come from your token.
+
+    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 no such document, or access denied. 5 outcome unknown:
+    retry.
+
+    Example: moot doc identify orgs/acme --email ben@example.com --group leads --as ben@acme
+    """
+    target = document_of(document)
+    answer = cluster.call(lambda client: client.identify(target.space, target.key, email=email, groups=groups or ()), who)
+    _show_answer(target, answer, "identified")
+
+
 @command
 def read(
     cluster: Cluster,
@@ -199,6 +223,9 @@ def watch(
     resume_after: Annotated[
         str, typer.Option("--after", help="Position (EPOCH.INDEX) to resume after. If it is too old, the full view is printed.")
     ] = "",
+    wait: Annotated[
+        bool, typer.Option("--wait", help="Wait for the document to be created, if it does not exist yet.")
+    ] = False,
 ) -> None:
     """Stream the changes to a document until Ctrl-C.
 
@@ -216,7 +243,7 @@ def watch(
 
     async def follow() -> None:
         printed, last = 0, after
-        async with cluster.client(who) as client, client.watch(target.space, target.key, resume_after=after) as changes:
+        async with cluster.client(who) as client, client.watch(*target, resume_after=after, wait=wait) as changes:
             async for change in changes:
                 if change.position == last and not (change.reset or change.patch or change.events):
                     continue  # the watch only moved to another node
