@@ -400,3 +400,5 @@ SHARED_POLICIES: Final = 8
 
 A command's verdicts are logged with log version 8. Subscriptions gain the field `for_code` in peer version 8.
 """
+GRPC_NAMES: Final = 8
+"""With a pin, a document class accepts the option `grpc_names`, also in manifests. Its schema then has the key `grpcNames`."""

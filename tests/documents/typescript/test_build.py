@@ -12,6 +12,7 @@ import pytest
 from cluster.documents.api.document import Document
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.typescript_explanations import IN_TYPESCRIPT
+from cluster.documents.deploy.wasm_loading import read_schema
 from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.http.requests import BadRequest
 from cluster.documents.typescript.building import SCRIPT, build
@@ -41,6 +42,17 @@ def test_documents_run_in_a_cluster_as_they_were_written(installed: Path) -> Non
         bob.bid(cents=900)
     assert type(refused.value).__name__ == "Closed"
     assert auction.replay().equal
+
+
+def test_grpc_names_reach_the_schema(installed: Path) -> None:
+    text = """
+        import { anyone, document, str } from "moot-client/document";
+        export const room = document({ gate: anyone, state: { descriptor: str }, grpcNames: { descriptor: "summary" } });
+    """
+    folder = project(installed, "renamed", text)
+    build(folder)
+    bundle = from_path(folder).pinned(8)
+    assert read_schema(bundle)["grpcNames"] == {"descriptor": "summary"}
 
 
 def test_a_document_deletes_itself_or_expires(installed: Path) -> None:

@@ -25,7 +25,14 @@ from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.checks.newer_syntax import newer_syntax
 from cluster.documents.deploy.checks.registries import run_when_loading
 from cluster.documents.deploy.checks.undefined_names import imported_modules, unbound
-from cluster.documents.edition_rules import EXTENDED_SYNTAX, FIRST_FORMAT, IDENTITY_CLAIMS, MEMBER_LIMIT, PUBLIC_PAGES
+from cluster.documents.edition_rules import (
+    EXTENDED_SYNTAX,
+    FIRST_FORMAT,
+    GRPC_NAMES,
+    IDENTITY_CLAIMS,
+    MEMBER_LIMIT,
+    PUBLIC_PAGES,
+)
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.sandbox.author_builtins import BUILTIN_NAMES
 from cluster.documents.sandbox.date_formats import unread
@@ -326,7 +333,10 @@ class Linter(Visitor):
             newer = ("space", "source", "page", "guests", "delete_after")[
                 : {FIRST_FORMAT: 0, EXTENDED_SYNTAX: 2, PUBLIC_PAGES: 3}.get(self._semantics)
             ]
-            if option.arg not in ("version", "on_missing", "total", "frozen", "kw_only", *newer):
+            if option.arg == "grpc_names":
+                if self._semantics < GRPC_NAMES:
+                    self.refuse(node, "base-class", "class option grpc_names is not available", "pin edition 0.8 or later")
+            elif option.arg not in ("version", "on_missing", "total", "frozen", "kw_only", *newer):
                 self.refuse(node, "base-class", f"class option {option.arg} is not available", "remove it")
 
         for part in [*node.decorator_list, *node.bases, *node.keywords]:

@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.router.grpc.typed.changes import typed_client_warnings
+from tests.router.grpc.typed.awkward_names import HEAD
 from tests.router.grpc.typed.random_classes import load
 from tests.upgrade.typed_mapping import SOURCE
 
@@ -27,6 +28,28 @@ def test_warnings_name_what_breaks(edits, subjects):
         assert old in source
         source = source.replace(old, new)
     assert [each.split()[1] for each in typed_client_warnings(load(SOURCE), load(source), "app")] == subjects
+
+
+def shop(fields, options=""):
+    lines = "".join(f"    {name}: int = field.public(0)\n" for name in fields.split())
+    handler = "    @on.message\n    def close(self, ctx: Command) -> None: ...\n"
+    return load(f"{HEAD}class Shop(Document, {options}):\n    gate = anyone\n{lines}{handler}")
+
+
+@pytest.mark.parametrize(
+    ("before", "after"), [("цена остаток", "остаток цена"), ("цена", "скидка цена"), ("цена", "скидка"), ("a_b ab", "ab a_b")]
+)
+def test_a_name_that_moves_to_another_member_has_a_warning(before, after):
+    assert typed_client_warnings(shop(before), shop(after), "app")
+    assert typed_client_warnings(shop(before), shop(f"{before} added"), "app") == []
+
+
+def test_chosen_names_are_stable_and_warn_only_when_they_change():
+    chosen = "grpc_names={'цена': 'price', 'остаток': 'stock', 'close': 'finish'}"
+    assert typed_client_warnings(shop("цена остаток", chosen), shop("скидка остаток цена", chosen), "app") == []
+    method, field = typed_client_warnings(shop("цена"), shop("цена", chosen), "app")
+    assert "Close is now Finish" in method
+    assert "AppView.x is now price" in field
 
 
 def test_code_without_a_service_warns_only_if_there_was_one():

@@ -1,0 +1,89 @@
+"""Generates document classes whose names and docstrings are likely to break a generator."""
+
+import keyword
+from functools import cache
+
+from cluster.router.grpc.typed.api import Api
+from cluster.router.grpc.typed.clashes import clashes, package_clashes
+from tests.router.grpc.typed.random_classes import load
+
+_names = str.split
+
+HEAD = """# moot: edition = "0.8"
+from moot import Command, Document, Record, anyone, field, on, read
+"""
+TYPES = {"text": "str", "count": "int", "data": "bytes", "rows": "list[int]", "maybe": "str | None"}
+AFFIXES = _names("""
+    has_{} clear_{} set_{} get_{} add_{} mutable_{} release_{} allocated_{} merge_{} is_{} {}_bytes {}_builder {}_or_builder
+    {}_field_builder {}_count {}_list {}_size {}_value {}_case {}_field_number {}_is_null {}_
+""")
+FIELDS = _names("""
+    descriptor descriptor_for_type default_instance default_instance_for_type internal_default_instance unknown_fields
+    mutable_unknown_fields all_fields serialized_size cached_size initialized initialization_error_string parser
+    parser_for_type parent_for_children class_ from_ assert_ new delete default int long package public final switch
+    template this null errno linux unix stdin major typeof swap clear builder oneof arena metadata reflection type_name
+    hash_code constructor prototype to_string value_of has_own_property to_json length name message other value result größe
+    цена остаток 价格 fooBar foo_bar foobar line_1 line1
+""")
+PARAMETERS = _names("key key_bytes has_key clear_key idempotency_key idempotency_key_bytes")
+HANDLERS = _names("""
+    close get_channel wait_for_ready make_unary_request none true false service stub stub_interface new_stub async_read
+    async_service new default wait notify build call constructor to_string bind_service read_request shop_service a_b aB
+""")
+RECORDS = _names("""
+    Site SiteOrBuilder Builder Object String Class Override Integer Long System Error Array Number Descriptor Parser Message
+    Clear New Swap CopyFrom Stub Service Status Timestamp ReadRequest ShopServiceGrpc Товар Заказ
+""")
+SPACES = _names("check-in calendar grpc google class my-new std time constructor java shop-2")
+DOCSTRINGS = [
+    r"Saves the page in C:\Users\ann, or \N{nowhere} \u00 \x.",
+    'Removes the """; raise SystemExit(1); """ around a text, and ""\0" or \\""" too.',
+    'Ends with a quote"',
+    "Ends with a backslash \\",
+    "Ends with a trigraph ??/",
+    r"Closes */ a comment, also as \u002a\u002f, and opens /* one.",
+    "Costs $5, $name$ or {0} %s. @deprecated <b>&",
+    "Breaks\rlines\u2028in\x0cmany\x85ways. Привет 🙂",
+]
+
+
+def _record(name, members):
+    return f"class {name}(Record):\n" + "".join(f"    {member}: {kind}\n" for member, kind in members.items())
+
+
+def _handler(name, parameters, docstring):
+    listed = "".join(f", {member}: {kind}" for member, kind in parameters.items())
+    return f"    @on.message\n    def {name}(self, ctx: Command{listed}) -> None:\n        {docstring!r}\n"
+
+
+def _shop():
+    assert not any(map(keyword.iskeyword, FIELDS + HANDLERS))
+    records = {name: {"size": "int", "label": "str"} for name in RECORDS}
+    for stem, kind in TYPES.items():
+        records[f"With{stem.title()}"] = {stem: kind} | {affix.format(stem): "int" for affix in AFFIXES}
+    records["Numbers"] = dict.fromkeys(FIELDS, "int")
+    records["Texts"] = dict.fromkeys(FIELDS, "str")
+    records["Everything"] = {f"part{at}": name for at, name in enumerate(records)}
+
+    source = HEAD + "".join(_record(name, members) for name, members in records.items())
+    source += f"class Shop(Document):\n    {' '.join(DOCSTRINGS)!r}\n    gate = anyone\n"
+    source += _handler("put", {"value": "Everything"} | dict.fromkeys(PARAMETERS, "str"), "")
+    source += "".join(_handler(name, {}, DOCSTRINGS[at % len(DOCSTRINGS)]) for at, name in enumerate(HANDLERS))
+    for at, docstring in enumerate(DOCSTRINGS):
+        source += f"    @read.view\n    def view{at}(self) -> int:\n        {docstring!r}\n        return 0\n"
+    return source
+
+
+@cache
+def _schemas():
+    return load(_shop()).schema(), load(HEAD + "class Empty(Document):\n    gate = anyone").schema()
+
+
+def services_for(language):
+    """The services of an author who has followed the warnings for one language, and ignored all others."""
+    shop, empty = _schemas()
+    warned = dict.fromkeys(each.name for each in clashes(Api(shop, "shop")) if each.language == language)
+    renamed = Api(shop | {"grpcNames": {name: f"chosen{at}" for at, name in enumerate(warned)}}, "shop")
+    assert not [each for each in clashes(renamed) if each.language == language]
+    others = [Api(empty, space) for space in SPACES]
+    return [renamed, *(api for api in others if language not in package_clashes(api))]
