@@ -271,6 +271,18 @@ async def test_a_deployment_names_views_whose_caller_chooses_the_viewer(node: Sc
     assert warning in (await typed(node, tmp_path, "space", "deploy", "cards", "cards.py", "--check")).out
 
 
+async def test_a_first_deployment_names_a_field_that_breaks_stubs(node: ScriptedNode, tmp_path: Path) -> None:
+    head = "from moot import Document, anyone, field\nclass Page(Document):\n    gate = anyone\n"
+    (tmp_path / "page.py").write_text(head + "    descriptor: str = field.public('')\n")
+    node.answers["DeploySpace"] = [{"space": {"name": "page", "code_hash": b"1"}, "changed": True}]
+    node.answers["ListSpaces"] = [PermissionDenied("owen@staff needs the role observer for ListSpaces")]
+    node.answers["GetSpace"] = [UnknownSpace("no such space")]
+    deployed = await typed(node, tmp_path, "space", "deploy", "page", "page.py")
+    assert deployed.code == Exit.DONE
+    assert "`descriptor` is a name that C++ and Java stubs already use" in deployed.out
+    assert 'grpc_names={"descriptor": "..."}' in deployed.out
+
+
 async def test_a_deployment_names_a_parameter_that_can_never_be_sent(node: ScriptedNode, tmp_path: Path) -> None:
     head = "from cluster import Document, Record, Table, anyone, read\nclass Job(Record):\n    number: int\n"
     view = "    @read.view\n    def size(self, jobs: Table[Job]) -> int:\n        return 1\n"

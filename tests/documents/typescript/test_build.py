@@ -47,7 +47,8 @@ def test_documents_run_in_a_cluster_as_they_were_written(installed: Path) -> Non
 def test_grpc_names_reach_the_schema(installed: Path) -> None:
     text = """
         import { anyone, document, str } from "moot-client/document";
-        export const room = document({ gate: anyone, state: { descriptor: str }, grpcNames: { descriptor: "summary" } });
+        const state = { descriptor: str.default("") };
+        export const room = document({ gate: anyone, state, grpcNames: { descriptor: "summary" } });
     """
     folder = project(installed, "renamed", text)
     build(folder)
