@@ -11,11 +11,18 @@ from cluster.tools.local.ports import choose_ports
 from tests.compatibility.behavior.generate_bases import generate_chat, generate_note
 from tests.compatibility.behavior.generate_document import generate_document
 from tests.compatibility.behavior.generate_project import generate_project
+from tests.compatibility.behavior.generate_service import generate_service
 from tests.compatibility.behavior.scenario import Scenario
 from tests.upgrade.release import ROOT, packed
 
-GENERATORS = {"project": generate_project, "document": generate_document, "chat": generate_chat, "note": generate_note}
-QUERIES = ("find", "aggregate")
+GENERATORS = {
+    "project": generate_project,
+    "document": generate_document,
+    "chat": generate_chat,
+    "note": generate_note,
+    "service": generate_service,
+}
+QUERIES = ("find", "aggregate", "reflect")
 NODE = """
 node_id = "n1"
 data_dir = "data"

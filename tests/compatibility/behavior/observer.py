@@ -8,6 +8,7 @@ from pathlib import Path
 import cluster
 from tests.compatibility.behavior.observe_calls import observe_calls
 from tests.compatibility.behavior.observe_project import moot, observe_project
+from tests.compatibility.behavior.observe_service import observe_service
 from tests.compatibility.behavior.scenario import Scenario
 
 TEXT_LENGTH_MAX = 2_000
@@ -28,7 +29,12 @@ def observe(scenario, http_port):
     for name, text in scenario.files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text, encoding="utf-8")
-    steps = observe_project(scenario, folder, http_port) if scenario.kind == "project" else observe_calls(scenario, folder)
+    if scenario.kind == "project":
+        steps = observe_project(scenario, folder, http_port)
+    elif scenario.kind == "service":
+        steps = observe_service(scenario, folder)
+    else:
+        steps = observe_calls(scenario, folder)
     return [dict(flatten(step)) for step in steps]
 
 

@@ -8,7 +8,7 @@ class Scenario(NamedTuple):
 
     name: the kind and the seed. Modules and spaces include it, so that scenarios can share a process and a cluster.
     files: the source, by path.
-    steps: lists of a verb and its arguments. The verbs are methods in `observe_project.py` and `observe_calls.py`.
+    steps: lists of a verb and its arguments. The verbs are methods in the `observe_` module of the kind.
     """
 
     name: str

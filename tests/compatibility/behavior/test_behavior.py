@@ -81,3 +81,10 @@ def test_the_comparison_finds_what_0_6_0_broke(observe):
     scenarios = [each for each in generate(range(SEEDS_IN_FULL), "0.5.0") if each.edition == "0.5"]
     found = list(differences(scenarios, observe("0.5.0", scenarios), observe("0.6.0", scenarios)))
     assert [name for name, each in BREAKS_OF_0_6_0.items() if not any(map(each.matches, found))] == []
+
+
+@pytest.mark.extended
+def test_the_comparison_finds_that_0_7_0_began_to_honor_the_idempotency_header(observe):
+    scenarios = [each for each in generate(range(5), "0.6.0") if each.kind == "service"]
+    found = differences(scenarios, observe("0.6.0", scenarios), observe("0.7.0", scenarios))
+    assert any(each.new == '"KEY_REUSED"' and "header" in each.scenario.steps[each.step][-1] for each in found)
