@@ -20,7 +20,7 @@ from tests.upgrade.release import ROOT, earlier_releases, packed, unpacked
 pytestmark = pytest.mark.slow
 
 EDITORS = ROOT / "tests/editors"
-SEEDS_IN_CI = (2, 11, 3)
+SEEDS_IN_CI = (10, 19, 3)
 """One with an unused module, one whose order depends on a top-level `await`, and one with neither."""
 SEEDS_IN_FULL = 20
 
