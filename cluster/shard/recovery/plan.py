@@ -367,15 +367,17 @@ class RecoveryPlan:
         return {"by": by, "reason": reason, "lost": self.lost, "shards": rows, "dead": self.dead, **ceilings}
 
     def split_reports(self, decided: MapState) -> list[dict[str, object]]:
-        """Return the `divided` commands that follow `record` and add the unreported shards to the map, on the lost nodes.
+        """Return the `divided` commands that follow `record` and add the unreported shards to the map.
+
+        Until its leader reports, such a shard is listed on the lost nodes. If no node is lost, it is listed on its source, or
+        with its parent if it has no source in this round.
 
         Higher ranges come first, so that each is split off the shard that owns it in `decided`.
         """
         lost = [Placement(ReplicaId(number), node) for number, node in enumerate(self.lost[:MEMBERS_MAX], 1)]
         # A shard that starts empty is configured by entry 1 too, so its leader's report could not correct the map.
-        empty = {
-            each.shard: [Placement(each.replica, each.source)] for each in self.shards if each.replica and not each.last_index
-        }
+        on_source = [each for each in self.shards if each.replica and not (lost and each.last_index)]
+        sources = {each.shard: [Placement(each.replica, each.source)] for each in on_source}
         starts = [each.start for each in decided.shards]
         return [
             {
@@ -383,7 +385,7 @@ class RecoveryPlan:
                 "at": each.start,
                 "child": each.shard,
                 "configured": 1,
-                "replicas": empty.get(each.shard, lost),
+                "replicas": sources.get(each.shard) or lost or list(parent.replicas),
             }
             for each in sorted(self.unreported, key=lambda each: -each.start)
             for parent in [decided.shards[bisect_right(starts, each.start) - 1]]
