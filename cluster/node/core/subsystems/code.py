@@ -31,6 +31,10 @@ class CodeDistribution:
         self._context.now_ms = now_ms
         self.compilations.compile_analysed(code_hash)
 
+    def is_known(self, code_hash: bytes) -> bool:
+        """Whether a deployment, or a checkpoint or history that this node has received, refers to this code."""
+        return code_hash in self._context.metadata.codes or code_hash in self._context.programs.named
+
     def ask_for_missing(self, now_ms: float) -> None:
         """Request the code that replicas are waiting for, preferably from peers that respond."""
         context = self._context
