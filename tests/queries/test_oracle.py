@@ -22,8 +22,6 @@ SEEDS_IN_CI = 2
 SEEDS_IN_FULL = 200
 RARE_HISTORY_SCANS = Bound("node.core.retention.history", "EVERY_MS", 5_000)
 """The simulator scans histories continually, which takes time and affects no query."""
-UPGRADE_RATES = ("UPGRADED_AT_ONCE", "TOUCHED_MAX")
-"""With one or two upgrades per second, a note that was loaded for its upgrade would be cold again before its next turn."""
 
 
 def chosen_seeds():
@@ -33,7 +31,8 @@ def chosen_seeds():
 
 def step_sizes(seed, random):
     """The limits of production, those of every simulator run, or many tiny ones too."""
-    tiny = tuple(bound for bound in BOUNDS if random.random() < TINY and bound.name not in UPGRADE_RATES)
+    # With one upgrade per second, a note that was loaded for its upgrade would be cold again before its next turn.
+    tiny = tuple(bound for bound in BOUNDS if random.random() < TINY and bound.name != "UPGRADED_AT_ONCE")
     return (nullcontext(), bounded((RARE_HISTORY_SCANS,)), bounded((RARE_HISTORY_SCANS, *tiny)))[seed % 3]
 
 

@@ -155,9 +155,11 @@ def await_reloads(replica: ShardReplica, cold: list[Waiting], turn: ReadyBuilder
 
 
 def is_used(replica: ShardReplica, name: Name, since_ms: float) -> bool:
-    """Whether a document is watched, subscribed to or held, has queued jobs, or was used after `since_ms`."""
+    """Whether a document is watched, subscribed to or held, awaits a job or an upgrade, or was used after `since_ms`."""
     cache, live = replica.cache, replica.cache.peek_even_if_busy(*name)
     if live is not None and (live.touched_ms > since_ms or live.first_unsaved or name in cache.busy):
+        return True
+    if cache.totals is not None and cache.totals.awaits_upgrade(*name):
         return True
     permits = replica.proposer.proposals.permits
     return name in cache.held or replica.fanout.shows(name) or (permits is not None and name in permits.jobs)

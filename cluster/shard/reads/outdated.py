@@ -59,6 +59,10 @@ class OutdatedDocuments:
         """Whether there may be any."""
         return bool(self._keys or self._codes or self._unsearched)
 
+    def __contains__(self, key: str) -> bool:
+        """Whether the search has found this document."""
+        return key in self._keys
+
     @property
     def is_searching(self) -> bool:
         return self._unsearched is not None and len(self._keys) < self._sought

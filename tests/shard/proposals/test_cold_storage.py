@@ -104,11 +104,13 @@ def test_withdrawn_commands_and_the_end_of_leadership_leave_no_marks():
     assert (replica.cache.offloading, replica.cache.wanted, replica.leader_tasks.running) == ({}, {}, ())
 
 
-@pytest.mark.parametrize("use", ["none", "evicted", "touched", "unsaved", "held", "shown", "jobs"])
+@pytest.mark.parametrize("use", ["none", "evicted", "touched", "unsaved", "held", "shown", "jobs", "outdated"])
 def test_any_use_keeps_a_document_from_being_offloaded(use):
     replica = Replica()
     replica.cache.add("a", touched_ms=10 + (use == "touched"), first_unsaved=int(use == "unsaved"))
     replica.cache.held, replica.cache.evicted = {A if use == "held" else B}, {A if use == "evicted" else B}
+    if use != "evicted":
+        replica.cache.totals = SimpleNamespace(awaits_upgrade=lambda *name: name == (A if use == "outdated" else B))
     replica.fanout = SimpleNamespace(shows=lambda name: use == "shown")
     permits = None if use == "evicted" else SimpleNamespace(jobs={A if use == "jobs" else B})
     replica.proposer = SimpleNamespace(proposals=SimpleNamespace(permits=permits))

@@ -153,6 +153,21 @@ def test_a_result_is_complete_once_the_idle_documents_are_upgraded():
     assert (leader.count(), json.loads(leader.ask(leader.make_query()))["upgraded"], leader.totals.outdated) == (8, True, False)
 
 
+def test_an_outdated_document_awaits_its_upgrade_even_if_it_is_not_queued():
+    leader = Leader("a")
+    leader.count()
+    assert not leader.totals.awaits_upgrade(*name("a"))
+
+    leader.deploy(DOUBLED)
+    leader.count()
+    assert not leader.cache.touched
+    assert [leader.totals.awaits_upgrade(*each) for each in (name("a"), name("b"), ("other", "a"))] == [True, False, False]
+
+    leader.upgrade("a", leader.bundle)
+    leader.count()
+    assert not leader.totals.awaits_upgrade(*name("a"))
+
+
 def test_upgrades_are_requested_in_batches_with_pauses_up_to_an_allowance(monkeypatch):
     monkeypatch.setattr(outdated, "BATCH_WEIGHT", 2)
     monkeypatch.setattr(outdated, "UPGRADED_AT_ONCE", 5)
