@@ -17,6 +17,7 @@ from chaos.checkers.violation import Violation
 from chaos.sim.watchers import edited, newer
 from cluster.documents.deploy.bundle import code_hash, decode
 from cluster.foundation.session.operations import Kind, Reply
+from cluster.shard.model.code import deployments as timelines
 from cluster.shard.model.code.deployments import Space
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ def refactored(bundle: bytes) -> bytes:
 
 
 UNRELATED_CHANGES = (restyled, commented, refactored)
+UNRELATED_DEPLOYMENTS = 2
 
 
 def deploy_unrelated_changes(world: World) -> None:
@@ -59,7 +61,9 @@ def deploy_unrelated_changes(world: World) -> None:
     bundle = {code_hash(each): each for each in (world.watchers.bundle, newer(world.watchers.bundle))}[space.code_hash]
     world.aggregates.expect_idle(space.code_hash)
 
-    for number, change in enumerate(source.sample(UNRELATED_CHANGES, 2)):
+    # Documents are upgraded regardless once the timeline has forgotten their code, and some scenarios shorten it.
+    count = min(UNRELATED_DEPLOYMENTS, timelines.DEPLOYMENTS_KEPT_MAX - 1)
+    for number, change in enumerate(source.sample(UNRELATED_CHANGES, count)):
         bundle = change(bundle)
         _order(world, "deploy", expected=space.deployments + number, bundle=base64.b64encode(bundle).decode())
     world.run_until(world.now_ms + IDLE_MS)
