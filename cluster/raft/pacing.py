@@ -38,8 +38,8 @@ def next_start_ms(state: State, oldest_ms: float, took_ms: float, now_ms: float)
     oldest_ms: when the oldest request in flight started. A leader whose quorum has stopped responding soon stops overlapping.
     took_ms: the duration of the last complete request.
     """
-    round_trip_ms = _quorum_round_trip_ms(state)
-    if round_trip_ms <= GAP_MS_MIN:
+    round_trip_ms = _quorum_round_trip_ms(state, now_ms)
+    if not GAP_MS_MIN < round_trip_ms < math.inf:
         return math.inf
     local_ms = max(took_ms, now_ms - oldest_ms) - round_trip_ms
     if local_ms >= round_trip_ms:
@@ -47,10 +47,18 @@ def next_start_ms(state: State, oldest_ms: float, took_ms: float, now_ms: float)
     return now_ms + max(local_ms, round_trip_ms / GAPS_MAX, GAP_MS_MIN)
 
 
-def _quorum_round_trip_ms(state: State) -> float:
-    """Return the round trip within which a quorum is reached."""
-    own, round_trip_ms = state.replica, state.liveness.round_trip_ms
-    return -quorum.agreed_value(state.configuration, lambda voter: 0.0 if voter == own else -round_trip_ms(voter))
+def _quorum_round_trip_ms(state: State, now_ms: float) -> float:
+    """Return the round trip within which a quorum is reached, or infinity if too few voters respond.
+
+    A silent voter does not count, or the distance to the voter that replaces it in the quorum would look like local time.
+    """
+    round_trips_ms = {voter: state.liveness.round_trip_ms(voter) for voter in state.voters if voter != state.replica}
+    if max(round_trips_ms.values(), default=0.0) <= GAP_MS_MIN:
+        return 0.0
+    for voter in round_trips_ms:
+        if state.liveness.heard_ms(voter) < now_ms - state.config.election_timeout_ms_min:
+            round_trips_ms[voter] = math.inf
+    return -quorum.agreed_value(state.configuration, lambda voter: -round_trips_ms.get(voter, 0.0))
 
 
 def in_transit_max(state: State, peer: ReplicaId) -> int:

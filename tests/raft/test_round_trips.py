@@ -49,6 +49,18 @@ def test_a_request_follows_after_the_local_time_of_the_last_unless_that_exceeds_
     assert solo.core.next_proposal_ms == solo.core.next_read_ms == solo.now_ms + gap_ms
 
 
+@pytest.mark.parametrize("last_known_ms", [0, 20])
+@pytest.mark.parametrize(("silent", "gap_ms"), [({3}, 10), ({2, 3}, math.inf)])
+def test_the_round_trip_to_a_silent_voter_does_not_set_the_pace(last_known_ms, silent, gap_ms):
+    solo = far_leader(64, last_known_ms)
+    write(solo, 74)
+    read(solo, 74)
+    solo.silent = silent
+    solo.propose(b"x")
+    solo.step(Read(2, by_lease=False))
+    assert solo.core.next_proposal_ms == solo.core.next_read_ms == solo.now_ms + gap_ms
+
+
 def test_a_leader_without_responses_stops_overlapping_after_two_round_trips():
     solo = far_leader()
     began_ms = solo.now_ms
