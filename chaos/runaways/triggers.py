@@ -164,6 +164,7 @@ WITHOUT_AUTHOR_CODE: Final = {
     "command:DISMISS operation:DISMISS": "removes the record of a failure",
     "command:RENEW command:EXPIRE": "expiry has no hook, and bypasses @on.delete",
     "operation:WORK": "leases open asks",
+    "read.policy_of": "names a policy, which its own document runs as `read.policy`",
     "operation:CONTROL": "an operator's call",
 }
 """The kinds that call no handler, gate or policy. Views and exports follow them as they follow any change."""

@@ -108,7 +108,8 @@ def test_a_failure_is_recorded_with_its_line(place, bug, error, tmp_path):
 
 
 def test_every_decorator_has_a_place():
-    assert {name for name in dir(read) if not name.startswith("_")} == {decorator for decorator, _ in PLACES.values()}
+    decorators = {name for name in dir(read) if not name.startswith("_")} - {"policy_of"}  # it decorates no function
+    assert decorators == {decorator for decorator, _ in PLACES.values()}
 
 
 def test_no_other_module_starts_author_code():

@@ -75,15 +75,18 @@ def test_subscribers_with_credit_have_the_current_value_after_every_flush(shard)
         assert fanout.shows(name(key)) == any(state["key"] == key for state in model.values())
 
 
-def test_permits_may_take_only_half_of_the_subscriptions(shard, monkeypatch):
+def test_granted_permits_may_take_only_half_of_the_subscriptions(monkeypatch):
+    policy = "    @read.policy\n    def is_member(self, who: Principal) -> bool:\n        return True\n\n    @on.message"
+    shard = Authored(COUNTER.replace("    @on.message", policy), "ab")
     monkeypatch.setattr(subscribing, "SUBSCRIBERS_MAX", 4)
-    orders = [order(watch, "none", caller="ann@acme") for watch in range(3)] + [order(watch, "a") for watch in range(3, 6)]
+    permits = [order(watch, "b", caller="ann@acme", export="is_member") for watch in range(3)]
+    orders = permits + [order(watch, "a") for watch in range(3, 6)]
     assert [shard.read(each).failure is None for each in orders] == [True, True, False, True, True, False]
 
     for watch in 0, 1:
-        assert (shard.fanout.guarding, shard.fanout.subscribers.depends_on_links(name("none"))) == ([name("none")], True)
+        assert (shard.fanout.guarding, shard.fanout.subscribers.depends_on_links(name("b"))) == ([name("b")], True)
         shard.fanout.close(STREAM, watch)
-    assert (shard.fanout.guarding, shard.fanout.subscribers.depends_on_links(name("none"))) == ([], False)
+    assert (shard.fanout.guarding, shard.fanout.subscribers.depends_on_links(name("b"))) == ([], False)
 
 
 def test_a_change_of_owners_withdraws_the_value_from_other_spaces(shard):
