@@ -14,7 +14,7 @@ import msgspec
 
 from chaos.plans.faults import SAFETY_MS
 from chaos.plans.operations import ScheduledOperation
-from chaos.sim.overload import DEAR_SPACE, STEPS, WORK_MS
+from chaos.sim.overload import DEAR_SPACE, DEAR_STEPS, WORK_MS
 from chaos.sim.workload import Workload
 from cluster.foundation.session.operations import Kind
 
@@ -23,7 +23,7 @@ SHARE: Final = 0.08
 KEYS: Final = ("d0", "d1")
 CROWD: Final = 12
 """The number of additional users in these seeds. The first is the greedy user."""
-GREEDY_STEPS: Final = (2 * STEPS, 8 * STEPS)
+GREEDY_STEPS: Final = (2 * DEAR_STEPS, 8 * DEAR_STEPS)
 
 
 @dataclass(slots=True)
@@ -41,7 +41,7 @@ class ExpensiveWorkload(Workload):
         users = range(self.clients - CROWD, self.clients)
         crowd, greedy = source.choice(((True, False), (False, True), (True, True)))
         if crowd:
-            self._flood(users, keys, "work", STEPS)
+            self._flood(users, keys, "work", DEAR_STEPS)
         if greedy:
             self._flood(users[:1], keys, source.choice(("work", "devour")), source.choice(GREEDY_STEPS))
         return tuple(self.work)
@@ -54,4 +54,4 @@ class ExpensiveWorkload(Workload):
             self.number += 1
             payload, unary = msgspec.json.encode({"number": self.number, "steps": steps}), source.random() < 0.2
             self._add(at_ms, source.choice(users), Kind.SEND, DEAR_SPACE, source.choice(keys), channel, payload, unary=unary)
-            at_ms += source.expovariate(load * STEPS / (steps * WORK_MS))
+            at_ms += source.expovariate(load * DEAR_STEPS / (steps * WORK_MS))

@@ -42,10 +42,17 @@ DEAR_SPACE: Final = "dear"
 estimates.
 """
 KEY: Final = "all"
-STEPS: Final = 1_000
 WORK_MS: Final = 25.0
-"""The execution time of a message that costs `STEPS` steps."""
 CHEAP_MS: Final = 0.05
+"""The execution times of an expensive message's loop, and of a message without one."""
+STEPS: Final = 25_000
+"""The length of that loop. Each iteration is metered as two steps.
+
+A leader divides an entry's time among its senders by their steps, plus `MESSAGE_STEPS` for each message. The two times must be
+in the same proportion, as on a real node, or the light user would pay for the loops of others.
+"""
+DEAR_STEPS: Final = 1_000
+"""The length of the loop in `DEAR_SPACE`. Fairness is not checked there, so a shorter loop saves real time."""
 CROWD: Final = 20
 LASTS_MS: Final = 4_000.0
 EVERY_MS: Final = 100.0
@@ -101,8 +108,9 @@ class Overload:
         if command.kind != Kind.SEND or command.space != (SPACE if self._goes_on else DEAR_SPACE):
             return 0.0
         asked: dict[str, int] = msgspec.json.decode(command.payload)
-        if command.space == SPACE:
-            self._ran.add(asked["number"])
+        if command.space == DEAR_SPACE:
+            return CHEAP_MS + WORK_MS * asked["steps"] / DEAR_STEPS
+        self._ran.add(asked["number"])
         return CHEAP_MS + WORK_MS * asked["steps"] / STEPS
 
     def come(self) -> None:

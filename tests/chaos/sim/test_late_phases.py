@@ -13,6 +13,7 @@ from chaos.checkers.violation import Violation
 from chaos.determinism.guard import sealed
 from chaos.plans.faults import SAFETY_MS, ClockJump
 from chaos.plans.operations import ScheduledOperation
+from chaos.sim import overload
 from chaos.sim.bounds import bounded
 from chaos.sim.buggify import tiny_appends
 from chaos.sim.convergence import converge
@@ -32,6 +33,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.peers.lanes import Lane
+from cluster.shard.accounting.fair_shares import FairShareAccounting
 from tests.chaos.sim.scenarios import SMALL, make_leader
 
 pytestmark = pytest.mark.slow
@@ -131,6 +133,23 @@ def test_an_overloaded_leader_stays_busy_although_a_site_had_disabled_pipelining
                 tiny_appends(node, replica, None)
         world.overload.come()
         assert world.marks["overloads_refused"]
+
+
+def test_an_overloaded_leader_charges_the_light_user_only_for_its_own_messages(monkeypatch) -> None:
+    light = (overload.SPACE, "small@sim")
+    charge = FairShareAccounting.charge
+    measured_ms = []
+
+    def observed(shares, now_ms, took_ms, costs):
+        charge(shares, now_ms, took_ms, costs)
+        if light in costs and took_ms >= overload.WORK_MS:
+            measured_ms.append(shares.measured_ms(*light))
+
+    monkeypatch.setattr(FairShareAccounting, "charge", observed)
+    with cluster(scenario(limits=replace(SMALL, commands_max=512), overload=True)) as world:
+        world.overload.come()
+    assert measured_ms, "the light user must share an entry with an expensive message"
+    assert max(measured_ms) == pytest.approx(overload.CHEAP_MS, rel=0.1)
 
 
 def test_failed_alarms_are_resolved_once_through_crashes_and_a_split() -> None:
