@@ -147,6 +147,6 @@ def _is_authored(module: str | None) -> bool:
 
 def _is_authored_function(value: object) -> TypeGuard[FunctionType]:
     """Return whether the author wrote a function. A library's wrapper or generated method only claims the author's module."""
-    if not isinstance(value, FunctionType):
+    if not isinstance(value, FunctionType) or "__name__" not in value.__globals__:
         return False
-    return value.__code__.co_filename != "<string>" and _is_authored(value.__globals__.get("__name__"))
+    return value.__code__.co_filename != "<string>" and _is_authored(value.__globals__["__name__"])

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from textwrap import indent
+from types import FunctionType, SimpleNamespace
 
 import msgspec
 import pytest
 
+from cluster.documents.declaration.reachability import Reachability
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import (
@@ -263,3 +265,10 @@ def test_only_an_index_without_readers_may_depend_on_a_link_with_stale_ok() -> N
 def test_stale_ok_needs_its_edition_and_a_bool(pin, option, reason) -> None:
     with pytest.raises(InvalidBundle, match=reason):
         with_stale_staff(OPEN, pin=pin, option=option)
+
+
+def test_a_function_that_a_library_has_generated_without_a_module_is_not_the_authors() -> None:
+    generated = FunctionType(compile("None", "<generated hash>", "eval"), {})
+    holder = type("Holder", (), {"__hash__": generated})
+    declaration = SimpleNamespace(cls=holder, flows={})
+    assert Reachability(declaration).of([generated])[0] is generated
