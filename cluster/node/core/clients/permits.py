@@ -33,6 +33,10 @@ Listener = Callable[[Permit, float], None]
 """Called with the time whenever a permit is granted or denied, or has been undecided for `WAIT_MS`."""
 
 
+def _ignore(permit: Permit, now_ms: float) -> None:
+    pass
+
+
 class Permits:
     """A background task that keeps the permits of this node's queries up to date.
 
@@ -64,6 +68,7 @@ class Permits:
         """End a permit, if it is open."""
         if permit is None or not self._table.remove(permit):
             return
+        permit.listener = _ignore  # its request refers to the permit, and would form a cycle with it
         self._streams.unwatch(self._stream, permit.id)
         if not self._table:
             self._close(self._stream)
