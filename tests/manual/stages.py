@@ -21,6 +21,7 @@ from cluster.node.membership.cluster_file import load_cluster_file
 from tests.cli.terminal import until
 from tests.manual.pages import ROOT, Typed, sample
 from tests.manual.reader import Reader
+from tests.node.core.roles import help_desk
 
 T = TypeVar("T")
 Stage = Callable[[Reader], object]
@@ -157,6 +158,21 @@ async def furnish(client: Callable[[str], connect]) -> None:
         for _ in range(10):
             with suppress(Refusal):  # it stays in the log
                 await ben.send("cards", "table", "play", {"rank": "8", "suit": "hearts"})
+
+
+def a_ticket(reader: Reader) -> None:
+    """A ticket with an agent's private note at index 2, and a customer's denied one."""
+    (reader.folder / "desk.py").write_text(help_desk.SOURCE)
+    typed(
+        reader,
+        "moot space deploy orgs desk.py:Organization",
+        "moot space deploy tickets desk.py:Ticket",
+        "moot doc create orgs/acme",
+        """moot doc send orgs/acme employ '{"agents": ["al@acme"], "members": ["cy@acme"]}'""",
+        """moot doc create tickets/t1 '{"org": "acme", "text": "help"}' --as cy@acme""",
+        """moot doc send tickets/t1 note '{"text": "a refund"}' --as al@acme""",
+    )
+    assert reader.type("""moot doc send tickets/t1 note '{"text": "mine"}' --as cy@acme""").code
 
 
 def ledger(reader: Reader) -> None:
@@ -348,6 +364,7 @@ BEFORE: Final[dict[str, Stage]] = {
         typed(reader, "moot doc erase ledger/acme --history --reason x"),
     ),
     "moot space deploy note note.py --check": notes,
+    "moot doc show tickets/t1": a_ticket,
     "moot space schema cards.py": lambda reader: shutil.copy(ROOT / "cluster" / "examples" / "cards.py", reader.folder),
     "moot dev duel.py\n": a_game,
     "moot space aggregate games": typing(

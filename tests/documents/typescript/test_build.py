@@ -50,7 +50,7 @@ def test_grpc_names_reach_the_schema(installed: Path) -> None:
         const state = { descriptor: str.default("") };
         export const room = document({ gate: anyone, state, grpcNames: { descriptor: "summary" } });
     """
-    folder = project(installed, "renamed", text)
+    folder = project(installed, "chosen_names", text)
     build(folder)
     bundle = from_path(folder).pinned(8)
     assert read_schema(bundle)["grpcNames"] == {"descriptor": "summary"}
