@@ -105,12 +105,23 @@ async def roll_back_and_erase(live, code, notes):
     for node in live.nodes:
         await replace_process(live, node, code)
         await until(lambda node=node: is_ready(node), f"{node.node_id} is ready")
+    for node in live.nodes:  # that release is also ready while its build waits for code to compile
+        await until(lambda node=node: serves_searches(live, node, notes), f"{node.node_id} has built its indexes")
     word = await notes.change()
     await asyncio.to_thread(live.local.stop_all)
     for node in live.nodes:
         store = live.local.data_path(node) / "store"
         assert is_indexed(store, word_of(0))
         assert not is_indexed(store, word)
+
+
+async def serves_searches(live, node, notes):
+    """Whether a node answers a search as the leader of all shards."""
+    shards = [each.shard_id for each in (await live.ask(node, "ListShards")).shards if each.shard_id]
+    for shard in shards:
+        await live.transfer(shard, node.node_id)
+    await notes.client.find(SPACE, "Pages.mine", {"text": "red"})
+    return all(each.leader == node.node_id for each in (await live.ask(node, "ListShards")).shards if each.shard_id)
 
 
 async def replace_process(live, node, code):
