@@ -207,6 +207,18 @@ def test_the_result_of_a_paused_read_goes_to_nobody_else(monkeypatch, fibers):
     assert (alice.deltas, view_of(bob, watch)["lines"]) == ([], {})
 
 
+def test_viewers_that_share_a_delta_need_no_fibers_of_their_own(monkeypatch, fibers):
+    books = Books(monkeypatch, SHARED.replace("field.visible(is_even, 0)", "field.public(0)"))
+    viewers = [books.client() for _ in range(5)]
+    for number, viewer in enumerate(viewers):
+        viewer.call(Kind.WATCH, "a", space=SPACE, principal=f"user{number}@acme")
+    books.runs = 0
+    books.add("a", 2)
+    books.world.run(100)
+    assert [viewer.deltas[-1].index for viewer in viewers] == [3] * 5
+    assert books.runs == 2, "one for the first viewer's policies, and one for the delta"
+
+
 def test_a_paused_gate_denies_access(monkeypatch):
     with pausing():
         books = Books(monkeypatch)
