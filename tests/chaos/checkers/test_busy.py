@@ -38,10 +38,12 @@ def copy_from_a_source_that_is_being_read(value, index):
     with pausing(world):
         reads.run(mirror(SOURCE, 5, b"7", {}), None, lambda: None)
     checker.applied(Stub(name="n1", core=Stub(replicas={1: reads.replica}, has_unwritten=True)))
+    return checker
 
 
 def test_a_copy_may_come_from_a_state_that_a_paused_read_has_hidden():
-    copy_from_a_source_that_is_being_read(b"7", 5)
+    checker = copy_from_a_source_that_is_being_read(b"7", 5)
+    assert (SOURCE, (1, 5)) in checker._shown
 
 
 @pytest.mark.parametrize(("value", "index"), [(b"8", 5), (b"7", 6)])
