@@ -33,7 +33,8 @@ def compact(chunks: Iterable[Chunk]) -> list[Chunk]:
     data: dict[object, int] = {}  # the position of each data part in `kept`
     latest: dict[object, int] = {}  # the position of each other subject's last chunk in this step
     for chunk in chunks:
-        kind, subject = chunk["type"], _subject(chunk)
+        kind = chunk["type"]
+        subject = _subject(chunk)
         positions = data if kind.startswith("data-") else latest
         earlier = kept[positions[subject]] if subject in positions else {}
         if earlier.get("type") == kind and (kind in DELTAS or kind == "message-metadata" or positions is data):

@@ -37,7 +37,8 @@ def message_of(row: Mapping[str, Any], *, is_strict: bool = False) -> UIMessage:
     metadata = {name: row[name] for name in ("author", "status", "error")}
     if row["role"] == "user":
         return {"id": row["id"], "role": "user", "parts": [{"type": "text", "text": row["content"]}], "metadata": metadata}
-    chunks, built = decode(row["content"]), MessageBuilder()
+    chunks = decode(row["content"])
+    built = MessageBuilder()
     approvals = _number_approvals(chunks, row["decisions"])
     for chunk in chunks:
         try:
@@ -74,7 +75,8 @@ def _number_approvals(chunks: list[Chunk], decisions: list[Mapping[str, Any]]) -
         if (name := chunk.get("approvalId")) is None:
             continue
         if chunk["type"] == "tool-approval-request":
-            latest[name], unanswered[len(approvals)] = len(approvals), name
+            latest[name] = len(approvals)
+            unanswered[len(approvals)] = name
             approvals.append({"id": name})
         else:
             unanswered.pop(latest.get(name, -1), None)

@@ -99,7 +99,8 @@ class MessageBuilder:
 
     def _find_or_add_call(self, chunk: Chunk) -> Part:
         """Return this step's call with a chunk's id, which is added if it is new."""
-        call, name = chunk["toolCallId"], chunk["toolName"]
+        call = chunk["toolCallId"]
+        name = chunk["toolName"]
         for part in self.parts[self._step :]:
             if part.get("toolCallId") == call:
                 return part

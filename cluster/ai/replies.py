@@ -157,7 +157,9 @@ def _take_batch(waiting: list[Chunk]) -> list[Chunk]:
 
 async def _chunks(output: AsyncIterable[str | Chunk]) -> AsyncIterator[Chunk]:
     """Yield a model's output as chunks. Each run of strings is one text part, and the first new part begins a step."""
-    runs, text_id, has_step = 0, "", False
+    runs = 0
+    text_id = ""
+    has_step = False
     async for item in output:
         kind = "text-delta" if isinstance(item, str) else item["type"]
         if not has_step and kind.startswith(("text-", "reasoning-", "tool-input-")):

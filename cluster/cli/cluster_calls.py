@@ -102,7 +102,8 @@ class Cluster(Target):
 
     def answers(self, method: str, **fields: Any) -> list[Any]:
         """Return the responses of all nodes that respond. If any node denies the caller, raise that error."""
-        found, last_error = [], ""
+        found = []
+        last_error = ""
         for node, answer in run(self.ask_all(method, **fields)).items():
             if isinstance(answer, REFUSALS):
                 raise answer
@@ -139,7 +140,8 @@ async def open_client(access: NamedCluster, who: str = "", **options: Any) -> As
     """
     tried: list[str] = []
     proof = access.proof(checked_principal(who) if who else "")
-    addresses, taken = [], None
+    addresses = []
+    taken = None
     for address in access.addresses:
         try:
             access.check(address)

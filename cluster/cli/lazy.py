@@ -77,7 +77,8 @@ class _Commands(Mapping[str, Any]):
 
     def __getitem__(self, name: str) -> Any:
         if name not in self._loaded:
-            entry, part = self._commands[name], typer.Typer()
+            entry = self._commands[name]
+            part = typer.Typer()
             if isinstance(entry, Group):
                 part.add_typer(_group(entry), name=name)
             else:
@@ -97,7 +98,8 @@ def _group(group: Group) -> typer.Typer:
 
 
 def _function(module: str, command: str) -> Any:
-    found, name = import_module(module, PACKAGE), command.replace("-", "_")
+    found = import_module(module, PACKAGE)
+    name = command.replace("-", "_")
     return getattr(found, f"{name}_", None) or getattr(found, name)
 
 

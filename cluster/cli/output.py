@@ -105,7 +105,8 @@ class _Output(Console):
     @property
     def size(self) -> ConsoleDimensions:
         """The size from COLUMNS or the terminal. Without either, the width is effectively unlimited."""
-        found, columns = super().size, os.environ.get("COLUMNS", "")
+        found = super().size
+        columns = os.environ.get("COLUMNS", "")
         if columns.isdecimal() and int(columns):  # Rich ignores COLUMNS if TERM is not set, as under cron
             return ConsoleDimensions(int(columns), found.height)
         return found if self.is_terminal else ConsoleDimensions(WIDTH_MAX, found.height)
@@ -413,7 +414,8 @@ def progress(label: str, total: int | None) -> Iterator[Callable[..., None]]:
 
 
 def _counted_in_lines(label: str, total: int | None) -> Callable[..., None]:
-    count, printed_s = 0, time.monotonic()
+    count = 0
+    printed_s = time.monotonic()
 
     def advance(done: int | None = None) -> None:
         nonlocal count, printed_s
@@ -436,7 +438,8 @@ def shortened_apart(one: str, other: str, length: int = 60) -> tuple[str, str]:
         differ = (index for index, (left, right) in enumerate(zip(one, other, strict=False)) if left != right)
         begin = next(differ, min(len(one), len(other))) - length // 3
         if begin > 1:
-            one, other = f"…{one[begin:]}", f"…{other[begin:]}"
+            one = f"…{one[begin:]}"
+            other = f"…{other[begin:]}"
     return shorten(one, length), shorten(other, length)
 
 

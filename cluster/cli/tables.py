@@ -117,7 +117,8 @@ class AdaptiveTable:
 
     def lines(self, width: int) -> Iterator[str]:
         """Yield the rows as plain lines, in chunks. Only `output.one_line` cells are truncated to fit the width."""
-        heads, first = self._heads, self._rows[:LONG_ROWS]
+        heads = self._heads
+        first = self._rows[:LONG_ROWS]
         widths = [max(map(_width, cells)) for cells in zip(heads, *(map(_text, row) for row in first), strict=True)]
         cut = [index for index, cell in enumerate(first[0]) if isinstance(cell, Text) and cell.overflow == "ellipsis"]
         room = width - len(_GAP) * (len(heads) - 1) - sum(each for index, each in enumerate(widths) if index not in cut)

@@ -87,7 +87,9 @@ class Ask:
         self.attempt = leased.attempt
         self.age = timedelta(milliseconds=leased.age_ms)
         self.traceparent = leased.traceparent
-        self._lost, self._interrupted = leased.lost, leased.interrupted  # for `worker_runner`
+        # For `worker_runner`.
+        self._lost = leased.lost
+        self._interrupted = leased.interrupted
         self._answer = answer
         self._refuse: Reply = refuse
         self._finish: Callable[[Ask, int], None] = finish
@@ -233,7 +235,9 @@ class Asks:
 
     async def _stream(self, channel: Http2Channel, metadata: Metadata) -> AsyncGenerator[Ask, None]:
         """Yield the asks of one stream. Asks that were finished on an earlier stream are not reported on this one."""
-        self._finished, self._newer_token, self._postpones = [], "", False
+        self._finished = []
+        self._newer_token = ""
+        self._postpones = False
         call = channel.stream(METHOD, wire.WorkRequest.SerializeToString, wire.WorkResponse.FromString, metadata)
         tasks: list[asyncio.Task[None]] = []
 
@@ -256,7 +260,8 @@ class Asks:
                 for leased in response.asks:
                     yield Ask(leased, self._answer, self._refuse, self._finish)
         finally:
-            self._confirms_starts, self._starting = False, []
+            self._confirms_starts = False
+            self._starting = []
             self._confirm(list(self._unconfirmed))
             self._connection.renewal.further.discard(self._on_token_renewed)
             self._connection.on_end.discard(call.cancel)
@@ -270,8 +275,12 @@ class Asks:
         while True:
             await self._news.wait()
             self._news.clear()
-            finished, starting, token = self._finished, self._starting, self._newer_token
-            self._finished, self._starting, self._newer_token = [], [], ""
+            finished = self._finished
+            starting = self._starting
+            token = self._newer_token
+            self._finished = []
+            self._starting = []
+            self._newer_token = ""
             if finished or starting or token:
                 frame = wire.WorkRequest(token=token)
                 frame.finished.extend(reference_to(*each) for each in finished)

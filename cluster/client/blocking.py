@@ -130,7 +130,8 @@ class _Process:
 
 def _forget() -> None:
     """Reset the state after a fork: the loop's thread exists only in the parent, and the inherited lock may be held."""
-    _Process.background, _Process.lock = None, threading.Lock()
+    _Process.background = None
+    _Process.lock = threading.Lock()
 
 
 def _end() -> None:

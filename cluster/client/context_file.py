@@ -116,7 +116,8 @@ class Context:
         try:
             values = toml_of(text)
         except UnicodeDecodeError as error:
-            values, location = {}, f", and byte {error.start} is not valid UTF-8"
+            values = {}
+            location = f", and byte {error.start} is not valid UTF-8"
         except InvalidToml as error:
             values = {}  # do not chain the parser's error, which could quote a token
             location = f", and line {error.line} is not valid TOML" + (f" ({error.advice})" if error.advice else "")

@@ -157,7 +157,10 @@ class Credentials:
 
     async def _renew(self, source: Callable[[], str | Awaitable[str]]) -> str:
         token = _bare(await self._get(source))
-        self._metadata, self._expires_s, self._newest = _token_metadata(token), claims_of(token).exp, token
+        metadata = _token_metadata(token)
+        self._expires_s = claims_of(token).exp
+        self._metadata = metadata
+        self._newest = token
         return token
 
     def refused(self, metadata: Metadata, error: Exception) -> bool:
@@ -214,7 +217,9 @@ class DelegatedCredentials(Credentials):
     def __init__(self, own: Credentials, user: str) -> None:
         self._own = own
         self._named = _principal_metadata(user)
-        self.trust, self.server_name, self.secure = own.trust, own.server_name, own.secure
+        self.trust = own.trust
+        self.server_name = own.server_name
+        self.secure = own.secure
 
     async def metadata(self) -> Metadata:
         """See Credentials.metadata."""
@@ -274,7 +279,8 @@ def credentials_of(
 
 def certificate_of(ca: str | os.PathLike[str]) -> str:
     """Load and validate a certificate that is given as PEM text or as a file path. Raises ContextInvalid."""
-    source, text = "ca", str(ca)
+    source = "ca"
+    text = str(ca)
     if "-----BEGIN" not in text:
         source = str(ca)
         try:

@@ -81,7 +81,8 @@ def error_of_rpc(error: RpcError) -> ClusterError:
         return refusal_of(failure.message, failure.retry_after_ms, failure.details)
     if failure is not None:
         return session_error_of(failure)
-    code, text = error.code, error.details or error.code.name
+    code = error.code
+    text = error.details or error.code.name
     if code is StatusCode.UNIMPLEMENTED and text in _UNKNOWN_METHOD:
         return RejectedError(f"the server does not implement this call: {text}", requires="upgrade")
     if code is StatusCode.DEADLINE_EXCEEDED:

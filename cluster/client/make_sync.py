@@ -230,7 +230,8 @@ def _passing_on(node: ast.ClassDef, base: str) -> str:
 
 def _method(owner: str, method: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[str]:
     assert method.returns is not None
-    kind, given = ast.unparse(method.returns), _format_arguments(method.args)
+    kind = ast.unparse(method.returns)
+    given = _format_arguments(method.args)
     inner = f"self._inner.{method.name}"
 
     yield ""
@@ -247,7 +248,8 @@ def _method(owner: str, method: ast.FunctionDef | ast.AsyncFunctionDef) -> Itera
         call = f"self._call({', '.join(filter(None, (inner, given)))})"
 
     if kind == "Asks":
-        kind, call = "Iterator[Ask]", f"(Ask(each, self._opened) for each in self._iterate(aiter({call})))"
+        kind = "Iterator[Ask]"
+        call = f"(Ask(each, self._opened) for each in self._iterate(aiter({call})))"
     elif kind in BASES:
         call = f"{kind}({call}, self._opened)"
 

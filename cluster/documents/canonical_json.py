@@ -114,7 +114,8 @@ def encodable(text: str) -> str:
 
 def conversion_steps(value: object) -> int:
     """Return the cost in steps of converting decoded JSON to handler arguments. The cost depends only on the value."""
-    steps, pending = 0, [value]
+    steps = 0
+    pending = [value]
     while pending:
         item = pending.pop()
         inside = item.values() if isinstance(item, dict) else item if isinstance(item, list) else ()

@@ -101,7 +101,9 @@ class Quarantine:
                 self.check(read)
             host.begin(read)
 
-        patience, METER.patience = METER.patience, 1.0  # exports run during apply, which may have disabled the guard
+        # Exports run during apply, which may have disabled the guard.
+        patience = METER.patience
+        METER.patience = 1.0
         try:
             return action()
         except Runaway as runaway:

@@ -49,6 +49,8 @@ def refusal_of(message: str, retry_after_ms: int, details: dict[str, str]) -> Re
     match refusal.arguments or ["", 0]:
         case [str(text), int(index)]:
             edit = RefusedEdit(message, retry_after_ms=retry_after_ms)
-            edit.details, edit.text, edit.index = refusal.details, text, index
+            edit.details = refusal.details
+            edit.text = text
+            edit.index = index
             return edit
     return refusal  # the author declared a class with the same name

@@ -71,10 +71,13 @@ def halt_for(fault: BaseException, what: str) -> ApplyHalted:
     else:
         return ApplyHalted(f"{what}: {type(fault).__name__}: {fault}")
 
-    filename, line, traceback = "", 0, first.__traceback__
+    filename = ""
+    line = 0
+    traceback = first.__traceback__
     while traceback is not None:
         if is_authors(traceback.tb_frame):
-            filename, line = traceback.tb_frame.f_code.co_filename, traceback.tb_lineno or 0
+            filename = traceback.tb_frame.f_code.co_filename
+            line = traceback.tb_lineno or 0
         traceback = traceback.tb_next
 
     clear_frames(first.__traceback__)  # their locals may hold most of the node's memory
@@ -85,7 +88,8 @@ def halt_for(fault: BaseException, what: str) -> ApplyHalted:
 @contextmanager
 def unguarded() -> Iterator[None]:
     """Disable the guard for author code that must finish on every replica, such as the modules of a deployed bundle."""
-    patience, METER.patience = METER.patience, 0.0
+    patience = METER.patience
+    METER.patience = 0.0
     try:
         yield
     finally:

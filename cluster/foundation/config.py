@@ -1110,32 +1110,39 @@ def load(
     environment = environment or {}
 
     if (url := collector(environment)) and selects_otlp_http(environment) and _is_http_url(url.value):
-        values["traces"], origins["traces"] = url.value, f"environment {url.name}"
+        values["traces"] = url.value
+        origins["traces"] = f"environment {url.name}"
     if rate := sampled_permille(environment):
-        values["traces_permille"], origins["traces_permille"] = rate.value, f"environment {rate.name}"
+        values["traces_permille"] = rate.value
+        origins["traces_permille"] = f"environment {rate.name}"
 
     if path is not None:
         for name, value in _read(path).items():
             if name not in known:
                 _refuse_unknown(name, value, known, f"file {path}")
-            values[name], origins[name] = _resolve_path(name, value, path), f"file {path}"
+            values[name] = _resolve_path(name, value, path)
+            origins[name] = f"file {path}"
 
     for name in known:
         variable = ENVIRONMENT_PREFIX + name.upper()
         if variable in environment and not is_service_link(variable, environment[variable]):
-            values[name], origins[name] = environment[variable], f"environment {variable}"
+            values[name] = environment[variable]
+            origins[name] = f"environment {variable}"
 
     for name, value in (flags or {}).items():
         if name not in known:
             _refuse_unknown(name, value, known, "flag")
         if value is not None:
-            values[name], origins[name] = value, f"flag --{name.replace('_', '-')}"
+            values[name] = value
+            origins[name] = f"flag --{name.replace('_', '-')}"
     if switch := tracing_disabled_by(environment):
-        values["traces"], origins["traces"] = "", f"environment {switch}"
+        values["traces"] = ""
+        origins["traces"] = f"environment {switch}"
 
     converted = {name: _convert(name, value, origins[name]) for name, value in values.items()}
     if converted.get("role") == "gateway" and "data_dir" not in values:
-        converted["data_dir"], origins["data_dir"] = "", "default"
+        converted["data_dir"] = ""
+        origins["data_dir"] = "default"
     for name in ("node_id", "data_dir"):
         if name not in converted:
             raise ConfigurationInvalid(

@@ -69,14 +69,16 @@ def _thaw_retired(now_ms: float) -> None:
         if roots := [root for reference in retired.roots if (root := reference()) is not None]:
             if now_ms >= retired.due_ms:
                 _thaw(_nearest(roots, retired.objects_max))
-                retired.due_ms, retired.delay_ms = now_ms + retired.delay_ms, min(2 * retired.delay_ms, RETRY_MS_MAX)
+                retired.due_ms = now_ms + retired.delay_ms
+                retired.delay_ms = min(2 * retired.delay_ms, RETRY_MS_MAX)
             _retired.append(retired)
             return
 
 
 def _nearest(roots: list[object], objects_max: int) -> list[object]:
     """Return the roots and the objects that they reach, breadth first."""
-    found, seen = list(roots), set(map(id, roots))
+    found = list(roots)
+    seen = set(map(id, roots))
     for source in found:
         if len(found) >= objects_max:
             break

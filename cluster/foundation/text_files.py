@@ -52,7 +52,8 @@ def json_of(content: bytes | str, **options: Any) -> Any:
     try:
         return json.loads(text, **options)
     except json.JSONDecodeError as error:
-        before, rest = text[: error.pos].rstrip(), text[error.pos :]
+        before = text[: error.pos].rstrip()
+        rest = text[error.pos :]
         if not text.strip():
             cause = "it is empty"
         elif before.endswith(",") and rest.startswith(("]", "}")):  # Python 3.13 says so itself
@@ -68,7 +69,8 @@ def toml_of(content: bytes | str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        lines, location = text.split("\n"), _TOML_PLACE.search(str(error))
+        lines = text.split("\n")
+        location = _TOML_PLACE.search(str(error))
         if location is None:
             raise InvalidToml(str(error), len(lines), "") from None
         line, column = map(int, location.groups())

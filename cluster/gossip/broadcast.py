@@ -55,7 +55,8 @@ class _Queue:
 
     def take(self, room: int, count_max: int, transmits_max: int, taken: dict[NodeId, bytes]) -> int:
         """Add the updates that fit to `taken`, least often sent first and then newest first. Returns the bytes added."""
-        added, misses = 0, 0
+        added = 0
+        misses = 0
         chosen: list[tuple[NodeId, int]] = []
         for tier, updates in enumerate(self._tiers):
             for node in reversed(updates):

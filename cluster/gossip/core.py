@@ -299,15 +299,18 @@ class Gossip:
     def _report(self, effects: Effects, now_ms: int) -> None:
         members = self._members
         for change in members.changes:
-            view, before = change.member, change.before
+            view = change.member
+            before = change.before
             if view.state <= State.SUSPECT:
                 self._prober.add(view.node)
                 self._audience.add(view.node)
             if view.state is not before:
                 self._stability.hear(view.node, view.state, now_ms)
             self._sync_schedule.handle_change(change, now_ms)
-        effects.changes, members.changes = members.changes, []
-        effects.superseded_by, members.superseded_by = members.superseded_by, 0
+        effects.changes = members.changes
+        members.changes = []
+        effects.superseded_by = members.superseded_by
+        members.superseded_by = 0
         effects.cut = self._stability.publish(now_ms, self.member)
 
     def _next_deadline_ms(self) -> int:

@@ -85,7 +85,8 @@ class Reachability:
 
     def record(self, rtt_ms: float) -> None:
         if self._smoothed_ms is None:
-            self._smoothed_ms, self._deviation_ms = rtt_ms, rtt_ms / 2
+            self._smoothed_ms = rtt_ms
+            self._deviation_ms = rtt_ms / 2
             return
         error_ms = rtt_ms - self._smoothed_ms
         self._smoothed_ms += error_ms / 8

@@ -134,7 +134,8 @@ class Members:
     def restate(self, *, address: Address | None = None, tags: Tags | None = None) -> None:
         """Announce this node again, with a higher incarnation."""
         own = self.own
-        address, tags = own.address if address is None else address, own.tags if tags is None else tags
+        address = own.address if address is None else address
+        tags = own.tags if tags is None else tags
         self._say(Alive(own.node, own.generation, own.incarnation + 1, address, tags))
 
     def set_hints(self, data: bytes) -> None:
@@ -223,7 +224,8 @@ class Members:
         if alive.identity <= member.alive.identity or not self._plausible(member, alive.generation, alive.incarnation):
             return
 
-        before, restarted = member.state, alive.generation > member.alive.generation
+        before = member.state
+        restarted = alive.generation > member.alive.generation
         changed = (alive.address, alive.tags) != (member.alive.address, member.alive.tags)
         if restarted:
             self._record(member, Transition.RESTARTED, now_ms, alive)
@@ -341,7 +343,8 @@ class Members:
         In a small cluster of three or more, two accusers must agree if two such nodes exist, so one node with a broken link
         cannot declare the others dead.
         """
-        size, witnesses = self.size, self.population.unsuspected + 1
+        size = self.size
+        witnesses = self.population.unsuspected + 1
         small = self.profile.small
         expected = min(self._config.confirmations_expected(size), 1) if small else self._config.confirmations_expected(size)
         agreement = min(2, witnesses) if small and size >= 3 else 1
@@ -370,7 +373,8 @@ class Members:
         A record of a death only makes a live member a suspect, so that it can refute. This reunites the two sides of a healed
         partition, which considered each other dead.
         """
-        alive, state = record.alive, record.state
+        alive = record.alive
+        state = record.state
         if alive.node == self.own.node or alive.node in self._removed:
             self.hear(alive if state is State.ALIVE else Dead(*identity_of(alive), ()), now_ms)
             return
@@ -399,8 +403,11 @@ class Members:
         elif self._plausible(member, record.alive.generation, record.alive.incarnation):
             if record.alive.generation > member.alive.generation:
                 member.hints = member.load = None
-            member.alive, member.state, member.accusers = record.alive, record.state, record.accusers
-            member.since_ms, member.taught = since_ms, True
+            member.alive = record.alive
+            member.state = record.state
+            member.accusers = record.accusers
+            member.since_ms = since_ms
+            member.taught = True
             self._index_dead(member)
             self._hash(member)
 
@@ -477,7 +484,8 @@ class Members:
 
     def _become(self, member: Member, alive: Alive, state: State, now_ms: int) -> None:
         assert alive.identity >= member.alive.identity, "a member's identity must not decrease"
-        before, zone_before = member.state, member.alive.tags.zone
+        before = member.state
+        zone_before = member.alive.tags.zone
         if state is not before:
             member.since_ms = now_ms
 
@@ -501,7 +509,8 @@ class Members:
             self._dead.pop(member.alive.node, None)
 
     def _hash(self, member: Member) -> None:
-        alive, hashed = member.alive, 0
+        alive = member.alive
+        hashed = 0
         if member.taught:
             hashed = hash_of(alive.node, *alive.identity, member.state, member.hints_sequence)
         self.hashes.put(alive.node, hashed)

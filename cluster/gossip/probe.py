@@ -267,7 +267,8 @@ class Prober:
         )
         probe.helpers = frozenset(helper.alive.node for helper in helpers)
 
-        timeout_ms, left_ms = now_ms - probe.started_ms, probe.verdict_ms - now_ms
+        timeout_ms = now_ms - probe.started_ms
+        left_ms = probe.verdict_ms - now_ms
         for helper in helpers:
             rtt_ms = helper.reach.rtt_high_ms
             rtt_ms = RTT_UNKNOWN * timeout_ms if rtt_ms is None else rtt_ms

@@ -56,7 +56,8 @@ def entries(members: Members, buckets: int) -> list[DigestEntry]:
 def compare(members: Members, reply: SyncReply, now_ms: int) -> SyncDelta:
     """Compare the buckets of a reply, and return the records that are newer here and the members that are newer on the peer."""
     remote_versions = {entry.node: (entry.generation, entry.incarnation, entry.state, entry.hints) for entry in reply.entries}
-    records, wanted = [], []
+    records = []
+    wanted = []
 
     own = _own_record(members)
     if reply.buckets >> bucket_of(own.alive.node) & 1:

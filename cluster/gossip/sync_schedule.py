@@ -126,7 +126,8 @@ class SyncSchedule:
 
     def handle_change(self, change: MemberChange, now_ms: int) -> None:
         """Sync sooner after a member joins, dies or returns, and immediately with a member that returns."""
-        before, after = change.before, change.member.state
+        before = change.before
+        after = change.member.state
         if before is None or State.DEAD in (before, after):
             self._doublings = 0
             self._sync_ms = min(self._sync_ms, now_ms + self._sync_wait_ms())

@@ -73,7 +73,8 @@ class GuestSpaces:
     def _refresh(self) -> None:
         spaces = self._metadata.current.spaces
         if spaces is not self._spaces:
-            self._spaces, self._any = spaces, None
+            self._spaces = spaces
+            self._any = None
             self._served = {code: self._served.get(code) for space in spaces for code in space.served_codes}
 
     def _search(self) -> bool:

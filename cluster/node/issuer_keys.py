@@ -121,7 +121,8 @@ async def _get(url: str, trust: ssl.SSLContext) -> _HttpResponse:
         writer.write(http.send(h11.Request(method="GET", target=target, headers=headers)) or b"")
         http.send(h11.EndOfMessage())
 
-        status, body = 0, b""
+        status = 0
+        body = b""
         while not isinstance(event := http.next_event(), h11.EndOfMessage):
             if event is h11.NEED_DATA:
                 http.receive_data(await reader.read(KEY_SET_BYTES_MAX))
@@ -160,7 +161,8 @@ class KeyRefresher(ABC):
         """See KeySource."""
         if authority.issuer is None or not authority.issuer.fetched:
             return False
-        now_s, last = self._clock_s(), self._attempts.get(authority.name)
+        now_s = self._clock_s()
+        last = self._attempts.get(authority.name)
         if last is not None and not last.task.done():
             return True
         if last is None or now_s - last.began_s >= after_s:

@@ -78,7 +78,8 @@ class NodeSecurity:
         selections: Callable[[], Iterable[ClaimSelection]],
         make_durable: Callable[[], None],
     ) -> None:
-        secrets, cluster = credentials.secrets, cluster_id.hex()
+        secrets = credentials.secrets
+        cluster = cluster_id.hex()
 
         def key_of(node: NodeId) -> bytes:
             known = access().node(node)
@@ -156,7 +157,8 @@ class NodeSecurity:
         shown_unaware = credentials.for_introduction(self._cluster_id, self._node)
         show(self._gateway_certificate(secrets, self._hosts), self._own_tls)
         self.host_certificates.discard()
-        self._credentials, self.proof.contexts = credentials, contexts
+        self._credentials = credentials
+        self.proof.contexts = contexts
         self._shown = JoinCredentials(contexts.dialling, self.key.hex(), secrets=secrets.number, is_node=self.proof.is_node)
         self._shown_unaware = shown_unaware
         self.seal.replace_key(secrets.gossip_key)
@@ -311,7 +313,8 @@ class ClientCertificate:
         try:
             now = self._now()
             if now != self._versions:
-                self._newest, self._versions = self._read(), now
+                self._newest = self._read()
+                self._versions = now
                 _log.info(
                     "using the renewed certificate in %(path)s for new client connections",
                     log_event("client_certificate_renewed", path=self._files[0]),

@@ -136,7 +136,8 @@ def next_configuration(
     if now.outgoing:
         raise ChangePending("cannot change membership while a joint configuration is in effect")
 
-    old, highest = {*now.voters, *now.learners}, highest_of(now)
+    old = {*now.voters, *now.learners}
+    highest = highest_of(now)
     new = {*voters, *learners}
     for replica in sorted(new - old):
         if replica <= highest:

@@ -141,7 +141,8 @@ def on_leader_lost(state: State, _: LeaderLost, now_ms: float) -> None:
         return
     _lose_leader(state, now_ms)
     rank = _rank_without(state, state.lost_leader)
-    rejected, state.rejected_pre_vote = state.rejected_pre_vote, None
+    rejected = state.rejected_pre_vote
+    state.rejected_pre_vote = None
     if rejected is not None and now_ms - rejected.at_ms >= _retry_delay_ms(state):
         rejected = None  # the candidate has had time to ask again
     if not state.may_campaign:
@@ -310,7 +311,8 @@ def on_vote_request(state: State, sender: ReplicaId, request: RequestVote, now_m
 
 
 def _answer_pre_vote(state: State, sender: ReplicaId, request: RequestVote, now_ms: float) -> None:
-    sticks, complete = _sticks_to_leader(state, now_ms), _complete(state, request)
+    sticks = _sticks_to_leader(state, now_ms)
+    complete = _complete(state, request)
     granted = request.term > state.term and not sticks and complete
     # A grant echoes the candidate's term. A rejection carries the voter's term, which the candidate adopts (traps 17, 18).
     state.send_now(sender, RequestVoteReply(request.term if granted else state.term, granted, pre=True))

@@ -43,7 +43,8 @@ def on_append(state: State, sender: ReplicaId, message: AppendEntries, now_ms: f
     """
     _follow(state, sender, now_ms)
     state.catch_up_index = state.catch_up_index or message.commit
-    log, runs = state.log, message.runs
+    log = state.log
+    runs = message.runs
     last = runs[-1].last_index if runs else message.previous_index
     if message.previous_index < log.snapshot.index:
         # Entries in the snapshot are committed and cannot conflict. Only the last one's term is still available to verify.

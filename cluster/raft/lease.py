@@ -28,7 +28,8 @@ def holds(state: State, now_ms: float) -> bool:
     config = state.config
     if not config.lease_reads or state.transfer_to is not None or may_still_campaign(state):
         return False
-    liveness, term = state.liveness, state.term
+    liveness = state.liveness
+    term = state.term
 
     def promised_ms(voter: ReplicaId) -> float:
         if voter == state.replica:

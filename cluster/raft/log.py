@@ -33,14 +33,16 @@ def size_of(payloads: list[bytes]) -> int:
 
 def check_append(message: AppendEntries) -> None:
     """Raise InvalidRequest unless the runs are contiguous after the previous entry and their configurations are valid."""
-    last, last_term = message.previous_index, message.previous_term
+    last = message.previous_index
+    last_term = message.previous_term
     for run in message.runs:
         if run.first_index != last + 1 or not run.payloads or not last_term <= run.term <= message.term:
             raise InvalidRequest(
                 f"entries at index {run.first_index} (term {run.term}) cannot follow index {last} (term {last_term})"
             )
         entries_in(run)
-        last, last_term = run.last_index, run.term
+        last = run.last_index
+        last_term = run.term
 
 
 def runs_after(runs: list[Run], index: LogIndex) -> list[Run]:
@@ -136,7 +138,8 @@ class Log:
             cut = Run(run.first_index, run.term, run.payloads[: index - run.first_index])
             size = size_of(cut.payloads)
             self.tail_bytes += size - self._sizes[-1]
-            self._runs[-1], self._sizes[-1] = cut, size
+            self._runs[-1] = cut
+            self._sizes[-1] = size
         self.last_index = LogIndex(index - 1)
         self.last_term = last_term
         self.persisted = min(self.persisted, self.last_index)
@@ -158,7 +161,8 @@ class Log:
         result: list[Run] = []
         total = 0
         while first <= last:
-            run, size = self._runs[position], self._sizes[position]
+            run = self._runs[position]
+            size = self._sizes[position]
             run_last = run.last_index
             if first != run.first_index or run_last > last or total + size > bytes_max:
                 run = _head(run, first, last, bytes_max - total)
@@ -184,7 +188,9 @@ class Log:
             return None
         if self.term_of(run.first_index) != run.term:
             return run.first_index
-        low, high = run.first_index, LogIndex(end)  # low matches, high conflicts
+        # Low matches, high conflicts.
+        low = run.first_index
+        high = LogIndex(end)
         while high - low > 1:
             middle = LogIndex((low + high) // 2)
             if self.term_of(middle) == run.term:
@@ -199,7 +205,8 @@ class Log:
 
         If there is none, return the snapshot's index: entries in a snapshot are committed, so they always match.
         """
-        low, high = self.snapshot.index, min(index, self.last_index)
+        low = self.snapshot.index
+        high = min(index, self.last_index)
         if high <= low:
             return low
         if self.term_of(high) <= term:
@@ -253,7 +260,8 @@ class Log:
             self._drop_through(min(floor, self.persisted), bytes_max * 3 // 4)
 
     def _drop_through(self, floor: LogIndex, bytes_max: int) -> None:
-        drop, held = 0, self.tail_bytes
+        drop = 0
+        held = self.tail_bytes
         while drop < len(self._runs) and held > bytes_max and self._runs[drop].last_index <= floor:
             held -= self._sizes[drop]
             drop += 1
@@ -270,12 +278,16 @@ class Log:
             "persisted must be between the snapshot and the last index"
         )
         assert self.tail_first <= self.persisted + 1, "entries that are not durable must be in memory"
-        expected, term, total = self.tail_first, Term(0), 0
+        expected = self.tail_first
+        term = Term(0)
+        total = 0
         for first, run, size in zip(self._firsts, self._runs, self._sizes, strict=True):
             assert first == run.first_index == expected, "tail runs are contiguous"
             assert run.payloads, "runs are never empty"
             assert run.term >= term, "terms must not decrease along the tail"
-            expected, term, total = first + len(run.payloads), run.term, total + size
+            expected = first + len(run.payloads)
+            term = run.term
+            total = total + size
         assert expected == self.last_index + 1, "the tail ends at the last entry"
         assert not self._runs or self._sizes[-1] == size_of(self._runs[-1].payloads), "the cached run size must be correct"
         assert total == self.tail_bytes, "tail_bytes must equal the size of the tail"

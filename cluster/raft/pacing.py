@@ -83,7 +83,9 @@ def release_due(state: State, now_ms: float) -> None:
     elif state.released < last_index:
         state.release_ms = min(state.release_ms, now_ms + state.config.standby_delay_ms)
     if _is_due(state, now_ms):
-        state.released, state.held_bytes, state.release_ms = last_index, 0, math.inf
+        state.released = last_index
+        state.held_bytes = 0
+        state.release_ms = math.inf
         if state.effects.ticket is not None:
             state.measure_ms = now_ms + state.config.notice_after_ms
 

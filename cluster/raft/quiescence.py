@@ -60,7 +60,8 @@ def _leader_may_quiesce(state: State, now_ms: float) -> bool:
         return False
     if state.replica not in state.configuration.voters:
         return False
-    liveness, term = state.liveness, state.term
+    liveness = state.liveness
+    term = state.term
     for peer, progress in state.progress.items():
         if not _has_everything(state, progress) and _recent(state, liveness.heard_ms(peer), now_ms):
             return False

@@ -101,7 +101,8 @@ def best_successor(state: State) -> ReplicaId | None:
 
 def call_successor(state: State) -> None:
     """Ask an up-to-date voter to campaign immediately, before the leader steps down because of a stalled disk (trap 21)."""
-    last, to = state.log.last_index, best_successor(state)
+    last = state.log.last_index
+    to = best_successor(state)
     if to is not None and state.progress[to].match_index == last:
         state.send_now(to, TimeoutNow(state.term, last))
 

@@ -180,10 +180,12 @@ def _compare(exported: dict[str, Any], changed: dict[str, Any], who: Principal, 
             )
         found.viewed += 1
 
-        before, events = view_of(one.instance), _visible_events(one.instance, one.outcome, who)
+        before = view_of(one.instance)
+        events = _visible_events(one.instance, one.outcome, who)
         own = row["sender"] == str(who) and one.position != found.changed  # the sender already knows the secret
         answered = own and (one.outcome.code, one.outcome.answer) != (outcome.code, outcome.answer)
-        views, other_events = [view_of(other.live.instance)], _visible_events(other.live.instance, outcome, who)
+        views = [view_of(other.live.instance)]
+        other_events = _visible_events(other.live.instance, outcome, who)
         for each, rung in other.catch_up(one.instance, row, until_ms):
             views.append(view_of(each))
             other_events += _visible_events(each, rung, who)

@@ -74,7 +74,8 @@ def replayable(exported: Row, epoch: int = 0, index: int = 0) -> tuple[Row, list
     For epoch 0, see `epoch_at`. Index 0 means the epoch's end. Raises HistoryGap if the position depends on a gap.
     """
     with reading():
-        rows, end = exported["commands"], position_of(exported)
+        rows = exported["commands"]
+        end = position_of(exported)
         head = decode_head(base64.b64decode(exported["record"])) if "record" in exported else None
         gaps = gaps_in(rows, None if head is None else Position(head.epoch, head.index), end)
 

@@ -289,7 +289,8 @@ def difference(
     """Return the changes between two indexes as a JSON Patch of the view for `who`. Raises like `at` and `shown`."""
     old: tuple[Position, dict[str, Any]] | None = None
     reached: tuple[Position, DocumentInstance | None] | None = None
-    start, wanted = Position(epoch or _epoch_at(exported, first), first), epoch or _epoch_at(exported, last)
+    start = Position(epoch or _epoch_at(exported, first), first)
+    wanted = epoch or _epoch_at(exported, last)
     history = _until(exported, wanted, last)
     replay = _begin_replay(history)
 

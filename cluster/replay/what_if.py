@@ -62,7 +62,8 @@ class WhatIf(Replay):
                 raise InvalidRequest(f"the changed history would fire more than {OWN_ALARMS_MAX} additional alarms")
             seed = hashlib.blake2b(f"{row['seed']} {self.added}".encode(), digest_size=len(row["seed"]) // 2).digest()
             now_ms = max(due.due_ms, row["time_ms"])
-            who, position = Principal.parse(TIME_PRINCIPAL), (self.live.index, self.live.epoch)
+            who = Principal.parse(TIME_PRINCIPAL)
+            position = (self.live.index, self.live.epoch)
             rings = Invocation(due.channel, due.payload, who, now_ms, seed, *position)
             outcome = instance.fire(rings)
             if outcome.deletes:

@@ -79,7 +79,8 @@ class SharedPort:
             self._protocols.stop(reason)
 
     def _policy(self, path: str) -> bytes:
-        scheme, dependencies = "ws" if self._names is None else "wss", self._entrance.dependencies()
+        scheme = "ws" if self._names is None else "wss"
+        dependencies = self._entrance.dependencies()
         nodes = [f"{scheme}://{address}" for address in dependencies.nodes]
         return policy_of(path, dependencies.page_policies, dependencies.logins, nodes)
 

@@ -66,7 +66,8 @@ class LogSize:
         """Count an applied entry, unless a replay applied it again. Return the growth, which at first includes the outline."""
         if index > self._last:
             self._append(index, payload_bytes + ENTRY_OVERHEAD_BYTES)
-        growth, self._reported = self._total - self._reported, self._total
+        growth = self._total - self._reported
+        self._reported = self._total
         return growth
 
     def _append(self, index: LogIndex, size: int) -> None:
@@ -76,7 +77,8 @@ class LogSize:
         self._total += size
         if self._total - (self._totals[-1] if self._totals else self._truncated) >= self._segment_bytes:
             if not self._totals:
-                self._indexes, self._totals = [], []
+                self._indexes = []
+                self._totals = []
             self._indexes.append(index)
             self._totals.append(self._total)
 
@@ -103,4 +105,5 @@ class LogSize:
         """Forget the entries up to `index`."""
         self._truncated = self._total - self.after(index)
         marks = bisect_right(self._indexes, index)
-        self._indexes, self._totals = self._indexes[marks:] or NO_ITEMS, self._totals[marks:] or NO_ITEMS
+        self._indexes = self._indexes[marks:] or NO_ITEMS
+        self._totals = self._totals[marks:] or NO_ITEMS

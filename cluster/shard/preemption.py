@@ -106,7 +106,8 @@ def _slices(replica: ShardReplica, document: Name) -> int:
 
 def _resume_use(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> None:
     """Catch up on everything that has skipped the document, whether or not the run has changed it."""
-    cache, live = replica.cache, busy.live
+    cache = replica.cache
+    live = busy.live
     if cache.on_change is not None:
         cache.on_change(live)
     if busy.must_save and live.first_unsaved and not slicing.postpone(cache, live):

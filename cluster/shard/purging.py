@@ -99,7 +99,8 @@ class Proposer:
 
     def purge_ended(self, time_ms: float, kept_ms_min: float) -> Job:
         """Purge the tombstones of documents that deleted themselves or expired, once their history's retention has passed."""
-        cache, space = self._replica.cache, ""
+        cache = self._replica.cache
+        space = ""
         while self._leads and (space := cache.records.next_ended_space(cache.generation, space)):
             before_ms = time_ms - max(kept_ms_min, self._replica.services.metadata.settings.kept_ms(space))
             if before_ms > 0:
@@ -107,11 +108,15 @@ class Proposer:
             yield 0.0
 
     def _purge_tombstones(self, index: Callable[[int, bytes, int, int], list[bytes]], before_ms: int) -> Job:
-        cache, after = self._replica.cache, b""
+        cache = self._replica.cache
+        after = b""
         while self._leads and (names := index(cache.generation, after, before_ms, AT_ONCE)):
-            in_flight, doomed, size = self._in_flight(), {}, 0
+            in_flight = self._in_flight()
+            doomed = {}
+            size = 0
             for name in names:
-                after, (since_ms, document) = name, keys.due_of(name)
+                after = name
+                (since_ms, document) = keys.due_of(name)
                 is_used = document in in_flight or document in cache.held or document in cache.busy
                 body = None if is_used else cache.record(document)
                 if body is None:
@@ -138,7 +143,8 @@ class Proposer:
 
     def _in_flight(self) -> set[tuple[str, str]]:
         """Return the documents of unapplied entries. One of those may recreate a document, which a purge would then destroy."""
-        raft, index = self._replica.raft, self._replica.applied
+        raft = self._replica.raft
+        index = self._replica.applied
         names: set[tuple[str, str]] = set()
         while index < raft.last_index:
             for run in raft.entries(LogIndex(index + 1), raft.last_index, ENTRY_BYTES_MAX):
@@ -149,7 +155,8 @@ class Proposer:
 
     def _propose(self, records: dict[DocumentId, DocumentCheckpoint]) -> bool:
         """Propose to purge these documents. Return False if that is not possible now."""
-        replica, cache = self._replica, self._replica.cache
+        replica = self._replica
+        cache = self._replica.cache
         if not records:
             return True
         if cache.has_lagging or replica.retention.sending or any(each in cache.held for each in records):
@@ -180,7 +187,8 @@ class Sweeper:
 
     def sweep(self, on_freed: Callable[[], None]) -> Job:
         """Delete the histories of purged documents. `on_freed` is called when a deleted space has left the replica."""
-        stored, cache = self._replica.stored, self._replica.cache
+        stored = self._replica.stored
+        cache = self._replica.cache
         while True:
             before = (stored.history_arrivals, cache.purged.through)
             yield from self._sweep_spaces(on_freed)
@@ -190,7 +198,8 @@ class Sweeper:
             yield PAUSE_MS
 
     def _sweep_spaces(self, on_freed: Callable[[], None]) -> Job:
-        replica, cache = self._replica, self._replica.cache
+        replica = self._replica
+        cache = self._replica.cache
         arrivals = replica.stored.history_arrivals
 
         for space in cache.purged.unswept:
@@ -212,7 +221,8 @@ class Sweeper:
 
     def truncate_log(self) -> Job:
         """Truncate and compact the applied part of the log."""
-        replica, through = self._replica, self._replica.applied
+        replica = self._replica
+        through = self._replica.applied
         for _ in range(TRUNCATIONS_MAX):
             if replica.health.may_apply and replica.save_some(through, self._turn):
                 replica.compact(self._clock(), self._turn, through)

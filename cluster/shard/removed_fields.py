@@ -93,7 +93,8 @@ class FieldValueScan(SpaceScan):
         if (live := cache.peek(*document)) is not None:
             if live.instance is None:
                 return frozenset()  # the document was deleted
-            program, failed = live.program, live.upgrade_failed
+            program = live.program
+            failed = live.upgrade_failed
             instance = live.instance
         else:
             record = decode_record(body)
@@ -101,7 +102,8 @@ class FieldValueScan(SpaceScan):
                 return frozenset()
             if record.pack:
                 raise Unavailable("some documents are in cold storage")
-            program, failed = self._programs.get(record.code_hash), record.upgrade_failed
+            program = self._programs.get(record.code_hash)
+            failed = record.upgrade_failed
             instance = program.load(document, record.state)
         if not isinstance(instance, DocumentInstance) or not isinstance(program, DocumentProgram):
             raise Unavailable("some documents run code that declares no fields")

@@ -54,7 +54,8 @@ class RequestTracker:
 
         This is the fast path: it holds for most replicas after most events, and the node core then skips the checks below.
         """
-        reads, fanout = self._replica.read_server, self._replica.fanout
+        reads = self._replica.read_server
+        fanout = self._replica.fanout
         idle = not (self._arrived or reads.waiting or reads.creations)
         return idle and fanout.at_rest and fanout.reads.at_rest and self._proposes_nothing
 
@@ -112,11 +113,13 @@ class RequestTracker:
             admission.put_back(commands, self._replica.services.scheduler.shares.clock())
             retries = [request for request in retries if request[1][0].kind not in COMMAND_KINDS]
         if retries:
-            self._arrived, self._only_commands = [*retries, *self._arrived], False
+            self._arrived = [*retries, *self._arrived]
+            self._only_commands = False
 
     def take(self, now_ms: float, wall_ms: int, turn: ReadyBuilder) -> None:
         """Process new operations and due timers: propose commands if possible, and queue reads."""
-        proposer, tasks = self._replica.proposer, self._replica.leader_tasks
+        proposer = self._replica.proposer
+        tasks = self._replica.leader_tasks
         time_ms = proposer.clock.read(now_ms, wall_ms)
         something_due = False
         if not self._proposes_nothing:
@@ -129,7 +132,8 @@ class RequestTracker:
         if not self._arrived and not something_due:
             return
 
-        arrived, self._arrived = self._arrived, NO_ITEMS
+        arrived = self._arrived
+        self._arrived = NO_ITEMS
         if self._ended:
             arrived = [(stream, _without_watches(queued) if stream in self._ended else queued) for stream, queued in arrived]
             self._ended = NO_ENTRIES
@@ -255,8 +259,10 @@ class RequestTracker:
         if not moved:
             return
 
-        cache, term = self._replica.cache, self.led_term
-        arrived, self._arrived = [*self._replica.proposer.take_waiting().arrived, *self._arrived], NO_ITEMS
+        cache = self._replica.cache
+        term = self.led_term
+        arrived = [*self._replica.proposer.take_waiting().arrived, *self._arrived]
+        self._arrived = NO_ITEMS
         self.answer_all(turn)
         for stream, operations in arrived:
             owned = [each for each in operations if not each.key or cache.owns(each.space, each.key)]
@@ -271,10 +277,12 @@ class RequestTracker:
     def answer_all(self, turn: ReadyBuilder) -> None:
         """Fail all waiting operations, because this replica can no longer learn their outcomes."""
         replica = self._replica
-        error, leader = not_leader(replica), replica.leader_node or ""
+        error = not_leader(replica)
+        leader = replica.leader_node or ""
         replica.proposer.fail_in_flight(turn)
         waited = replica.leader_tasks.end(error, leader, turn, still_leads=self.led_term is not None)
-        arrived, self._arrived = [*replica.proposer.take_waiting().arrived, *self._arrived], NO_ITEMS
+        arrived = [*replica.proposer.take_waiting().arrived, *self._arrived]
+        self._arrived = NO_ITEMS
         never_taken = [
             (asker, [operation for operation in operations if operation.kind != Kind.UNWATCH]) for asker, operations in arrived
         ]

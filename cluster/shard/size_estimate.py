@@ -58,7 +58,8 @@ class SizeEstimate:
     def middle(self, start: int, end: int) -> SplitPoint:
         """Return the point that splits the hash range into two halves of about the same size in bytes."""
         owned = slice(bisect_left(self._hashes, start), bisect_left(self._hashes, end))
-        hashes, sizes = self._hashes[owned], self._sizes[owned]
+        hashes = self._hashes[owned]
+        sizes = self._sizes[owned]
         median = bisect_left(array("Q", accumulate(sizes)), sum(sizes) / 2)
         # The best point is next to the median, so each side of it can count as one document.
         parts = slice(median), slice(median, median + 1), slice(median + 1, None)

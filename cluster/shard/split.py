@@ -68,7 +68,8 @@ def prepare(replica: ShardReplica, split: Split) -> SplitStaging:
 
 def obstacle(replica: ShardReplica) -> str:
     """Return the reason why the leader cannot split its shard now, or an empty string if it can."""
-    raft, staging = replica.raft, replica.split_staging
+    raft = replica.raft
+    staging = replica.split_staging
     if not replica.serves or replica.request_tracker.led_term is None or not replica.health.may_propose:
         return "its leader is catching up"
     if replica.proposer.proposals.has_split:
@@ -103,7 +104,8 @@ def voters_alone(configuration: Configuration) -> Configuration:
 def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, turn: ReadyBuilder) -> bool:
     """Apply a split entry, or return False if apply must wait for documents to be copied. Raises StorageDamaged."""
     entry = decode_split(payload)
-    split, (start, end) = entry.split, replica.cache.interval
+    split = entry.split
+    (start, end) = replica.cache.interval
     if not start < split.at < end:
         replica.request_tracker.split_applied(index, turn, moved=False)
         return True  # this replica's state is already from after the split
@@ -147,7 +149,8 @@ def is_unconfirmed(replica: ShardReplica) -> bool:
     could skip it through a snapshot. Every replica therefore retains the entry: no log is truncated, and no snapshot makes a
     log start after it.
     """
-    decided, end = replica.services.metadata.current.shard_map, replica.cache.interval[1]
+    decided = replica.services.metadata.current.shard_map
+    end = replica.cache.interval[1]
     if replica.id == SYSTEM_SHARD or end == HASH_SPACE:
         return False
     if decided is None:  # this node has been offline since the cluster was created
@@ -182,7 +185,8 @@ def _create_child(
     replica: ShardReplica, heir: ReplicaId, entry: SplitEntry, index: LogIndex, term: Term, turn: ReadyBuilder
 ) -> Child:
     """Write the initial state of the local child replica, whose ID is `heir`. Its checkpoints have already been copied."""
-    split, configuration = entry.split, entry.configuration
+    split = entry.split
+    configuration = entry.configuration
     replica_nodes = dict(configuration.places)
     voters = tuple([Placement(voter, replica_nodes[voter]) for voter in configuration.voters])
 

@@ -53,7 +53,9 @@ class _InProcessConnection:
         return future
 
     def _operation(self, intent: Intent) -> Operation:
-        kind, channel, payload = Kind(intent.kind), intent.channel, intent.payload
+        kind = Kind(intent.kind)
+        channel = intent.channel
+        payload = intent.payload
         document = wire.Document(space=intent.space, key=intent.key)
         if channel == UPLOAD_CHANNEL:
             return upload_operation(intent.space, intent.key, payload, self._principal)

@@ -79,7 +79,8 @@ class Screen:
         """Replace all arguments of views and windows. Raises InvalidArguments, in which case the screen is unchanged."""
         self._version += 1
         self._ask(sent_values.encode_arguments(arguments), self._version)
-        refused, self._refused = self._refused, None
+        refused = self._refused
+        self._refused = None
         if refused is not None:
             raise refused
 
@@ -90,7 +91,8 @@ class Screen:
         advanced. Raises InvalidPayload.
         """
         self._present(b"" if value is None else sent_values.encode(value))
-        refused, self._refused = self._refused, None
+        refused = self._refused
+        self._refused = None
         if refused is not None:
             raise refused
 

@@ -41,7 +41,9 @@ class DocumentTimeLoop(asyncio.SelectorEventLoop):
     """
 
     def __init__(self, now: Callable[[], datetime], advance: Callable[[timedelta], None]) -> None:
-        self._now, self._advance, self._began = now, advance, now()
+        self._now = now
+        self._advance = advance
+        self._began = now()
         self._sleeping: list[asyncio.TimerHandle] = []
         super().__init__(_Selector(self._is_sleeping, self._pass))
 

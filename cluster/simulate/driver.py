@@ -133,7 +133,8 @@ class CoreDriver:
     def finish_sync(self) -> None:
         """Complete the sync in progress, and release the output that was waiting for it."""
         assert self.syncing is not None
-        sync, self.syncing = self.syncing, None
+        sync = self.syncing
+        self.syncing = None
         self.engine.sync_through(sync.batches)
         self._passed(SYNCED)
         output = self.core.on_persisted(sync.write, self._now_ms())

@@ -23,7 +23,8 @@ class Entropy:
 
     def __call__(self, size: int) -> bytes:
         own = self._random.randbytes(size)
-        number, baseline = len(self._drawn[size]), self._baseline.get(size, [])
+        number = len(self._drawn[size])
+        baseline = self._baseline.get(size, [])
         self._drawn[size].append(own)
         if number >= len(baseline):
             return own

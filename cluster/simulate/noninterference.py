@@ -184,7 +184,8 @@ def _title(received: Received) -> str:
 
 
 def _excerpt(data: bytes, offset: int) -> str:
-    start, end = max(0, offset - CONTEXT_BYTES), offset + CONTEXT_BYTES
+    start = max(0, offset - CONTEXT_BYTES)
+    end = offset + CONTEXT_BYTES
     return f"{'…' * (start > 0)}{data[start:end].decode(errors='replace')}{'…' * (end < len(data))}" or "nothing"
 
 
@@ -220,11 +221,13 @@ def _handlers(one: Received, other: Received, viewer: str) -> str:
         return ""
 
     history = one.history(one.document)
-    after, through = one.after, one.through
+    after = one.after
+    through = one.through
     if one.channel == VIEW:  # a full view depends on all commands, so name the one at which the views diverged
         who = Principal.parse(viewer)
         try:
-            left, right = views_of(history, who), views_of(other.history(other.document), who)
+            left = views_of(history, who)
+            right = views_of(other.history(other.document), who)
         except InvalidRequest:  # the history of a planted document has no beginning
             return ""
         equal = [at for at, view in left.items() if at <= through and _same(view, right.get(at))]

@@ -37,7 +37,8 @@ def declared_settings(code: Path) -> DeclaredSettings:
     found = nearest_with("settings", code)
     if found is None:
         return DeclaredSettings()
-    file, table = found.file, found.members["settings"]
+    file = found.file
+    table = found.members["settings"]
     if not isinstance(table, dict):
         raise InvalidBundle(f"{file}: settings must be a table of names and values")
 
@@ -138,7 +139,8 @@ class Project:
 
     def _check_settings(self, spaces: set[str]) -> None:
         """Raise InvalidBundle if the project's own file has settings for a space that it lacks."""
-        file, unknown = self.settings.file, self.settings.by_space.keys() - spaces
+        file = self.settings.file
+        unknown = self.settings.by_space.keys() - spaces
         if unknown and file is not None and file.parent == self.path.resolve():
             raise InvalidBundle(f"{file} has settings for {min(unknown)}, but its spaces are {', '.join(sorted(spaces))}")
 

@@ -116,7 +116,8 @@ class Reader:
         return sorted(each.key for each in self._node.documents if each.space == (scope.space or space))
 
     def _rows(self, space: str, index: str, where: dict[str, str]) -> list[Any]:
-        rows, after = [], ""
+        rows = []
+        after = ""
         while True:
             question = sent_values.encode_arguments(IndexQuery(where, limit=PAGE_SIZE_MAX, after=after))
             page = self._read(Kind.QUERY, DocumentId(space, ""), index, question) or {}

@@ -122,7 +122,8 @@ class Tap:
                 after = Position(event.from_epoch, event.from_index)
             elif operation.kind in COMMAND_KINDS:
                 after = Position(event.epoch, event.index - 1)
-            channel, document = _channel(operation, event), DocumentId(operation.space, operation.key)
+            channel = _channel(operation, event)
+            document = DocumentId(operation.space, operation.key)
             self._recording.received.append(
                 Received(channel, document, self._now_ms(), _parts(event), after, through, self._history)
             )
@@ -146,7 +147,8 @@ def _channel(operation: Operation, event: Reply | Delta) -> str:
 def _parts(event: Reply | Delta) -> dict[str, bytes]:
     """Split an event into named byte strings. The "envelope" contains all remaining fields."""
     fields = msgspec.structs.asdict(event)
-    body, failure = fields.pop("payload" if isinstance(event, Reply) else "body"), fields.pop("failure")
+    body = fields.pop("payload" if isinstance(event, Reply) else "body")
+    failure = fields.pop("failure")
     emitted = [
         {each.name: msgspec.Raw(each.payload), "position": (each.epoch, each.index)}
         for each in fields.pop("emitted", None) or ()

@@ -19,7 +19,8 @@ PLACEHOLDER: Final = b"<!doctype html>\n<p>This page is not built yet: npm run b
 
 def local_bundle(path: Path, *, entry: str = "") -> Bundle:
     """Like `from_path`, with placeholders if the package has no page yet and its project has a script that builds them."""
-    bundle, package = from_path(path, entry=entry), document_path(path)
+    bundle = from_path(path, entry=entry)
+    package = document_path(path)
     files = dict(bundle.files)
     if not package.is_dir() or any(is_static(name) and name.endswith(".html") for name in files):
         return bundle

@@ -107,7 +107,8 @@ async def _attempt(job: Job, age: timedelta) -> None:
     except End as end:
         await give_up(job, str(end) or "there is no answer", undoes=False)
     except Exception as error:
-        cause, number = traceback_of(error), job.ask.attempt
+        cause = traceback_of(error)
+        number = job.ask.attempt
         if (late_s := (began - job.ask.deadline).total_seconds()) >= 1:
             cause += (
                 f"\nthe ask had expired {late_s:.0f} s earlier by the local clock; check whether this machine's clock is ahead"
@@ -133,7 +134,8 @@ async def _run(job: Job, limit: timedelta) -> Any:
 
 def _await_late(job: Job, thread: Future[ThreadOutcome], since: datetime) -> None:
     """Deliver the value of an abandoned thread, if it ever returns one."""
-    abandoned, name = job.backend.ledger.abandoned, job.function.name
+    abandoned = job.backend.ledger.abandoned
+    name = job.function.name
 
     async def on_thread_done() -> None:
         abandoned[name] -= 1
@@ -155,7 +157,9 @@ async def _handle_failure(job: Job, cause: str, number: int, failures: int, age:
     failures: the count that determines the backoff. A crash takes two dispatches, so it can be lower than `number`.
     age: the ask's age, or None for an undo ask, which is never given up.
     """
-    function, ask, backend = job.function, job.ask, job.backend
+    function = job.function
+    ask = job.ask
+    backend = job.backend
     pause = function.pause(failures, age, backend.draw())
     if pause is not None and age is not None and pause >= ask.deadline - backend.now():
         pause = None

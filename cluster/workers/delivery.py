@@ -141,7 +141,8 @@ async def give_up(job: Job, reason: str, *, undoes: bool) -> None:
 
 async def _settle(job: Job, value: Any, send: Callable[[], Awaitable[str]], *, undoes: bool = True) -> None:
     """Retry `send` until it succeeds or the deadline passes. send: returns the reason to undo the value, or an empty string."""
-    ask, backend = job.ask, job.backend
+    ask = job.ask
+    backend = job.backend
 
     async def step(number: int) -> None:
         try:
@@ -167,11 +168,14 @@ async def _settle(job: Job, value: Any, send: Callable[[], Awaitable[str]], *, u
 
 async def _answer(job: Job, answer: bytes, since: datetime | None) -> str:
     """Send an answer. Returns why it was not consumed, or an empty string if it was or may have been. Raises _Postponed."""
-    ask, entry, backend = job.ask, job.entry, job.backend
+    ask = job.ask
+    entry = job.entry
+    backend = job.backend
     error = AskClosed() if entry.closed else await backend.answer(job.function.principal, ask, answer, since or backend.now())
     verdict = verdict_of(error)
     if error is None or verdict is Verdict.CONSUMED:
-        entry.closed, entry.consumed = True, answer
+        entry.closed = True
+        entry.consumed = answer
         return ""
 
     match verdict:
@@ -223,7 +227,9 @@ async def _undo(job: Job, value: Any, why: str, number: int) -> None:
 
 async def try_undo(job: Job, value: Any, why: str, number: int) -> timedelta | None:
     """Call `undo` once. Returns the delay before a retry, or None if none is needed. number: the attempt number."""
-    function, document, backend = job.function, job.ask.document, job.backend
+    function = job.function
+    document = job.ask.document
+    backend = job.backend
     if function.undoes is None:
         backend.report(f"{function.name}: the answer to {document} was not applied, and there is no undo function: {why}")
         return None

@@ -134,7 +134,9 @@ class Function(Generic[P, R]):
         self.within = within
         self.timeout = timeout
         self.undoes: Callable[..., Any] | None = None
-        self.__name__, self.__doc__, self.__module__ = function.__name__, function.__doc__, function.__module__
+        self.__name__ = function.__name__
+        self.__doc__ = function.__doc__
+        self.__module__ = function.__module__
         self.__wrapped__ = function
         parameters = _positional(function)
         if not 1 <= len(parameters) <= 2:

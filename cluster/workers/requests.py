@@ -90,7 +90,8 @@ def _both(
         return False
     if "enum" in left and "enum" in right:
         return any(value in right["enum"] for value in left["enum"])
-    mine, yours = left.get("properties"), right.get("properties")
+    mine = left.get("properties")
+    yours = right.get("properties")
     if mine is None or yours is None:
         return True
     return mine.keys() == yours.keys() and all(_overlap(mine[name], its, yours[name], others, seen) for name in mine)

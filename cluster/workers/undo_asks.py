@@ -22,7 +22,8 @@ from cluster.workers.requests import RequestType
 
 async def undo_dropped(job: Job, value: Any) -> None:
     """Make one attempt to undo a dropped answer, and close the undo ask unless a retry is needed. value: the answer as JSON."""
-    ask, backend = job.ask, job.backend
+    ask = job.ask
+    backend = job.backend
     original = replace(job, ask=replace(ask, id=ask.id.removeprefix(UNDO_PREFIX)))
     pause = await try_undo(original, _convert_answer(job.function, value), "a flow dropped it", ask.attempt)
     if pause is not None:

@@ -43,7 +43,9 @@ class Awareness:
         with suppress(ValueError, RecursionError):
             entries = Reader(Reader(message[:MESSAGE_BYTES_MAX]).chunk())
             for _ in range(entries.number()):
-                client, clock, state = entries.number(), entries.number(), entries.string()
+                client = entries.number()
+                clock = entries.number()
+                state = entries.string()
                 if self._client is None and state != "null" and not (may_echo and client in self._shown):
                     self._client = client
                 if client == self._client:
@@ -63,7 +65,8 @@ class Awareness:
         }
         changed = {client: (clock, "null") for client, (clock, _) in self._shown.items() if client not in peers}
         changed |= {client: peer for client, peer in peers.items() if self._shown.get(client) != peer}
-        self._shown, entries = peers, []
+        self._shown = peers
+        entries = []
         for client, (clock, state) in changed.items():
             with suppress(ValueError, RecursionError):
                 if isinstance(parse_json(state), dict | None):

@@ -94,7 +94,8 @@ async def edit(document: Document) -> AsyncIterator[Doc[Any]]:
     """Change the content in `async with edit(document) as doc`. The changes are committed as one update when the block ends,
     unless it raises. Raises the same errors as `Document.send`.
     """
-    doc, updates = await load(document), []
+    doc = await load(document)
+    updates = []
     subscription = doc.observe(lambda event: updates.append(event.update))
     try:
         yield doc
@@ -112,7 +113,9 @@ async def restore(document: Document, version: bytes) -> None:
     Outline(version)  # raises ValueError if it is malformed
     content = await _content(document)
     await _check_mergeable(document, version, content)
-    doc, past, updates = await _doc_of(content, mask), await _doc_of(version, mask), []
+    doc = await _doc_of(content, mask)
+    past = await _doc_of(version, mask)
+    updates = []
     # Undoing all later changes leaves the unchanged parts alone, so cursors and concurrent edits keep their places.
     undo = UndoManager(scopes=[past.get(name, type=Text) for name in {*doc.keys(), *past.keys()}])
     past.apply_update(doc.get_update())

@@ -11,7 +11,9 @@ from typing import Any, Final
 EMPTY_UPDATE: Final = b"\0\0"
 CLOCK_MAX: Final = 2**32 - 1
 GC, DELETED, JSON, BINARY, STRING, EMBED, FORMAT, TYPE, ANY, SUBDOCUMENT, SKIP = range(11)
-HAS_ORIGIN, HAS_RIGHT_ORIGIN, HAS_KEY = 0x80, 0x40, 0x20
+HAS_ORIGIN = 0x80
+HAS_RIGHT_ORIGIN = 0x40
+HAS_KEY = 0x20
 NAMED_TYPES: Final = (3, 5)  # XmlElement and XmlHook
 TYPE_MAX: Final = 6
 VALUE_BYTES: Final = {127: 0, 126: 0, 124: 4, 123: 8, 122: 8, 121: 0, 120: 0}
@@ -26,7 +28,8 @@ class Reader:
     """A cursor in untrusted bytes. Its methods raise ValueError if the bytes are malformed."""
 
     def __init__(self, data: bytes) -> None:
-        self.data, self.at = data, 0
+        self.data = data
+        self.at = 0
 
     def take(self, size: int) -> bytes:
         self.at += size
@@ -70,19 +73,23 @@ class Outline(Reader):
         self.pairs: set[tuple[int, int]] = set()  # the IDs of the second halves of surrogate pairs
         self._values: list[tuple[int, int, int]] = []  # the kind of content, and the offsets of its start and end
         for _ in range(self.number()):
-            count, client, clock = self.number(), self.number(), self.number()
+            count = self.number()
+            client = self.number()
+            clock = self.number()
             for _ in range(count):
                 (info,) = self.take(1)
                 length = self.number() if info in (GC, SKIP) else self._item(info, client, clock)
                 clock = self._range([] if info == SKIP else self.inserted, client, clock, length)
         for _ in range(self.number()):
-            client, count = self.number(), self.number()
+            client = self.number()
+            count = self.number()
             for _ in range(count):
                 self._range(self.deleted, client, self.number(), self.number())
 
     def map_values(self, convert: Callable[[int, bytes], bytes]) -> bytes:
         """Return the update with each value replaced by `convert(kind, value)`."""
-        parts, copied = [], 0
+        parts = []
+        copied = 0
         for kind, start, end in self._values:
             parts += [self.data[copied:start], convert(kind, self.data[start:end])]
             copied = end
@@ -102,7 +109,8 @@ class Outline(Reader):
         if in_root:
             self.string()
         for offset in [] if in_root else origins or [0]:  # the origins, or else the parent
-            other, at = self.number(), self.number()
+            other = self.number()
+            at = self.number()
             if at > CLOCK_MAX or (other == client and at >= clock):
                 raise ValueError("an item depends on a later item")
             self.cuts.add((other, at + offset))

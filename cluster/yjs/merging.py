@@ -117,7 +117,8 @@ def _merge_updates(updates: Sequence[bytes], gc: bool) -> bytes:
     merged = Outline(pycrdt.merge_updates(doc.get_update(), *(pycrdt.get_update(update, state) for update in masked)))
     pycrdt.Doc().apply_update(merged.data)  # `load` does the same, outside a child process
 
-    inserted, deleted = merge_ranges(merged.inserted), merge_ranges(merged.deleted)
+    inserted = merge_ranges(merged.inserted)
+    deleted = merge_ranges(merged.deleted)
     is_complete = all(covers(inserted, outline.inserted) and covers(deleted, outline.deleted) for outline in outlines)
     return merged.map_values(unmask) if is_complete else b""
 

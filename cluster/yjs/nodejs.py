@@ -24,7 +24,8 @@ process.stdout.write(snapshotOf(Y, stored, later, { gc: process.argv[2] === "Tru
 
 def merge_with_yjs(updates: Sequence[bytes], *, gc: bool = True) -> bytes:
     """Merge a snapshot and the updates that follow it. Raises ConfigurationInvalid if Yjs is missing or fails."""
-    node, package = shutil.which("node"), _package()
+    node = shutil.which("node")
+    package = _package()
     if node is None or package is None:
         raise ConfigurationInvalid("install Node.js 20 or later, and run `npm install yjs` in the project's directory")
     program = (Path(__file__).parent / "js" / "snapshot.js").read_text("utf-8") + MAIN

@@ -17,8 +17,13 @@ from cluster.yjs.awareness import Awareness
 from cluster.yjs.encoding import EMPTY_UPDATE, Outline, Range, Reader, covers, merge_ranges
 from cluster.yjs.log import message_for, updates_after
 
-STEP_1, STEP_2, UPDATE, AWARENESS, DENIED = b"\0\0", b"\0\1", b"\0\2", b"\1", b"\2\0"
-"""The prefixes of y-protocols' messages."""
+# The prefixes of y-protocols' messages.
+STEP_1 = b"\0\0"
+STEP_2 = b"\0\1"
+UPDATE = b"\0\2"
+AWARENESS = b"\1"
+DENIED = b"\2\0"
+
 PENDING_MAX: Final = 32
 """A socket is not read while this many of its updates await their commit."""
 KEYSTROKE_BYTES_MAX: Final = 1024
@@ -84,7 +89,8 @@ def _code_of(error: errors.ClusterError) -> int:
 
 def _ids_of(updates: list[bytes]) -> tuple[list[Range], list[Range]]:
     """Return the IDs that the updates insert, and those that they delete."""
-    inserted, deleted = [], []
+    inserted = []
+    deleted = []
     for update in updates:
         with suppress(ValueError, RecursionError):
             outline = Outline(update)
@@ -100,7 +106,10 @@ class _Connection:
 
     def __init__(self, socket: WebSocket, document: Document, watch: Watch) -> None:
         self.has_synced = False
-        self._socket, self._document, self._watch, self._awareness = socket, document, watch, Awareness(watch)
+        self._socket = socket
+        self._document = document
+        self._watch = watch
+        self._awareness = Awareness(watch)
         self._pending: asyncio.Queue[tuple[PendingAnswer, str, Any] | None] = asyncio.Queue(PENDING_MAX)
         self._inserted: list[Range] = []  # the IDs that the document had at the handshake
         self._deleted: list[Range] = []
@@ -221,7 +230,8 @@ class _Connection:
         while True:
             if cursors := self._awareness.changes(change.view["awareness"]):
                 await self._send(AWARENESS, cursors)
-            epoch, before = change.position.epoch, change.view
+            epoch = change.position.epoch
+            before = change.view
             change, updates = await self._next(before["last"])
             # Before log version 6, a restore does not start a new epoch.
             is_rewound = change.view["last"] < before["last"] or before["content_id"] not in ("", change.view["content_id"])

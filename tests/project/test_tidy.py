@@ -17,6 +17,8 @@ from packaging.version import Version
 from tests.project.checkout import ROOT, TRACKED, name_of
 
 PURE = ("documents/", "foundation/session/", "gossip/", "node/core/", "raft/", "router/routing.py", "shard/")
+BUNDLED = ("ai/chat_document.py", "examples/", "yjs/ydocument.py")
+"""Document code, where any edit changes the hash of a bundle."""
 MODULES_MAX = 22
 AMBIENT_CALLS = {"os.urandom", "os.getrandom", "os.environ.get", "os.getenv", "uuid.uuid1", "uuid.uuid4", "os.getpid"}
 PYTHON = [path for path in TRACKED if path.suffix == ".py" and not path.is_relative_to(ROOT / "cluster" / "v1")]
@@ -67,6 +69,44 @@ def test_every_package_names_its_modules() -> None:
 def test_no_package_has_too_many_modules() -> None:
     sizes = Counter(name_of(path.parent) for path in PYTHON if is_in(path, ("",)))
     assert {package: size for package, size in sizes.items() if size > MODULES_MAX} == {}
+
+
+def is_swap(assignment: ast.Assign) -> bool:
+    """Whether a later value reads an earlier target, so that separate statements would need a temporary variable."""
+    targets = [ast.unparse(target) for target in assignment.targets[0].elts]
+    return any(
+        ast.unparse(part) in targets[:place]
+        for place, value in enumerate(assignment.value.elts)
+        for part in ast.walk(value)
+        if isinstance(part, ast.expr)
+    )
+
+
+def packed_steps(source: str) -> Iterator[int]:
+    """The lines that assign several values at once, or hide an `if` in the head of a loop."""
+    for node in ast.walk(ast.parse(source)):
+        match node:
+            case ast.Assign(targets=[ast.Tuple()], value=ast.Tuple()) if not is_swap(node):
+                yield node.lineno
+
+
+@pytest.mark.parametrize(
+    ("source", "is_packed"),
+    [
+        ("a, b = f(), g()", True),
+        ("old, self.rows = self.rows, []", True),
+        ("a, b = b, a", False),
+        ("a, b = pair", False),
+    ],
+)
+def test_packed_steps_are_recognized(source: str, is_packed: bool) -> None:
+    assert bool(list(packed_steps(source))) == is_packed
+
+
+@pytest.mark.slow
+def test_the_product_takes_one_step_per_line() -> None:
+    sources = [path for path in PYTHON if is_in(path, ("",)) and not is_in(path, BUNDLED)]
+    assert [f"{name_of(path)}:{line}" for path in sources for line in packed_steps(path.read_text())] == []
 
 
 def test_no_leftovers() -> None:

@@ -516,8 +516,10 @@ def idle(
     found = run_benchmark(bench_idle, folder, groups=groups, nodes=nodes, seconds=seconds, wakes=wakes)
     grid = table("node", ">replicas", ">CPU % of a core", ">with few groups", ">bytes/group", ">memory MiB")
     for name, percent in found["cpu_percent"].items():
-        few, memory = found["cpu_percent_baseline"][name], found["rss_bytes"][name] / (1 << 20)
-        replicas, size = f"{found['replicas'][name]:,}", f"{found['bytes_per_group'][name]:,}"
+        few = found["cpu_percent_baseline"][name]
+        memory = found["rss_bytes"][name] / (1 << 20)
+        replicas = f"{found['replicas'][name]:,}"
+        size = f"{found['bytes_per_group'][name]:,}"
         grid.add(name, replicas, f"{percent:.2f}", f"{few:.2f}", size, f"{memory:.0f}")
     out.print(grid)
     say(f"{found['start_s']:8.1f} s from start until every gateway answered")
@@ -768,7 +770,8 @@ def crowd(
         return _overload(users or 5_000, rounds or 1, folder)
     from chaos.bench.crowd import WAYS, bench_crowd
 
-    users, rounds = users or 2_000, max(2, rounds or 5)
+    users = users or 2_000
+    rounds = max(2, rounds or 5)
     found = run_benchmark(bench_crowd, folder, users=users, rounds=rounds)
     lost = sum(found[variant]["unanswered"] for variant in WAYS)
     columns = (">sockets", ">ready s", ">kB", ">CPU ms", ">of nodes", ">CPU µs/message", ">of nodes", ">longest s", ">lost")
@@ -810,7 +813,8 @@ def _overload(users: int, rounds: int, folder: Path | None) -> Exit:
     )
     grid = table("round", *columns, ">normal after s")
     for number, each in enumerate(found, 1):
-        crowd, normal_s = each["crowd"], each["normal_s"]
+        crowd = each["crowd"]
+        normal_s = each["normal_s"]
         figures = (f"{each['usual']['good_per_s']:.0f}", f"{crowd['per_s']:.0f}", f"{crowd['good_per_s']:.0f}")
         counts = (f"{100 * each['kept']:.0f} %", f"{crowd['overloaded']:,}", f"{crowd['outcome_unknown']:,}")
         times = (f"{crowd['longest_s']:.1f}", "never" if normal_s is None else f"{normal_s:.1f}")

@@ -44,7 +44,8 @@ def editors(
     from chaos.bench.editors.systems import SYSTEMS
     from chaos.bench.peers.programs import default_folder
 
-    names, workload = systems.split(","), Workload(rooms, members, rate, seconds)
+    names = systems.split(",")
+    workload = Workload(rooms, members, rate, seconds)
     if not set(names) <= set(SYSTEMS):
         raise WrongUsage(f"--systems must be among {', '.join(SYSTEMS)}", state="nothing was started")
     installed = (programs or default_folder()).absolute()

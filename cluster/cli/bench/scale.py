@@ -10,7 +10,8 @@ from cluster.cli.bench.commands import InFolder, Seconds, positive_numbers, run_
 from cluster.cli.output import command, out, table
 from cluster.foundation.command_errors import WrongUsage
 
-SIZE_MIN, SIZE_MAX = 3, 200
+SIZE_MIN = 3
+SIZE_MAX = 200
 
 COUNTS: Final = {
     "shards": "shards",

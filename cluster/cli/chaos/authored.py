@@ -129,7 +129,8 @@ def _show_shrunk(test_path: str, outcome: Outcome) -> None:
         small = Shrinker(drawn, SHRINK_RUNS, lambda _: advance()).shrink()
     assert drawn.authored is not None
     assert small.scenario.authored is not None
-    faults, steps = len(small.scenario.faults), len(small.scenario.authored.steps)
+    faults = len(small.scenario.faults)
+    steps = len(small.scenario.authored.steps)
     shrunk = (
         f"shrunk from {counted(len(drawn.faults), 'fault')} and {counted(len(drawn.authored.steps), 'step')} "
         f"to {faults} and {steps}, in {counted(small.runs, 'run')}"

@@ -56,7 +56,8 @@ def privacy(
         replay_command = shlex.join(["moot", "chaos", "privacy", "--seed", str(seed), *only])
         err.print(f"{failure}\n  {replay_command}", soft_wrap=True, markup=False)
 
-    matrix, unreached = Matrix(seed, tell), []
+    matrix = Matrix(seed, tell)
+    unreached = []
     if cells := matching(case):
         matrix.run_revocations(cells)
     elif case:

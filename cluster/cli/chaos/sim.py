@@ -297,7 +297,8 @@ def shrink(
             small = Shrinker(scenario, runs, lambda _: advance()).shrink()
         except ValueError as error:
             raise WrongUsage(str(error), next_step=suite.replay_command(seed)) from None
-    before, after = scenario, small.scenario
+    before = scenario
+    after = small.scenario
     if_json(
         {
             "seed": seed,

@@ -34,7 +34,8 @@ _CURLY_QUOTES: Final = frozenset("\u201c\u201d\u201e\u00ab\u00bb")
 
 def _payload(text: str) -> bytes:
     """Read the parameters. Raises CommandFailed unless they are a JSON object; the cluster validates the rest."""
-    subject, file = "the parameters are", text[1:] if text.startswith("@") else ""
+    subject = "the parameters are"
+    file = text[1:] if text.startswith("@") else ""
     if text == "-":
         raw = sys.stdin.buffer.read()
     elif file:
@@ -101,7 +102,8 @@ def create(
 
     Example: moot doc create chat/lobby '{"title": "tea"}' --as alice@acme
     """
-    target, body = document_of(document), _payload(payload)
+    target = document_of(document)
+    body = _payload(payload)
     try:
         answer = cluster.call(lambda client: client.create(target.space, target.key, body), who)
     except DocumentExists:
@@ -132,7 +134,8 @@ def send(
 
     Example: moot doc send chat/lobby say '{"text": "hello"}' --as alice@acme
     """
-    target, body = document_of(document), _payload(payload)
+    target = document_of(document)
+    body = _payload(payload)
     answer = cluster.call(lambda client: client.send(target.space, target.key, channel, body), who)
     _show_answer(target, answer, "committed")
 
@@ -242,7 +245,8 @@ def watch(
     after = position_of(resume_after) if resume_after else None
 
     async def follow() -> None:
-        printed, last = 0, after
+        printed = 0
+        last = after
         async with cluster.client(who) as client, client.watch(*target, resume_after=after, wait=wait) as changes:
             async for change in changes:
                 if change.position == last and not (change.reset or change.patch or change.events):
@@ -321,7 +325,8 @@ def list_(
         return found
 
     rows = cluster.call(list_rows, who)
-    more, rows = bool(limit) and len(rows) > limit, rows[:limit] if limit else rows
+    more = bool(limit) and len(rows) > limit
+    rows = rows[:limit] if limit else rows
     if_json({"documents": [{"document": f"{space}/{key}", "position": position_json(at)} for key, at in rows], "more": more})
     if not rows:
         which = f" whose keys begin with {prefix}" if prefix else ""

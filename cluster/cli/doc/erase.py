@@ -43,7 +43,8 @@ def erase(
     answer = cluster.ask("EraseDocument", who, document=named, reason=reason, history=history)
 
     position = Position(answer.position.epoch, answer.position.index)
-    disks, archive = day(answer.disks_clear_ms), day(answer.archive_clear_ms)
+    disks = day(answer.disks_clear_ms)
+    archive = day(answer.archive_clear_ms)
     clear = {"disks_clear": disks, "archive_clear": archive, "archive_keeps": answer.archive_keeps}
     clear["archive_keeps_versions"] = answer.archive_keeps_versions
     clear["key_clear"] = day(answer.key_clear_ms)

@@ -154,7 +154,8 @@ def log(
         listing = run(list_commands(cluster.routes, target, epoch, first, limit, last))
     else:
         listing = run(list_across_restores(cluster.routes, target, first, limit, last))
-    answer, rows = listing.answer, listing.rows
+    answer = listing.answer
+    rows = listing.rows
     if wants_json():
         gaps = [{"first": position_json(gap.first), "last": position_json(gap.last)} for gap in listing.gaps]
         head = {"document": str(target), "position": position_json(listing.position), "earliest": answer.earliest_index}
@@ -181,7 +182,8 @@ def _print_commands(listing: Listing, epoch: int) -> None:
         )
     out.print(grid)
 
-    answer, current = listing.answer, listing.position
+    answer = listing.answer
+    current = listing.position
     if listing.is_truncated and position_of(listing.rows[0]).epoch == answer.epochs[0] and not answer.archive_trouble:
         say("nothing older is kept", "dim")
     last = position_of(listing.rows[-1]).index if listing.rows else 0
@@ -308,6 +310,7 @@ def replay(cluster: Cluster, source: Source) -> Exit:
     if len(verdict.failures) > SHOWN_MAX:
         say(f"the last {SHOWN_MAX} of {len(verdict.failures)} failures; all: --json", "dim")
     for each in verdict.failures[-SHOWN_MAX:]:
-        at, who = Position(**each.row["position"]), each.row["sender"]
+        at = Position(**each.row["position"])
+        who = each.row["sender"]
         print_failure(each.error_id, each.row["time_ms"], f"{at}, {shorten(what_of(each.row), 80)} by {who}", each.traceback)
     return Exit.DONE if verdict.equal else Exit.NO

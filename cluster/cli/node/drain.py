@@ -130,7 +130,8 @@ async def until_left(addresses: list[NodeRoute], subject: NodeTarget, key: str, 
 
     key: "shards_led" or "shards_held".
     """
-    deadline, last_text = time.monotonic() + timeout_s, ""
+    deadline = time.monotonic() + timeout_s
+    last_text = ""
     while True:
         row = await _ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED)
         left = row[key]
@@ -171,7 +172,8 @@ def drain(
 
     Example: moot node drain n2 && ssh n2 reboot
     """
-    addresses, subject = cluster.routes, NodeTarget(node, host)
+    addresses = cluster.routes
+    subject = NodeTarget(node, host)
     wanted = admin_pb2.NODE_STANDING_ACTIVE if undo else admin_pb2.NODE_STANDING_DRAINING
     if undo and run(_ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED))["standing"] == "decommissioning":
         raise Refused(
@@ -223,7 +225,8 @@ def decommission(
 
     Example: moot node decommission n2 --dry-run
     """
-    addresses, subject = cluster.routes, NodeTarget(node, host)
+    addresses = cluster.routes
+    subject = NodeTarget(node, host)
     wanted = admin_pb2.NODE_STANDING_DECOMMISSIONING
     if status or cancel:
         wanted = admin_pb2.NODE_STANDING_ACTIVE if cancel else admin_pb2.NODE_STANDING_UNSPECIFIED

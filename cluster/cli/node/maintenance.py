@@ -77,7 +77,8 @@ def maintenance(
     if work and shutil.which(work[0]) is None:
         raise _wrong(f"command not found: {work[0]!r}", "write it after --, as you would type it")
 
-    addresses, subject = cluster.routes, NodeTarget(node, host)
+    addresses = cluster.routes
+    subject = NodeTarget(node, host)
     answer = run(ask_until_answered(addresses, "SetMaintenance", duration_ms=lasts_ms, dry_run=dry_run, **subject.fields))
     row: dict[str, Any] = subject.row | row_of(answer)
     if row["blockers"]:

@@ -152,7 +152,8 @@ async def _serve(configuration: NodeConfig, tied: bool, supervised: bool, remove
 
     kind: type[Node | RouterNode] = RouterNode if configuration.is_router else Node
     node = kind(configuration, owns_process=True)
-    stop_requested, hurried = asyncio.Event(), asyncio.Event()
+    stop_requested = asyncio.Event()
+    hurried = asyncio.Event()
 
     def hurry() -> None:
         stop_requested.set()
@@ -165,7 +166,8 @@ async def _serve(configuration: NodeConfig, tied: bool, supervised: bool, remove
     loop.add_signal_handler(signal.SIGINT, hurry)
     if tied:
         loop.add_reader(sys.stdin.fileno(), _end_of_stdin, loop, hurry)
-    started, stopped = asyncio.ensure_future(node.start()), asyncio.ensure_future(stop_requested.wait())
+    started = asyncio.ensure_future(node.start())
+    stopped = asyncio.ensure_future(stop_requested.wait())
     await asyncio.wait((started, stopped), return_when=asyncio.FIRST_COMPLETED)
     if not started.done():  # the node is still waiting to join a cluster
         started.cancel()
@@ -191,7 +193,8 @@ async def _serve(configuration: NodeConfig, tied: bool, supervised: bool, remove
     if not ended.done():
         node.rotation.leave()
         node.gateways.client.end_keep_alive()
-        delay_s, cut_short = configuration.shutdown_delay_ms / 1000, asyncio.ensure_future(hurried.wait())
+        delay_s = configuration.shutdown_delay_ms / 1000
+        cut_short = asyncio.ensure_future(hurried.wait())
         await asyncio.wait((ended, cut_short), timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
     if ended.done():
         await asyncio.sleep(0)  # let a simultaneous signal be handled first

@@ -62,7 +62,8 @@ def deploy(
 
     orders: list[dict[str, Any]] = []
     for plan in plans:
-        judged, about_edition = plan.code.dry_run, list(plan.code.warnings())
+        judged = plan.code.dry_run
+        about_edition = list(plan.code.warnings())
         say_warnings(about_edition)
         warnings += [*judged.warnings, *about_edition]
         drops = may_drop(judged, drop_fields, force, ".was()" if is_typescript(plan.path) else "was=")

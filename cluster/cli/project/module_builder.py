@@ -70,7 +70,8 @@ class ModuleBuilder:
         if any(build.is_running for build in builds):
             return False
 
-        built, self._has_built = self._has_built, False
+        built = self._has_built
+        self._has_built = False
         if failures := dict.fromkeys(build.failure for build in builds if build.failure):
             if built and not self._node.saves:
                 self._node.look_at_files()  # start with the existing modules
@@ -135,7 +136,8 @@ class _Build:
             source = _source_of(self._path, self._project)
         except (ClusterError, CommandFailed, OSError) as error:
             # Nothing can be built. The node reports all other problems, but it does not know about compilers.
-            self.failure, self._built = str(error) if is_typescript(self._path) else "", {}
+            self.failure = str(error) if is_typescript(self._path) else ""
+            self._built = {}
             return
         if source is None:
             return

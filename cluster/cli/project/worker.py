@@ -167,7 +167,8 @@ async def _work(order: _WorkerConfig) -> None:
             client = await stack.enter_async_context(_client_of(order.access, principal))
             loops[principal] = FunctionLoop(client)
         pool_loop = await stack.enter_async_context(_loop_in_thread())
-        working, pool_stack = WorkerPool(order.concurrency, report), contextlib.AsyncExitStack()
+        working = WorkerPool(order.concurrency, report)
+        pool_stack = contextlib.AsyncExitStack()
         stack.push_async_callback(run_on, pool_loop, pool_stack.aclose)
 
         async def serve() -> None:
@@ -306,9 +307,11 @@ async def _client_of(access: NamedCluster, principal: str) -> AsyncIterator[Clie
 async def _access(access: NamedCluster, principal: str) -> dict[str, Any]:
     """Return the options with which the JavaScript client acts as a principal, like `_client_of`. Raises ClusterError."""
     try:
-        credentials, may_delegate = Credentials(**access.proof(principal)), False
+        credentials = Credentials(**access.proof(principal))
+        may_delegate = False
     except WrongUsage:
-        credentials, may_delegate = Credentials(**access.proof("")), True
+        credentials = Credentials(**access.proof(""))
+        may_delegate = True
     token = dict(await credentials.metadata()).get("authorization", "").removeprefix("Bearer ")
     options = {
         "url": [f"{'https' if credentials.secure else 'http'}://{address}" for address in access.addresses],

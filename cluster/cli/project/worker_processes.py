@@ -51,7 +51,8 @@ class Supervisor:
         for each in (signal.SIGINT, signal.SIGTERM):
             signal.signal(each, lambda *_: setattr(self, "_stopped", True))
 
-        seen, code = self._files(), 0
+        seen = self._files()
+        code = 0
         self._start_all()
         while not self._stopped:
             if until_stdin_closes and select.select([sys.stdin], [], [], 0)[0] and not os.read(0, 4_096):

@@ -80,7 +80,8 @@ async def _best_rows(cluster: Cluster) -> tuple[list[dict[str, Any]], int]:
     """
     answers = await cluster.ask_all("ListShards")
     best: dict[int, tuple[tuple[bool, int, int], Any]] = {}
-    version, intervals = -1, {}
+    version = -1
+    intervals = {}
     for node, listed in answers.items():
         if isinstance(listed, ClusterError):
             continue

@@ -72,7 +72,8 @@ class Progress:
         self.changed |= answer.changed
         self.done = answer.done
 
-        now, ended = time.monotonic(), ""
+        now = time.monotonic()
+        ended = ""
         if stage != self.stage:
             if self.stage:
                 ended = self.stage

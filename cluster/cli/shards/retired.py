@@ -98,7 +98,8 @@ def give_up(
 
 def _locate(cluster: Cluster, name: str) -> tuple[str, NodeRoute]:
     """Return a node's ID and the route to it. Raises ClusterError."""
-    node, routes = cluster.node_id(name), run(gateways(cluster.routes))
+    node = cluster.node_id(name)
+    routes = run(gateways(cluster.routes))
     if node not in routes:
         raise UnknownNode(f"there is no node {node!r}; there are {', '.join(sorted(routes))}")
     return node, routes[node]

@@ -154,7 +154,8 @@ async def _drive(addresses: list[NodeRoute], watched: SplitProgress, timeout_s: 
     leader = ShardLeader(watched.shard, routes, deadline)
     if watched.at is None or dry_run:
         found = await leader.ask("SplitShard", dry_run=True, **({} if watched.at is None else {"at": watched.at}))
-        watched.at, watched.content = found.at, found.content if found.HasField("content") else None
+        watched.at = found.at
+        watched.content = found.content if found.HasField("content") else None
         if dry_run:
             watched.answer = found
 
@@ -194,7 +195,9 @@ def _row(watched: SplitProgress) -> dict[str, Any]:
 
 
 def _print(watched: SplitProgress, *, dry_run: bool) -> None:
-    answer, content, at = watched.answer, watched.content, watched.at
+    answer = watched.answer
+    content = watched.content
+    at = watched.at
     if content is not None:
         seen = "" if content.complete else "at least "
         below = f"{content.below_permille / 10:.0f} % of that is below {at:08x}"

@@ -43,7 +43,8 @@ def time(
     if status["documents_ahead_ms"] <= DOCUMENTS_AHEAD_MS_MAX:
         say("document time matches the clocks")
     else:
-        ahead, left = duration(status["documents_ahead_ms"]), duration(status["documents_right_in_ms"])
+        ahead = duration(status["documents_ahead_ms"])
+        left = duration(status["documents_right_in_ms"])
         say(f"document time is {ahead} ahead of the clocks, and will match them in {left}")
     if lacking:
         say(f"{', '.join(lacking)}: no response, or an older release; the correction is slower for shards led there")

@@ -38,7 +38,8 @@ def delete(
         _confirm(name)
 
     answer = cluster.ask("DeleteSpace", space=name)
-    changed, until_s = answer.changed, time.monotonic() + wait
+    changed = answer.changed
+    until_s = time.monotonic() + wait
     if answer.waiting_for and wait:
         note(f"space {name} no longer accepts requests; waiting for its documents to be deleted")
     while answer.waiting_for and time.monotonic() < until_s:
@@ -60,7 +61,8 @@ def delete(
 
 def _confirm(name: str) -> None:
     """Have the user type the name of the space. Raises CommandFailed."""
-    warning, state = f"this permanently deletes all documents of {name}, and the name cannot be reused", "nothing was changed"
+    warning = f"this permanently deletes all documents of {name}, and the name cannot be reused"
+    state = "nothing was changed"
     if wants_json() or not in_terminal():
         raise WrongUsage(warning, state=state, next_step=f"moot space delete {name} --yes")
     say(warning, "yellow")

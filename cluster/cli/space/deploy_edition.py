@@ -76,7 +76,8 @@ def deployed_bundle(cluster: Cluster, space: str) -> bytes:
 def agree(cluster: Cluster, space: str, files: Bundle, dry_run: Callable[[bytes], Any]) -> NegotiatedCode:
     """Choose the edition of code for a space, and have the cluster check the deployment. Raises ClusterError."""
     deployed = None if files.is_pinned else authors_code(cluster, space)
-    newest, choice = FORMAT, _local_choice(files, deployed, FORMAT)
+    newest = FORMAT
+    choice = _local_choice(files, deployed, FORMAT)
 
     while True:
         bundle = choice.bundle if choice else candidates(files, deployed, newest)[0]
@@ -98,7 +99,8 @@ def agree(cluster: Cluster, space: str, files: Bundle, dry_run: Callable[[bytes]
 
 def _too_new(bundle: Bundle, cause: InvalidBundle) -> InvalidBundle:
     """Return the error for code whose edition some node does not have."""
-    edition, release = EDITIONS[bundle.semantics], EDITIONS[bundle.format]
+    edition = EDITIONS[bundle.semantics]
+    release = EDITIONS[bundle.format]
     why, remedy = ("pins", "pin an earlier edition") if bundle.is_pinned else ("needs", "do without its features")
     return InvalidBundle(
         f"release: the code {why} edition {edition}, which requires release {release} on every node; upgrade them, or "

@@ -78,9 +78,11 @@ def effects(bundle: Bundle, program: DocumentProgram, target: int) -> dict[str, 
     changes = [change for change in CHANGES if change.since <= target and not change.applies_to(bundle)]
     changed = sorted((location, change.since, change.what) for change in changes for location in change.affected_lines(program))
     try:
-        rejected, remaining = [], choose(bundle.pinned(target), load).program.declaration.exposures
+        rejected = []
+        remaining = choose(bundle.pinned(target), load).program.declaration.exposures
     except InvalidBundle as error:
-        rejected, remaining = error.message.splitlines(), program.declaration.exposures
+        rejected = error.message.splitlines()
+        remaining = program.declaration.exposures
     return {
         "rejected": rejected,
         "changed": [f"{file}:{line}: from {EDITIONS[since]} on, {description}" for (file, line), since, description in changed],

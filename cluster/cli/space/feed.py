@@ -36,7 +36,8 @@ def feed(
     checked_space(name)
 
     async def follow() -> None:
-        printed, last = 0, after
+        printed = 0
+        last = after
         async with cluster.client(who) as client:
             async for change in client.feed(name, aggregate, after=after):
                 line = {"document": change.document, "value": change.value}

@@ -83,7 +83,8 @@ def restore(
     if not reason.strip():
         raise WrongUsage("a restore requires a reason", state="nothing was sent", next_step="--reason TEXT")
     named = {document_of(f"{name}/{key}") for key in keys or ()}
-    at_ms, access = moment_ms(at) if at else 0.0, None if restored is None else access_to_node(restored)
+    at_ms = moment_ms(at) if at else 0.0
+    access = None if restored is None else access_to_node(restored)
     results = _Results(log, at or str(restored), dry_run=dry_run)
 
     async def put_back(client: Client) -> None:

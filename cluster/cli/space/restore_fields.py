@@ -82,7 +82,8 @@ async def _restore_documents(name: str, who: str, cluster: Cluster) -> tuple[int
             try:
                 count, why = await _restored_one(client, routes, DocumentId(name, key), programs, codes, versions)
             except ClusterError as error:
-                count, why = 0, error.message
+                count = 0
+                why = error.message
             if count:
                 changed.add(key)
             if why:

@@ -49,7 +49,9 @@ def usage(
 
 def _sum_usage(cluster: Cluster, space: str, limit: int) -> dict[str, Any]:
     """Return the usage summed over all nodes."""
-    steps, steps_read, balance = 0, 0, None
+    steps = 0
+    steps_read = 0
+    balance = None
     uses: dict[str, Counter[str]] = {"documents": Counter(), "principals": Counter()}
     for answer in cluster.answers("GetUsage", timeout_s=PATIENT_S, space=space):
         steps += answer.steps

@@ -67,7 +67,8 @@ def status(
     Example: moot status --wait-healthy --timeout 30
     """
     access = cluster.access
-    addresses, local = access.routes, access.local
+    addresses = access.routes
+    local = access.local
     if watch:
         return run(_watch(addresses, local))
 

@@ -36,7 +36,8 @@ def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
 
     head = Text()
     head.append(f"{sign('●', '*')} {data['state']}", style=f"bold {STATE_STYLES[data['state']]}")
-    alive, total = data["nodes_alive"], data["nodes_total"]
+    alive = data["nodes_alive"]
+    total = data["nodes_total"]
     head.append(f"   {alive} of {counted(total, 'node')}   {counted(data['shards_total'], 'shard')}   {data['tolerance']}")
     if data["archive"] is not None:
         head.append(f"   archive {_archive(data['archive'])}")
@@ -65,7 +66,8 @@ def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
     """Render one row for each node."""
     grid = table("node", "state", "gateway", ">leads", ">holds", ">disk free", ">memory", ">clock", ">up")
     for row in rows:
-        ahead_ms, up_ms = row["clock_ahead_ms"], row["uptime_ms"]
+        ahead_ms = row["clock_ahead_ms"]
+        up_ms = row["uptime_ms"]
         grid.add(
             styled(row["node_id"], "bold"),
             _condition(row),

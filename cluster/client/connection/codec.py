@@ -52,11 +52,13 @@ def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
             send.channel = operation.channel
             send.payload = operation.payload
             if operation.pin:
-                message.epoch, send.exact_epoch = operation.pin, bool(operation.pin_is_exact)
+                message.epoch = operation.pin
+                send.exact_epoch = bool(operation.pin_is_exact)
             message.sequence = operation.sequence
             message.acked_through = operation.acked_through
         elif kind == _READ and operation.channel == IDENTIFY_CHANNEL:
-            message.send.channel, message.send.payload = operation.channel, operation.payload
+            message.send.channel = operation.channel
+            message.send.payload = operation.payload
         elif kind == _READ:
             if operation.channel == UPLOAD_CHANNEL:
                 message.read.upload = operation.payload
@@ -158,7 +160,9 @@ def decode_events(response: wire.SessionResponse) -> list[Reply | Delta]:
             events.append(_delta(event.delta))
         elif kind == "replies":
             run = event.replies
-            id, epoch, index = run.first_id, run.first_position.epoch, run.first_position.index
+            id = run.first_id
+            epoch = run.first_position.epoch
+            index = run.first_position.index
             payloads = cast("Iterable[Relayed]", run.payloads)
             events += [Reply(id + offset, epoch, index + offset, payload) for offset, payload in enumerate(payloads)]
     return events
@@ -180,7 +184,8 @@ def _delta(delta: wire.Delta) -> Delta:
     base = delta.base
     position = delta.position
     event = Delta(delta.watch, base.epoch, base.index, position.epoch, position.index)
-    event.from_arguments, event.arguments = delta.base_arguments, delta.arguments
+    event.from_arguments = delta.base_arguments
+    event.arguments = delta.arguments
 
     if change == "view":
         event.reset = True

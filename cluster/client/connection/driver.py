@@ -477,7 +477,8 @@ class Connection:
     def _stop_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-            self._timer, self._timer_ms = None, math.inf
+            self._timer = None
+            self._timer_ms = math.inf
 
     def _on_timer(self) -> None:
         self._timer = None
@@ -741,7 +742,8 @@ class Connection:
             try:
                 while self._frames or self._intents or self._newer_token:
                     if self._newer_token:
-                        token, self._newer_token = self._newer_token, ""
+                        token = self._newer_token
+                        self._newer_token = ""
                         await call.write(wire.SessionRequest(token=token))
                     if self._intents:
                         intents = self._intents

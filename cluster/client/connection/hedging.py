@@ -59,13 +59,16 @@ class GatewayHedge:
 
     async def let_go(self) -> None:
         """Release the held connection, once the session has a new stream or no longer needs one."""
-        found, self._found = self._found, None
+        found = self._found
+        self._found = None
         if found is not None:
             await self._lines.leave(found)
 
     async def stop(self) -> None:
         """Cancel the search."""
-        search, self._search = self._search, None  # avoids a reference cycle through the task's exception
+        # Avoids a reference cycle through the task's exception.
+        search = self._search
+        self._search = None
         if search is not None:
             search.cancel()
             await asyncio.gather(search, return_exceptions=True)

@@ -39,7 +39,8 @@ class IdentifiedDocuments:
 
     def repeat(self, submit: Submit, expires_ms: int) -> None:
         """Identify again if the token that the gateway has just accepted, which has this expiry, is a new one."""
-        before, self._expires_ms = self._expires_ms, expires_ms
+        before = self._expires_ms
+        self._expires_ms = expires_ms
         if before not in (0, expires_ms):
             for document in self._documents:
                 self.identify(submit, document)

@@ -127,7 +127,8 @@ class SharedStream:
             # A proxy may have routed this stream to an older gateway than the one that advertised multiplexing.
             self._refused()
             end = Unavailable("the gateway did not accept the multiplexed stream", applied=Applied.UNKNOWN)
-        users, self._users = self._users, {}
+        users = self._users
+        self._users = {}
         for user in users.values():
             user.put(end)
         self._room.set()
@@ -156,7 +157,8 @@ class UserCall:
         """Queue a request, blocking while the send queue is full."""
         part = wire.UserRequest(user=self._number, request=request)
         if self._metadata:
-            shown, self._metadata = dict(self._metadata), ()
+            shown = dict(self._metadata)
+            self._metadata = ()
             part.authorization = shown.get("authorization", "")
             part.principal = shown.get("moot-principal", "")
         self._stream.send(part)

@@ -34,7 +34,8 @@ def proxy_for(address: str, environment: Mapping[str, str]) -> Proxy | None:
 
     try:
         url = urlsplit(proxy_url)
-        proxy_host, port = url.hostname, url.port or PORT_DEFAULT
+        proxy_host = url.hostname
+        port = url.port or PORT_DEFAULT
     except ValueError:
         proxy_host = None
     if not proxy_host or url.scheme != "http":

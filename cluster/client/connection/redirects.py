@@ -86,7 +86,9 @@ class Redirects:
 
     async def stop(self) -> None:
         """Cancel a move that is in progress."""
-        task, self._task = self._task, None  # avoids a reference cycle through the task's exception
+        # Avoids a reference cycle through the task's exception.
+        task = self._task
+        self._task = None
         if task is not None:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)

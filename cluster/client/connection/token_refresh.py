@@ -44,7 +44,8 @@ class TokenRefresher:
 
     async def _renew(self, expires_s: float, now_s: float) -> None:
         """Fetch and send a new token, retrying until one is available. The gateway's response schedules the next refresh."""
-        token, left_s = "", expires_s - now_s
+        token = ""
+        left_s = expires_s - now_s
         while not token:
             await asyncio.sleep(max(left_s * RENEWED_AT, PAUSE_S))
             left_s *= 1 - RENEWED_AT

@@ -152,7 +152,8 @@ def _has_role(value: object) -> bool:
 
 def _unmarked_rival(cls: type, named: Policy, deciding: Policy, role: str) -> Policy | None:
     """Find an unused function named `gate` (or `listing`) that is defined in a different class than the real one."""
-    rival, holder = inspect.getattr_static(cls, role, None), holder_of(cls, named)
+    rival = inspect.getattr_static(cls, role, None)
+    holder = holder_of(cls, named)
     if not inspect.isfunction(rival) or any(mark.kind != "policy" for mark in marks_of(rival)):
         return None
     asked = deciding.policies if isinstance(deciding, AllOf) else (deciding,)

@@ -31,7 +31,8 @@ def takes_subject(policy: Callable[..., bool]) -> bool:
 
 def wrong_parameters(policy: Callable[..., bool]) -> tuple[str, str] | None:
     """Return (reason, fix) if the viewer would be passed to the wrong parameter."""
-    arguments, scope = _arguments(policy), underlying(policy).__globals__
+    arguments = _arguments(policy)
+    scope = underlying(policy).__globals__
     if not arguments:
         return None  # it takes `*args`, or every call fails
     *before, last = arguments

@@ -24,7 +24,8 @@ def find_wider_audiences(old: Declaration, new: Declaration, renames: Renames = 
     """Find the existing values whose audience may grow when documents move from `old` to `new`."""
     changes = []
     for name, was, now in _pairs(old, new, renames):
-        before, after = _describe_visibility(was), _describe_visibility(now)
+        before = _describe_visibility(was)
+        after = _describe_visibility(now)
         if before not in (after, "public") and after != "private":
             reason = f"the audience of {name} {'grows' if before == 'private' or after == 'public' else 'may grow'}"
             changes.append(Change(name, "audience", f"{reason}: it was {before}, and becomes {after}", _ADVICE))
@@ -52,7 +53,8 @@ def _pairs(old: Declaration, new: Declaration, renames: Renames) -> Iterator[_Pa
 
 def _nested_fields(old: StateType, new: StateType, renames: Renames, seen: set[tuple[int, int]]) -> Iterator[_Pair]:
     """Yield the record fields inside two versions of a type."""
-    old, new = old.without_none, new.without_none
+    old = old.without_none
+    new = new.without_none
     if (id(old), id(new)) in seen:
         return
     seen.add((id(old), id(new)))

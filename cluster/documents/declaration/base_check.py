@@ -40,7 +40,8 @@ def check_python_bases(
 
     modules: the names of the modules that define the bases.
     """
-    cls, is_strict = declaration.cls, declaration.semantics >= STRICT_BASES
+    cls = declaration.cls
+    is_strict = declaration.semantics >= STRICT_BASES
     bases = [kind for kind in cls.__mro__ if kind.__module__.partition(".")[2] in modules]
 
     for base, mixin, name in _shadowed_members(cls, bases):
@@ -64,7 +65,8 @@ def check_python_bases(
 
 def typescript_exposures(declaration: Declaration, program: bytes) -> Iterator[str]:
     """Yield the policies that a program which release 0.5 built may have lost. Later builds reject such code."""
-    decide, updates = declaration.channels.get("decide"), declaration.fields.get("updates")
+    decide = declaration.channels.get("decide")
+    updates = declaration.fields.get("updates")
     if decide is not None and decide.allow is None and _CHAT_OPTIONS.search(program):
         yield "chatHandlers has no mayChat, so everyone who passes the gate may chat and approve tool calls"
     is_public = updates is not None and updates.visibility == "public"

@@ -51,10 +51,12 @@ def unstorable_in(modules: BundleModules, analysis: Analysis, declaration: Decla
     if analysis.uses is None:
         return []
     findings: list[Finding] = []
-    fields, records = declaration.fields, modules.classes(Record)
+    fields = declaration.fields
+    records = modules.classes(Record)
     mark_unchanging(analysis.uses, records, declaration.cls, fields)
     for kind in declaration.cls.__mro__:
-        written, (path, _) = analysis.facts_of(kind), modules.place_of(kind, "")
+        written = analysis.facts_of(kind)
+        (path, _) = modules.place_of(kind, "")
         findings += stored_twice(path, written.stored_again, fields, records)
         findings += stored_subclasses(path, written.stored_new, fields, vars(sys.modules[kind.__module__]))
     return findings
@@ -79,16 +81,15 @@ def _unsuitable_refusal(modules: BundleModules, refusal: type[Refused]) -> list[
 
     constructor = constructor_of(refusal)
     if constructor is None:
-        reason, instead = (
-            f"the constructor of {refusal.__name__} does not take",
-            f"write @dataclass above class {refusal.__name__}",
-        )
+        reason = f"the constructor of {refusal.__name__} does not take"
+        instead = f"write @dataclass above class {refusal.__name__}"
         names = [name for name in inspect.get_annotations(refusal) if name not in vars(refusal)]
         return [Finding(*modules.place_of(refusal, name), "annotation", f"{reason} {name}", instead) for name in names]
 
     lost = [one.name for one in constructor.parameters if one.type is None and _is_authored_class(one.annotation)]
     lost += [f"**{constructor.loose}"] if constructor.loose else []
-    reason, instead = f"{refusal.__name__} cannot serialize the parameter", "pass the values as named parameters"
+    reason = f"{refusal.__name__} cannot serialize the parameter"
+    instead = "pass the values as named parameters"
     location = modules.place_of(refusal, "__init__")
     return [Finding(*location, "annotation", f"{reason} {name}", instead) for name in lost]
 
@@ -117,7 +118,8 @@ def _unsuitable_record(modules: BundleModules, record: type[Record]) -> list[Fin
         findings.append(Finding(*location, "construct", reason, "call it with the fields, or write a __post_init__ instead"))
 
     for name, option in options.items():
-        what, location = f"{record.__name__}.{name}", modules.place_of(record, name)
+        what = f"{record.__name__}.{name}"
+        location = modules.place_of(record, name)
         policy = option.visibility
         if callable(policy) and (not is_policy(policy) or len(inspect.signature(policy).parameters) != 2):
             replacement = "write a @read.policy of the record that takes (self, who: Principal)"
@@ -137,7 +139,8 @@ def _unsuitable_record(modules: BundleModules, record: type[Record]) -> list[Fin
 
 def _needless_dataclass(record: type[Record]) -> tuple[str, str]:
     """Return (reason, fix) for a record that is also decorated with @dataclass."""
-    options, name = record.__dataclass_params__, record.__name__  # type: ignore[attr-defined]
+    options = record.__dataclass_params__  # type: ignore[attr-defined]
+    name = record.__name__
     if options.frozen:
         return f"{name} is a Record, which cannot be frozen", "remove either @dataclass or the Record base class"
     if options.order:

@@ -55,7 +55,8 @@ class _Freezer:
         for _, default in defaults_in(cls):  # those of a Struct cannot be replaced
             self._freeze_once(default)
         for field in members.get("__dataclass_fields__", {}).values():
-            field.default, field.default_factory = self._freeze_once(field.default), self._freeze_once(field.default_factory)
+            field.default = self._freeze_once(field.default)
+            field.default_factory = self._freeze_once(field.default_factory)
         if issubclass(cls, tuple) and (defaults := members.get("_field_defaults")):
             defaults.update(self._values(defaults, LEVELS_MAX))
             members["__new__"].__func__.__defaults__ = tuple(defaults.values())
@@ -71,7 +72,8 @@ class _Freezer:
         return {key: self._freeze_once(each, levels) for key, each in entries.items()}
 
     def _freeze(self, value: Any, levels: int) -> Any:
-        kind, frozen = ORDINARY.get(type(value), type(value)), partial(self._freeze_once, levels=levels)
+        kind = ORDINARY.get(type(value), type(value))
+        frozen = partial(self._freeze_once, levels=levels)
         if kind is list:
             return ConstantList(map(frozen, value))
         if kind is dict:

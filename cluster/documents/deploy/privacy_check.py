@@ -123,7 +123,8 @@ class PrivacyCheck:
 
     def _settle(self, record_type: RecordType, name: str) -> None:
         """Resolve the visibility of a record field."""
-        record, options = record_type.record, record_type.options[name]
+        record = record_type.record
+        options = record_type.options[name]
         meant = [(options.visibility, record._declared[name][2]), *self._dropped_visibility(record, name)]
         if self._semantics < POLICY_RESOLUTION:
             meant += self._annotated_visibilities(record, name)

@@ -21,7 +21,8 @@ def as_deployed(bundle: bytes, deployed: bytes | None, load: Callable[[bytes], D
     if deployed is None:
         return bundle
     load = load or BundleLoader().load
-    given, known = decode(bundle), decode(deployed)
+    given = decode(bundle)
+    known = decode(deployed)
     has_newer_rules = given.format > known.format
     given = replace(given, format=known.format)
     if _contents(given) != _contents(known) or (

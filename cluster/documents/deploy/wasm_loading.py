@@ -170,7 +170,8 @@ def load_manifest(given: CompiledManifest, origins: Mapping[str, str]) -> tuple[
 
     On error, unregisters the module and raises InvalidBundle with all findings.
     """
-    bundle, code_hash = given.bundle, given.code_hash
+    bundle = given.bundle
+    code_hash = given.code_hash
     module = ManifestModule(bundle, code_hash, origins)
     try:
         text = text_of(dict(bundle.files)[module.path])
@@ -239,7 +240,8 @@ def _misfits(members: object) -> Iterator[tuple[ManifestPath, str]]:
 
 
 def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledManifest) -> Declaration:
-    bundle, guest = given.bundle, given.guest
+    bundle = given.bundle
+    guest = given.guest
     named = bundle.entry.partition(":")[2]
     if named and named != manifest.document:
         raise invalid([module.finding(("document",), f"the manifest declares {manifest.document}, not {named}")])

@@ -138,7 +138,8 @@ def _hiding_records(kinds: Iterable[StateType]) -> Iterator[tuple[RecordType, se
 
 def _reachable(kinds: Iterable[StateType]) -> Iterator[StateType]:
     """Yield these types and all types nested in them, once each."""
-    pending, seen = list(kinds), set()
+    pending = list(kinds)
+    seen = set()
     while pending:
         kind = pending.pop()
         if kind not in seen:

@@ -78,7 +78,8 @@ def denied_outcome(program: DocumentProgram, answer: bytes, invocation: Invocati
     """Build a DENIED outcome. `error` is the exception that the gate or policy raised, if any."""
     if error is None:
         return Outcome(Code.DENIED, answer)
-    files, error_id = program.files, error_id_of(invocation)
+    files = program.files
+    error_id = error_id_of(invocation)
     settings = program.settings_for(invocation)
     diagnostic = budget_error(error, files, settings) if isinstance(error, Exhausted) else traceback_of(error, files)
     if METER.semantics >= REFUSAL_PAYLOADS:

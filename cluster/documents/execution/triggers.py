@@ -105,7 +105,8 @@ def for_alarm_or_answer(
     run = msgspec.structs.replace(invocation, channel=ask.handler)
     given = canonical_json.decode(invocation.payload)
     gated = ("value" in given or "refused" in given) and armed.is_gated(id)  # a timeout has neither
-    conclude, refused = partial(armed.conclude, id), given.get("refused", "")
+    conclude = partial(armed.conclude, id)
+    refused = given.get("refused", "")
     trigger = Trigger(id, conclude, gated=gated, undone_by_refusal="value" in given, refused=refused)
     return declaration.answers.get(ask.handler), run, trigger
 

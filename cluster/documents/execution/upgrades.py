@@ -49,7 +49,8 @@ def upgrade(
     renames: Renames,
 ) -> tuple[DocumentInstance | None, Outcome]:
     """See runtime.Program.upgrade."""
-    old, new = before.declaration, program.declaration
+    old = before.declaration
+    new = program.declaration
     running: list[Any] = []  # the new document and the command
 
     def run(hook: Callable[..., Any], record: type[Record], row: object) -> object:

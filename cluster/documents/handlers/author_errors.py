@@ -124,9 +124,11 @@ def traceback_of(error: BaseException, files: Mapping[str, str], handler: Callab
     handler: shown as the location if the error was caused by its return value rather than by a line of author code.
     """
     text = as_named(text_of_error(error))
-    frames, cause = _frames(error, files), error.__context__
+    frames = _frames(error, files)
+    cause = error.__context__
     while not frames and cause is not None:  # a refusal that could not be serialized
-        frames, cause = _frames(cause, files), cause.__context__
+        frames = _frames(cause, files)
+        cause = cause.__context__
     frames = frames or _beginning(handler, files)
     lacked = _LACKED.search(text)
     if lacked is not None and frames and f"self.{lacked[1]}" in frames[-1]:

@@ -39,7 +39,8 @@ class CronCall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """Return the time of a pending firing under new rules. It keeps its wall time, so that it does not fire twice."""
         if not self.zone:
             return due_ms
-        instant, timeline = due_ms // 1000, new[self.zone]._moot_timeline
+        instant = due_ms // 1000
+        timeline = new[self.zone]._moot_timeline
         offset = old[self.zone]._moot_timeline.span(instant).type.offset
         if offset == timeline.span(instant).type.offset or Cron(self.expression).is_hourly:
             return due_ms

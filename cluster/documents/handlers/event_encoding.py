@@ -23,5 +23,6 @@ def encode_event(event: Event) -> tuple[Redacted, int]:
     kind = record_type_of(type(event))
     if kind not in _REDACTORS:
         _REDACTORS[kind] = redactor_of(kind, viewing=True)
-    redactor, whole = _REDACTORS[kind], canonical_json.encode(kind.to_json(event))
+    redactor = _REDACTORS[kind]
+    whole = canonical_json.encode(kind.to_json(event))
     return Redacted(whole if redactor is None else canonical_json.encode(redactor.redact(event, deny_all))), len(whole)

@@ -77,7 +77,9 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
     ):
         if METER.semantics >= EVENT_POLICIES:
             raise TypeError("; ".join(misuse))
-        policy, is_bound = NOBODY, True  # older formats must replay unchanged, so withhold the event instead of failing
+        # Older formats must replay unchanged, so withhold the event instead of failing.
+        policy = NOBODY
+        is_bound = True
 
     charge_traversal(event)
     body, size = encode_event(event)
@@ -95,7 +97,8 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
 
 def take(evaluator: Evaluator) -> list[Emission]:
     """Remove and return the events of a command that has just succeeded, each with its access check."""
-    emitted, METER.emitted = METER.emitted, []
+    emitted = METER.emitted
+    METER.emitted = []
     emissions = []
     for one in emitted:
         policy = one.policy if one.policy is None or one.is_bound else evaluator.resolve(one.policy)
@@ -122,7 +125,8 @@ class _Audience:
         self._revision = evaluator.mark()
 
     def ask(self, who: Principal) -> tuple[bool, int]:
-        evaluator, steps = self._evaluator, self._evaluator.steps
+        evaluator = self._evaluator
+        steps = self._evaluator.steps
         admitted = evaluator.allows(evaluator.gate, who) and (self._admits is None or self._admits(who))
         return admitted, evaluator.steps - steps
 

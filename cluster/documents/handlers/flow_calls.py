@@ -93,7 +93,8 @@ class Group:
     __slots__ = ("how", "parts")
 
     def __init__(self, how: str, parts: list[Any]) -> None:
-        self.how, self.parts = how, parts
+        self.how = how
+        self.parts = parts
 
 
 class FlowCalls:

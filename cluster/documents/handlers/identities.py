@@ -51,7 +51,8 @@ def identity_fields() -> dict[str, FieldSpec]:
 def is_known(root: StateRoot, who: Principal, payload: bytes, now_ms: int) -> bool:
     """Whether the document has accepted these claims of a user, or newer ones, and neither have expired."""
     known: Dict[str, Accepted] = root.get(IDENTITIES_FIELD)
-    user, claims = _digest(str(who).encode()), decode_claims(payload)
+    user = _digest(str(who).encode())
+    claims = decode_claims(payload)
     if user not in known:
         return False
     digest, issued_ms, expires_ms = known[user]
@@ -61,7 +62,8 @@ def is_known(root: StateRoot, who: Principal, payload: bytes, now_ms: int) -> bo
 def record(root: StateRoot, who: Principal, payload: bytes, now_ms: int) -> None:
     """Record a user's claims as part of the running command, and evict old ones."""
     known: Dict[str, Accepted] = root.get(IDENTITIES_FIELD)
-    user, claims = _digest(str(who).encode()), decode_claims(payload)
+    user = _digest(str(who).encode())
+    claims = decode_claims(payload)
     known.pop(user, None)
 
     for oldest in list(islice(known, EXPIRED_AT_ONCE)):

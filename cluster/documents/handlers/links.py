@@ -193,7 +193,8 @@ class DocumentLinks:
         if held is None:
             news = update.present
         else:
-            now, before = (update.epoch, update.index), (held.epoch, held.index)
+            now = (update.epoch, update.index)
+            before = (held.epoch, held.index)
             news = now > before or (now == before and update.present != bool(held.value))
         if not news:
             raise NotArmed(f"the update from {update.link} is not newer than the stored value")
@@ -227,7 +228,8 @@ class DocumentLinks:
 
         The number of stored values never grows beyond the number of linked sources.
         """
-        received, value = self._received, value_of(update)
+        received = self._received
+        value = value_of(update)
         charge(4)
         charge_items(len(value))
         if update.link not in received and len(received) >= len(self._wanted):

@@ -101,7 +101,8 @@ class OpenAsks:
 
     def newly_asked(self, asks: Mapping[str, Any]) -> Iterable[str]:
         """Return the principals that may have received new asks since the last call."""
-        new, self._new = self._new, {}
+        new = self._new
+        self._new = {}
         return self.principals(asks) if new is None else new
 
     def next_to(self, who: str, after: int, asks: Mapping[str, Any]) -> tuple[int, str]:

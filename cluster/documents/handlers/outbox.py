@@ -167,7 +167,9 @@ class DocumentOutbox:
     def _by_target(self) -> dict[str, list[str]]:
         """Return `_waiting`, rebuilding it if necessary."""
         if self._waiting is None:
-            self._waiting, self._bytes, self._changed = {}, 0, None
+            self._waiting = {}
+            self._bytes = 0
+            self._changed = None
             for id, sent in self._sent.items():
                 self._waiting.setdefault(sent.to, []).append(id)
                 self._bytes += _size_of(sent)
@@ -209,20 +211,25 @@ class DocumentOutbox:
             return 0
         charge(4)
         self._write(item.to, len(_NOTHING) + ITEM_BYTES - _size_of(item))
-        item.channel, item.payload, item.creates, item.defaults = "", _NOTHING, False, b""
+        item.channel = ""
+        item.payload = _NOTHING
+        item.creates = False
+        item.defaults = b""
         return 1
 
     # Called by the shard leader, and when an item's result arrives
 
     def first(self, *, alone: bool = True) -> dict[str, Item]:
         """See runtime.Outbox."""
-        waiting, sent = self._by_target(), self._sent
+        waiting = self._by_target()
+        sent = self._sent
         self._changed = {} if alone else None
         return {to: _item_of(sent[ids[0]]) for to, ids in waiting.items()}
 
     def news(self) -> dict[str, Item | None] | None:
         """See runtime.Outbox."""
-        waiting, changed = self._by_target(), self._changed
+        waiting = self._by_target()
+        changed = self._changed
         if changed is None:
             return None
         self._changed = {}

@@ -105,9 +105,11 @@ class Requests(Generic[ResultT]):
         """Send a request with any method. The other arguments are as for `post`."""
         for unknown in sent.keys() - Sent.__annotations__.keys():
             raise TypeError(f"unknown argument {unknown}=; use {', '.join(f'{name}=' for name in Sent.__annotations__)}")
-        body, media_type = sent.get("body", b""), sent.get("media_type", "").partition(";")[0].strip().lower()
+        body = sent.get("body", b"")
+        media_type = sent.get("media_type", "").partition(";")[0].strip().lower()
         if (json := sent.get("json")) is not None:
-            body, media_type = sent_values.encode(json), JSON_MEDIA_TYPE
+            body = sent_values.encode(json)
+            media_type = JSON_MEDIA_TYPE
         elif (form := sent.get("form")) is not None:
             body = "&".join(f"{quote_plus(name)}={quote_plus(value)}" for name, value in form.items()).encode()
             media_type = FORM_MEDIA_TYPE

@@ -102,7 +102,9 @@ def _split(body: bytes) -> list[bytes]:
     if body.startswith(b"\n", opening.end()):
         raise ValueError("the lines of a multipart form must end with CRLF")
 
-    parts, start, closing = [], opening.end(), boundary + b"--"
+    parts = []
+    start = opening.end()
+    closing = boundary + b"--"
     for line in lines:
         text = line[1].rstrip()
         if text in (boundary, closing):
@@ -140,7 +142,8 @@ def _expand_file_group(part: _Part) -> list[_Part]:
 
 def _field(part: _Part, codec: str) -> tuple[str, str | SentFile]:
     """Return the name and value of a part. `codec` is the default of the form."""
-    name, filename = _name(part.disposition, "name", codec), _name(part.disposition, "filename", codec)
+    name = _name(part.disposition, "name", codec)
+    filename = _name(part.disposition, "filename", codec)
     if name is None:
         raise ValueError("a part of the form has no name")
     if filename is not None:

@@ -26,12 +26,15 @@ def parts_of(body: bytes) -> dict[str, str | SentFile]:
 
 def _part(part: bytes) -> tuple[str, str | SentFile]:
     head, found, content = part.partition(NEWLINE + NEWLINE)
-    name, filename, media_type = None, None, ""
+    name = None
+    filename = None
+    media_type = ""
     for line in head.split(NEWLINE):
         header, _, value = line.partition(b":")
         if header.strip().lower() == b"content-disposition":
             given = {each.lower(): _text(text) for each, text in _PARAMETER.findall(value)}
-            name, filename = given.get(b"name"), given.get(b"filename")
+            name = given.get(b"name")
+            filename = given.get(b"filename")
         elif header.strip().lower() == b"content-type":
             media_type = _text(value.partition(b";")[0].strip()).lower()
     if not found or name is None:

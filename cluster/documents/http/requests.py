@@ -431,7 +431,9 @@ def check_request(given: Mapping[str, object], body_bytes_max: int = REQUEST_BOD
     for name in given:
         if name not in _MEMBERS:
             raise InvalidPayload(f"a request has no {name!r}")
-    query, headers, body = _texts(given, "query"), Headers(_texts(given, "headers")), _checked_body(given)
+    query = _texts(given, "query")
+    headers = Headers(_texts(given, "headers"))
+    body = _checked_body(given)
     members: Any = given
     request = Request(members.get("method"), members.get("path"), query, headers, body, members.get("media_type", ""))
     _check(request, body_bytes_max)
@@ -439,7 +441,9 @@ def check_request(given: Mapping[str, object], body_bytes_max: int = REQUEST_BOD
 
 
 def _check(request: Request, body_bytes_max: int) -> None:
-    method, path, media_type = request.method, request.path, request.media_type
+    method = request.method
+    path = request.path
+    media_type = request.media_type
     if method not in READ_METHODS and method not in WRITE_METHODS:
         raise InvalidPayload(f"no document takes the method {method!r}")
     if not isinstance(path, str) or not path.startswith("/"):
@@ -475,7 +479,8 @@ def _texts(given: Mapping[str, object], member: str) -> dict[str, str]:
 
 
 def _checked_body(given: Mapping[str, object]) -> bytes:
-    text, raw = given.get("text", ""), given.get("bytes", "")
+    text = given.get("text", "")
+    raw = given.get("bytes", "")
     if not isinstance(text, str) or not isinstance(raw, str) or (text and raw):
         raise InvalidPayload("the body of a request must be either a `text` string or base64 `bytes`")
     try:

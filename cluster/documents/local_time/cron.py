@@ -143,7 +143,8 @@ class Cron:
                 day += max(_MONTH_DAYS_MAX[today.month - 1] - (today.month == 2) - today.day, 0)
             elif (today.day in self._days or day % 7 in self._weekdays) and (found := self._next_minute(minute)) is not None:
                 return (day - EPOCH_DAY) * DAY_S + found * 60
-            day, minute = day + 1, 0
+            day = day + 1
+            minute = 0
         return None
 
     def _next_minute(self, minute: int) -> int | None:

@@ -113,7 +113,8 @@ class Timeline:
     __slots__ = ("_horizon", "_starts", "_types", "_walls")
 
     def __init__(self, rules: Rules) -> None:
-        starts, types = [-_FOREVER, *rules.transitions], [rules.types[index] for index in rules.indexes]
+        starts = [-_FOREVER, *rules.transitions]
+        types = [rules.types[index] for index in rules.indexes]
         self._horizon = _FOREVER // 2
         if rules.yearly is not None:
             year = (date(1970, 1, 1) + timedelta(seconds=starts[-1])).year
@@ -131,7 +132,8 @@ class Timeline:
     def span(self, instant: int) -> Span:
         """Return the span that contains an instant."""
         shift = self._shift(instant) if instant >= self._horizon else 0
-        starts, types = self._starts, self._types
+        starts = self._starts
+        types = self._types
         at = bisect_right(starts, instant - shift) - 1
         return Span(starts[at] + shift, starts[at + 1] + shift, types[at], types[max(at - 1, 0)].offset)
 

@@ -82,5 +82,6 @@ def _with_evaluation(node: ast.stmt) -> list[ast.stmt]:
     evaluated: ast.stmt = ast.Expr(node.annotation)
     if node.simple and isinstance(node.target, ast.Name):
         evaluated = ast.Assign([ast.Subscript(load(_ANNOTATIONS), ast.Constant(node.target.id), ast.Store())], node.annotation)
-    node.annotation, node.simple = ast.Constant(None), 0
+    node.annotation = ast.Constant(None)
+    node.simple = 0
     return [node, ast.copy_location(evaluated, node)]

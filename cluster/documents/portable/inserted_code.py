@@ -51,7 +51,8 @@ def place_below(node: ast.AST, line: int, column: int) -> None:
     if "lineno" in node._attributes:
         if not hasattr(node, "lineno"):
             _put(node, line, column)
-        line, column = node.lineno, node.col_offset  # type: ignore[attr-defined]
+        line = node.lineno  # type: ignore[attr-defined]
+        column = node.col_offset  # type: ignore[attr-defined]
     for child in children(node):
         place_below(child, line, column)
 

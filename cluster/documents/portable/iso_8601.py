@@ -115,7 +115,8 @@ def _time(written: bytes) -> tuple[int, int, int, int, timezone | None]:
     mark = _OFFSET_MARK.search(written)
     if mark is None:
         return (*_clock(written, last=True), None)
-    clock, offset = _clock(written[: mark.start()], last=False), written[mark.end() :]
+    clock = _clock(written[: mark.start()], last=False)
+    offset = written[mark.end() :]
     if mark[0] == b"Z":
         _check_end(offset)
         return (*clock, UTC)

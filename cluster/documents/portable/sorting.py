@@ -33,7 +33,8 @@ def sort(items: list[Any], key: Callable[[Any], Any] | None = None, reverse: boo
     reverse = bool(reverse)  # Python 3.11 accepts only integers
     keys = items if key is None else [key(item) for item in items]
     if not is_totally_ordered(keys):
-        indexes, order = list(range(len(keys))), -1 if reverse else 1
+        indexes = list(range(len(keys)))
+        order = -1 if reverse else 1
         # The interpreter's sort may call the author's `__lt__` less often.
         indexes = with_allowance(_merge_sorted, indexes[::order], keys)[::order]
     elif key is None:

@@ -551,7 +551,8 @@ def sort_in_place(items: list[Any], by: Any = None, reverse: bool = False) -> No
             keys.append(by(item))
         leave_call()
 
-    widest, free = 0, FREE_TYPES if METER.zoned else SCALAR_TYPES
+    widest = 0
+    free = FREE_TYPES if METER.zoned else SCALAR_TYPES
     for one in keys:
         if one.__class__ not in free:
             # The discount below assumes native comparisons, so times must make up for it.

@@ -65,7 +65,8 @@ def named_as_in_format_1(name: str, function: Any) -> Any:
         return function
     by_position, _, by_name = _PARAMETERS[name].partition("|")
     # tuples, because modules hold the function and must be immutable
-    positional, others = tuple(by_position.split()), tuple(by_name.split())
+    positional = tuple(by_position.split())
+    others = tuple(by_name.split())
 
     def named_otherwise(*arguments: Any, **named: Any) -> Any:
         if len(arguments) > len(positional) and positional[-1] != "*":

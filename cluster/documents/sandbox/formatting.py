@@ -194,7 +194,8 @@ def format_percent(template: Any, arguments: Any) -> str:
 
         _charge_for_width(width, precision)
         if kind in "sra":
-            value, kind = format_value(value, "" if kind == "s" and METER.semantics < VALUE_FORMATTING else kind), "s"
+            value = format_value(value, "" if kind == "s" and METER.semantics < VALUE_FORMATTING else kind)
+            kind = "s"
         elif kind in "diu" and isinstance(value, Decimal) and METER.semantics >= FULL_METERING:
             _check_digits(value)
         piece = f"%{flags}{width}{'.' + precision if precision else ''}{kind}" % (value,)
@@ -232,7 +233,8 @@ def _expand(template: str, arguments: tuple[object, ...], named: dict[str, objec
         if not _FIELD.match(_as_read(field)):
             raise ValueError("a format field can only name an argument, not its attributes or items")
         if not field:
-            field, auto[0] = str(auto[0]), auto[0] + 1
+            field = str(auto[0])
+            auto[0] = auto[0] + 1
 
         value = arguments[int(field)] if field.isascii() and field.isdigit() else named[field]
         inner = _expand(spec, arguments, named, auto, levels - 1) if spec else ""

@@ -275,7 +275,8 @@ def sub(left: Any, right: Any, /) -> Any:
 
 
 def mul(left: Any, right: Any, /) -> Any:
-    kind, other = left.__class__, right.__class__
+    kind = left.__class__
+    other = right.__class__
     if kind is int and other is int:
         result = left * right
         if -4611686018427387904 < result < 4611686018427387904:
@@ -356,7 +357,8 @@ def lshift(left: Any, right: Any, /) -> Any:
 def _charge_decimals(left: Any, right: Any) -> None:
     """Charge for the length of decimal operands, which may exceed the precision to which results are rounded."""
     if METER.semantics >= PORTABILITY:  # the size of other objects depends on the Python version
-        left, right = left if left.__class__ in _NUMBERS else 0, right if right.__class__ in _NUMBERS else 0
+        left = left if left.__class__ in _NUMBERS else 0
+        right = right if right.__class__ in _NUMBERS else 0
     size = left.__sizeof__() + right.__sizeof__()
     if size > 2 * DECIMAL_BYTES:
         size = size_of(left) + size_of(right)

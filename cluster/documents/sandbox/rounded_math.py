@@ -55,7 +55,8 @@ def power(base: float, exponent: float) -> float:
         return math.sqrt(base)
 
     charge(8)
-    base, exponent = float(base), float(exponent)
+    base = float(base)
+    exponent = float(exponent)
     if _is_special(base, exponent):
         return float(base**exponent)
     if exponent.is_integer():
@@ -81,15 +82,18 @@ def _whole_power(base: float, exponent: int) -> float:
     left = min(abs(exponent), 1 << 64)  # beyond this, every result underflows or overflows
     with_allowance(charge, left.bit_length())
     mantissa, scale = math.frexp(abs(base))
-    square, scale = int(math.ldexp(mantissa, 53)), scale - 53
-    result, result_scale = 1, 0
+    square = int(math.ldexp(mantissa, 53))
+    scale = scale - 53
+    result = 1
+    result_scale = 0
     while left:
         if left & 1:
             result, result_scale = _truncate(result * square, result_scale + scale)
         square, scale = _truncate(square * square, 2 * scale)
         left >>= 1
     if exponent < 0:
-        result, result_scale = (1 << 2 * _POWER_BITS) // result, -result_scale - 2 * _POWER_BITS
+        result = (1 << 2 * _POWER_BITS) // result
+        result_scale = -result_scale - 2 * _POWER_BITS
     rounded = math.ldexp(result, result_scale)
     return -rounded if base < 0 and exponent % 2 else rounded
 
@@ -107,7 +111,9 @@ def power_of_format_1(base: Any, exponent: Any) -> float:
     if exponent != int(exponent) or abs(exponent) > 2048:
         raise ValueError("the exponent of a float must be 0.5, or an integer from -2048 to 2048")
     charge(8)
-    result, square, left = 1.0, float(base), abs(int(exponent))
+    result = 1.0
+    square = float(base)
+    left = abs(int(exponent))
     while left:
         if left & 1:
             result *= square
@@ -126,7 +132,8 @@ def real(number: Any) -> float:
 
 def math_pow(x: Any, y: Any, /) -> float:
     """math.pow."""
-    base, exponent = real(x), real(y)
+    base = real(x)
+    exponent = real(y)
     return math.pow(base, exponent) if _is_special(base, exponent) else power(base, exponent)
 
 

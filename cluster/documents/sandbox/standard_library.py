@@ -79,7 +79,8 @@ def reduce(function: Callable[[Any, Any], Any], items: Iterable[Any], /, initial
     if initial is _MISSING:
         if not values:
             raise TypeError("reduce() of empty iterable with no initial value")
-        initial, values = values[0], values[1:]
+        initial = values[0]
+        values = values[1:]
     enter_call()
     for value in values:
         charge(1)
@@ -163,7 +164,8 @@ def wraps(wrapped: Callable[..., Any]) -> Callable[[FunctionType], FunctionType]
     def decorate(wrapper: FunctionType) -> FunctionType:
         if wrapper.__class__ is not FunctionType:
             raise TypeError("wraps can only decorate a function")
-        code, names = wrapper.__code__, wrapper.__globals__
+        code = wrapper.__code__
+        names = wrapper.__globals__
         named = FunctionType(code, names, wrapper.__name__, wrapper.__defaults__, wrapper.__closure__)
         named.__kwdefaults__ = wrapper.__kwdefaults__
         vars(named).update(vars(wrapper))
@@ -228,7 +230,8 @@ def groupby(iterable: Iterable[Any], key: Callable[[Any], Any] | None = None) ->
                 continue
             if members:
                 yield current, members
-            current, members = value, [item]
+            current = value
+            members = [item]
         if members:
             yield current, members
 
@@ -648,11 +651,13 @@ def fmean(data: Iterable[Any], weights: Iterable[Any] | None = None) -> float:
     """statistics.fmean. Weighted means follow Python 3.11, because later versions round them differently."""
     if weights is None:
         return _plain_fmean(data)  # type: ignore[no-any-return]
-    items, factors = list_of(data), list_of(weights)
+    items = list_of(data)
+    factors = list_of(weights)
     charge(8 * len(items))
     if len(items) != len(factors):
         raise statistics.StatisticsError("data and weights must be the same length")
-    products, total = math.fsum(map(mul, items, factors)), math.fsum(factors)
+    products = math.fsum(map(mul, items, factors))
+    total = math.fsum(factors)
     if not total:
         raise statistics.StatisticsError("sum of weights must be non-zero")
     return products / total

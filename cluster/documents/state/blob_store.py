@@ -214,7 +214,8 @@ class DocumentBlobs:
 
     def new_files(self) -> Mapping[str, int]:
         """See runtime.Blobs."""
-        new, self._new_files = self._new_files, NO_ENTRIES
+        new = self._new_files
+        self._new_files = NO_ENTRIES
         return new
 
     def reload(self, *, sweep: bool = False) -> None:
@@ -248,7 +249,8 @@ class DocumentBlobs:
         """Store the blobs that a command added and delete those that are no longer referenced. Call before commit. Charges
         steps.
         """
-        journal, stored = self._journal, self._stored
+        journal = self._journal
+        stored = self._stored
         for blob in self._detach_blobs(journal.log):
             content = stored.get(blob.hash)
             if content is None:

@@ -73,7 +73,8 @@ def _shows_arguments(refusal: Refused) -> bool:
 
 def text_of_refusal(refusal: Refused, text: Callable[[Any], str]) -> str:
     """Return `str(refusal)` for a refusal that does not override `__str__`. `text` formats one argument."""
-    args, kind = refusal.args, type(refusal)
+    args = refusal.args
+    kind = type(refusal)
     fields: tuple[dataclasses.Field[Any], ...] = dataclasses.fields(refusal) if dataclasses.is_dataclass(refusal) else ()
     if _shows_arguments(refusal):
         return text(args[0] if len(args) == 1 else args)

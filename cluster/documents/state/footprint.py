@@ -62,7 +62,8 @@ def overhead(value: Any, samples: int = SAMPLES) -> int:
         if isinstance(value, Text):  # it keeps a joined copy of its chunks
             own += value._length
     else:
-        parts, own = gc.get_referents(value), 0
+        parts = gc.get_referents(value)
+        own = 0
 
     return getsizeof(value) + own + sum([overhead(part, samples) for part in parts])
 

@@ -122,7 +122,8 @@ def _names_by_value(kind: EnumType) -> dict[bytes, str | int | None]:
 
 def _is_small_builtin(value: Any) -> bool:
     """Whether an author's value can be encoded without metering: it is small, and consists of tuples and built-in scalars."""
-    pending, size = [value], 0
+    pending = [value]
+    size = 0
     while pending:
         item = pending.pop()
         size += len(item) if type(item) in (tuple, str, bytes) else 0

@@ -34,7 +34,8 @@ def charge_parts(value: object, parts_of: Callable[[Any], Iterable[object]]) -> 
     """Charge one step for each part of a value beyond `FREE_PARTS`, at any depth. This is free before bundle format 4."""
     if METER.semantics < FULL_METERING or not METER.runs:
         return
-    level, free = [value], FREE_PARTS
+    level = [value]
+    free = FREE_PARTS
     for _ in range(LEVELS_MAX):
         below = []
         for part in chain.from_iterable(map(parts_of, level)):

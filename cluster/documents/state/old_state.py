@@ -125,14 +125,16 @@ class OldStateTypes:
         compared: the pairs that are already being compared.
         """
         if isinstance(new, OptionalType):
-            old, new = old.without_none, new.inner
+            old = old.without_none
+            new = new.inner
         if (id(old), id(new)) in compared:
             return True
         compared.add((id(old), id(new)))
 
         if type(old) is not type(new) or (isinstance(new, RecordType) and new.record in self._hooked):
             return False
-        before, after = members(old), members(new)
+        before = members(old)
+        after = members(new)
         if before is not None and after is not None:
             return before.keys() <= after.keys() and not describe_renumbering(old, new)
 

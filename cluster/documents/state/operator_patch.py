@@ -125,7 +125,8 @@ def _write(root: StateRoot, steps: list[str], operation: dict[str, Any]) -> None
     for step in steps[:-1]:
         holder = _inside(holder, step)
 
-    name, step = operation["op"], steps[-1]
+    name = operation["op"]
+    step = steps[-1]
     if name == "test":
         _test(holder, step, operation["value"])
     elif name == "splice":
@@ -311,7 +312,8 @@ def _with_id(table: Table[Any], name: int, put: Callable[[], object]) -> None:
     """Insert a row into a Table without a key, using the given id instead of a generated one."""
     journal = table._writing()
     assert journal is not None, "the table is the document's"
-    drawing, journal.new_id = journal.new_id, lambda: name
+    drawing = journal.new_id
+    journal.new_id = lambda: name
     try:
         put()
     finally:

@@ -31,7 +31,8 @@ def is_quotable(value: object) -> bool:
     """Whether a value is small enough for `repr`. Always true before bundle format 4, since a `__repr__` costs steps."""
     if METER.semantics < BOUNDED_ERRORS:
         return True
-    level, left = [value], PARTS_MAX
+    level = [value]
+    left = PARTS_MAX
     for _ in range(LEVELS_MAX):
         level = list(islice(chain.from_iterable(map(_parts, level)), left))
         left -= len(level) + sum(len(each) // CHARACTERS_PER_PART for each in level if isinstance(each, str | bytes))

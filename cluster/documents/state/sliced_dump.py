@@ -87,7 +87,8 @@ class SlicedDump:
         return b"".join(self._fields.parts(self.root)) if self._caught_up else self.root.dump()
 
     def _spend(self, weight: float) -> None:
-        journal, trail = self.root._journal, self._trail
+        journal = self.root._journal
+        trail = self._trail
         assert journal.trail is trail, "the dump has missed writes"
         assert not journal.active, "a command is running"
         for operation, path, *_ in trail.writes:
@@ -194,7 +195,9 @@ class _Container(_Encoding):
         self._runs: list[_Run] = []
 
     def _advance(self, items: Any, work: _Work) -> bool:
-        runs, index, start = self._runs, 0, 0
+        runs = self._runs
+        index = 0
+        start = 0
         while index < len(runs) or start < len(items):
             if index == len(runs):
                 runs.append(self._next_run(items, len(items) - start, work))
@@ -207,7 +210,8 @@ class _Container(_Encoding):
 
     def _encode_run(self, items: Any, index: int, start: int, work: _Work) -> bool:
         """Encode the run at `index`, after splitting it if it is too heavy. Return whether it is complete."""
-        run, weight = self._runs[index], 0
+        run = self._runs[index]
+        weight = 0
         values = self._values(items, run, start, min(run.count, work.run_weight))
         if values and run.inner is None:
             count, weight = _fitting(self._element, values, work.run_weight)
@@ -268,7 +272,9 @@ class _Array(_Container):
         """The run of the last write and the position of its first element. The writes of a splice are adjacent."""
 
     def discard(self, operation: int, path: Path) -> None:
-        runs, at, (index, start) = self._runs, int(path[0]), self._cursor
+        runs = self._runs
+        at = int(path[0])
+        (index, start) = self._cursor
         while at < start:
             index -= 1
             start -= runs[index].count
@@ -309,7 +315,8 @@ class _Map(_Container):
         """The path steps of the keys that were removed since `_upcoming` was filled."""
 
     def discard(self, operation: int, path: Path) -> None:
-        step, run = path[0], self._run_of.get(path[0])
+        step = path[0]
+        run = self._run_of.get(path[0])
         if run is not None:
             run.discard(operation, path[1:])
         if operation == REMOVE and len(path) == 1:
@@ -399,5 +406,6 @@ def _path_of(node: Node) -> Path:
     """Return the path to a node, which is empty if the node has left the state."""
     path: Path = ()
     while (parent := node._parent) is not None and (step := parent._locate(node, node._slot)) is not None:
-        path, node = (step, *path), parent
+        path = (step, *path)
+        node = parent
     return path if node._moot_is_root else ()

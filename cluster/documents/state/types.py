@@ -336,7 +336,8 @@ class MembersType(StateType):
 
     @unpausable
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
-        name, number = self.name, 1
+        name = self.name
+        number = 1
         while (found := definitions.get(name)) is not None and found is not self._schema:  # another class with this name
             number += 1
             name = f"{self.name}{number}"

@@ -68,7 +68,8 @@ class FieldPart:
 
     def advance(self, evaluator: Evaluator, interval: Interval, who: Principal) -> tuple[FieldPart, Patch]:
         """See Part."""
-        source, name = self._source, self._source.name
+        source = self._source
+        name = self._source.name
         written = name in interval.fields
         if not written and not evaluator.may_differ(source.policy, interval.fields):
             return self, []

@@ -67,7 +67,8 @@ class DocumentProjection:
 
     def advance(self, changes: list[Changes], who: Principal | None = None, arguments: bytes | None = None) -> Redacted:
         """See runtime.Projection."""
-        evaluator, parts = self._evaluator, self._parts
+        evaluator = self._evaluator
+        parts = self._parts
         interval = evaluator.interval(changes)
         patch = evaluator.public_patch(interval)
 
@@ -103,13 +104,17 @@ class DocumentProjection:
 
     def _change_arguments(self, arguments: Arguments, who: Principal) -> Patch:
         """Switch to new arguments and recompute the affected members."""
-        evaluator, parts, before = self._evaluator, self._parts, self._arguments
+        evaluator = self._evaluator
+        parts = self._parts
+        before = self._arguments
         self._arguments = arguments
         patch: Patch = []
         for name in sorted(before.given.keys() | arguments.given.keys()):
             if before.of(name) != arguments.of(name):
-                old, parts[name] = parts[name], evaluator.part(name, who, arguments)
-                shown, now = old.value(evaluator), parts[name].value(evaluator)
+                old = parts[name]
+                parts[name] = evaluator.part(name, who, arguments)
+                shown = old.value(evaluator)
+                now = parts[name].value(evaluator)
                 patch += diff(members(name, shown), members(name, now))
         return patch
 

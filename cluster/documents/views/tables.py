@@ -101,7 +101,9 @@ class TableSource:
         """Return the JSON names of these rows if JavaScript would reorder them, otherwise an empty list."""
         if self.kind.key_field is None:
             return []  # row ids are not decimal numbers
-        wires, last, disordered = [self.wire(name) for name in names], -1.0, False
+        wires = [self.wire(name) for name in names]
+        last = -1.0
+        disordered = False
         for wire in wires:
             index = int(wire) if _INDEX.match(wire) else math.inf
             index = index if index <= _INDEX_MAX else math.inf
@@ -144,7 +146,8 @@ class TablePart:
 
     def fill(self, evaluator: Evaluator, who: Principal) -> None:
         """Compute the shown rows from scratch."""
-        source, rows = self._source, evaluator.rows(self._source.name)
+        source = self._source
+        rows = evaluator.rows(self._source.name)
         chosen: Iterable[Any] = rows
         if self._wanted is not None:
             chosen = self._choose(self._wanted, evaluator, who)
@@ -180,7 +183,8 @@ class TablePart:
         """See parts.Part."""
         if not self.present:
             return ABSENT
-        rows, shown = evaluator.rows(self._source.name), self.shown
+        rows = evaluator.rows(self._source.name)
+        shown = self.shown
         if self._wanted is None:
             return self._json(rows, shown)
         window = {"rows": self._json(rows, shown), **self._counts}
@@ -207,7 +211,8 @@ class TablePart:
 
     def advance(self, evaluator: Evaluator, interval: Interval, who: Principal) -> tuple[TablePart, Patch]:
         """See parts.Part."""
-        source, name = self._source, self._source.name
+        source = self._source
+        name = self._source.name
         again = bool(self.asked & interval.fields) or evaluator.may_differ(source.guard, interval.fields)
         if name not in interval.fields and not again:
             return self, []
@@ -227,14 +232,17 @@ class TablePart:
 
         compared = now.shown if again or touched.everything else touched.names
         change = now._change(self.shown, evaluator, interval)
-        change.before, change.after = list(self.shown), list(now.shown)
+        change.before = list(self.shown)
+        change.after = list(now.shown)
         if now._wanted is None:
             return now, change.patch((name,), compared)
         return now, [*now._patch_window(change, compared), *now._patch_beside(self)]
 
     def _change(self, before: Rows, evaluator: Evaluator, interval: Interval) -> ObjectChange:
         """Describe the change from the rows `before` to the shown rows. The caller fills in which rows have moved."""
-        source, shown, rows = self._source, self.shown, evaluator.rows(self._source.name)
+        source = self._source
+        shown = self.shown
+        rows = evaluator.rows(self._source.name)
         edits = evaluator.was_admitted(interval, source.guard) if source.policy is None else len(interval.changes) <= 1
 
         def value(name: Any) -> Any:
@@ -249,7 +257,9 @@ class TablePart:
 
     def _follow_written_rows(self, touched: TableWrites, evaluator: Evaluator, interval: Interval, who: Principal) -> Patch:
         """Patch a table without a window. Visits only the written rows, and those that follow a newly visible one."""
-        source, shown, rows = self._source, self.shown, evaluator.rows(self._source.name)
+        source = self._source
+        shown = self.shown
+        rows = evaluator.rows(self._source.name)
         visible = self._visible(evaluator, who)
         before = {name: shown[name] for name in touched.names if name in shown}
         left = {name for name in before if name in touched.put or name not in visible}
@@ -274,12 +284,16 @@ class TablePart:
         shown |= values
 
         change = self._change(before, evaluator, interval)
-        change.before, change.after, change.left = tail, after, left
+        change.before = tail
+        change.after = after
+        change.left = left
         return change.patch((source.name,), touched.names)
 
     def _moved_window(self, wanted: RowRange, touched: TableWrites, evaluator: Evaluator, who: Principal) -> TablePart:
         """Return a new part with the rows that the window now shows."""
-        source, shown, rows = self._source, self.shown, evaluator.rows(self._source.name)
+        source = self._source
+        shown = self.shown
+        rows = evaluator.rows(self._source.name)
         now = self.copy()
         names = now._choose(wanted, evaluator, who)
         if source.redactor is None:
@@ -310,7 +324,8 @@ class TablePart:
 
     def _patch_order(self, before: list[str]) -> Iterator[dict[str, Any]]:
         """Patch the order, incrementally in the common case that old names are removed and new ones are appended."""
-        now, path = self._order, (self._source.name, "order")
+        now = self._order
+        path = (self._source.name, "order")
         if before == now:
             return
         if not now:

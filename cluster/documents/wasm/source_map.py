@@ -104,12 +104,15 @@ def _lines(mappings: str) -> Iterator[list[tuple[int, int, int, int]]]:
     """Decode the delta-encoded mappings of each generated line to 0-based (column, source, source line, source column)."""
     source = line = column = 0
     for text in mappings.split(";"):
-        at, marks = 0, []
+        at = 0
+        marks = []
         for segment in filter(None, text.split(",")):
             change = _numbers(segment)
             at += change[0]
             if len(change) >= 4:
-                source, line, column = source + change[1], line + change[2], column + change[3]
+                source = source + change[1]
+                line = line + change[2]
+                column = column + change[3]
                 marks.append((at, source, line, column))
         yield marks
 
@@ -117,7 +120,9 @@ def _lines(mappings: str) -> Iterator[list[tuple[int, int, int, int]]]:
 @lru_cache(4096)  # most segments repeat
 def _numbers(segment: str) -> list[int]:
     """Decode a Base64 VLQ segment: five bits per character, least significant first, with the sign in the lowest bit."""
-    found, value, shift = [], 0, 0
+    found = []
+    value = 0
+    shift = 0
     for character in segment.encode():
         digit = _DIGITS[character]
         value |= (digit & 31) << shift

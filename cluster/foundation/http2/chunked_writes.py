@@ -59,7 +59,8 @@ class ChunkedTransport(asyncio.Transport):
     def _pass_on(self) -> None:
         waiting = self._waiting
         while waiting and not self._is_paused and not self._inner.is_closing():
-            piece, rest = waiting[0][:PIECE_BYTES], waiting[0][PIECE_BYTES:]
+            piece = waiting[0][:PIECE_BYTES]
+            rest = waiting[0][PIECE_BYTES:]
             if rest:
                 waiting[0] = rest
             else:

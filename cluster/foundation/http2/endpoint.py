@@ -237,7 +237,8 @@ class Endpoint(ABC, Generic[HeadT]):
 
     def take(self) -> bytes:
         """Return and clear the pending output."""
-        output, self._output = self._output, []
+        output = self._output
+        self._output = []
         return b"".join(output)
 
     def send_data(self, stream: Stream[HeadT], data: bytes) -> None:
@@ -454,12 +455,14 @@ class Endpoint(ABC, Generic[HeadT]):
 
     def take_events(self) -> list[Event]:
         """Return and clear the pending events. Needed only after local calls, as `receive` and `resume` return their events."""
-        events, self._events = self._events, []
+        events = self._events
+        self._events = []
         return events
 
     def _handle(self, data: bytes, now_ms: float) -> bytes:
         """Process all complete frames, and return the remaining bytes."""
-        at, size = 0, len(data)
+        at = 0
+        size = len(data)
         if not self._greeted:
             at = self._greet(data)
             if at < 0:
@@ -563,7 +566,8 @@ class Endpoint(ABC, Generic[HeadT]):
         if len(self._block) > limits.continuations_max + 1 or self._block_bytes > limits.header_block_bytes_max:
             raise Failed(ErrorCode.ENHANCE_YOUR_CALM, "the header block is too large")
         if flags & frames.END_HEADERS:
-            block, self._block = b"".join(self._block), None
+            block = b"".join(self._block)
+            self._block = None
             self._on_block(self._block_stream, block, self._block_ends)
 
     @abstractmethod

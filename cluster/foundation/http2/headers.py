@@ -161,7 +161,8 @@ class HeaderDecoder(Generic[HeadT]):
 def request_head(headers: list[Header]) -> RequestHead:
     """Validate and parse request headers. Raises Malformed."""
     pseudo, regular = _split_pseudo_headers(headers, OF_REQUESTS)
-    method, path = pseudo.get(b":method"), pseudo.get(b":path")
+    method = pseudo.get(b":method")
+    path = pseudo.get(b":path")
     if not method or not path or b":scheme" not in pseudo:
         raise Malformed("a request must have :method, :scheme and :path")
     if not path.startswith(b"/") and path != b"*":

@@ -218,7 +218,8 @@ class MessageReader:
             data = bytes(self._held)
 
         messages: list[bytes] = []
-        at, size = 0, len(data)
+        at = 0
+        size = len(data)
         self._needed = PREFIX_BYTES
         while size - at >= PREFIX_BYTES:
             length: int = PREFIX.unpack_from(data, at)[1]

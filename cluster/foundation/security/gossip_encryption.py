@@ -125,7 +125,8 @@ class GossipCipher:
         except InvalidTag:
             return DropReason.FORGED
 
-        process, time_us = nonce[:_PROCESS_BYTES], int.from_bytes(nonce[_PROCESS_BYTES:], "big")
+        process = nonce[:_PROCESS_BYTES]
+        time_us = int.from_bytes(nonce[_PROCESS_BYTES:], "big")
         heard = self._heard.get(process)
         if heard is None:
             now_us = self._clock_us()

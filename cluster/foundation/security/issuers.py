@@ -83,7 +83,9 @@ class IssuerTokenVerifier:
         """Update the trusted authorities from the cluster metadata."""
         if authorities == self._authorities:
             return
-        self._authorities, self._known, self._by_issuer = authorities, {}, {}
+        self._authorities = authorities
+        self._known = {}
+        self._by_issuer = {}
         self._by_name = {each.name: each for each in authorities}
         for each in authorities:
             if each.issuer is not None:
@@ -141,7 +143,8 @@ class IssuerTokenVerifier:
         except UNDECODABLE:
             refuse("malformed", "this token must have valid sub, exp and iat claims")
         authority, issuer, audience = _for_audience(candidates, claims)
-        from_s, expires_s = max(claims.iat, claims.nbf), min(claims.exp, claims.iat + VALID_S_MAX)
+        from_s = max(claims.iat, claims.nbf)
+        expires_s = min(claims.exp, claims.iat + VALID_S_MAX)
 
         if str(header.get("alg")).startswith("HS"):
             refuse("shared_secret", SHARED_SECRET)

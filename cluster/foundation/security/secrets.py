@@ -109,7 +109,8 @@ class Secrets:
 
     def sign_gateway(self, cluster_id: str, node: str, hosts: Iterable[str], now_s: float) -> Certificate:
         """Issue a gateway certificate with a chain that clients in their grace period can verify too."""
-        own, shown = self.authority.sign_gateway(cluster_id, node, hosts), b""
+        own = self.authority.sign_gateway(cluster_id, node, hosts)
+        shown = b""
         for each in self.former:
             if each.clients_until_s <= now_s:
                 break
@@ -151,7 +152,8 @@ class Secrets:
             gossip_key = base64.b64decode(values["gossip_key"], validate=True)
             token_key = load_pem_private_key(values["token_key"].encode(), None)
             authority = CertificateAuthority.load(values["authority_certificate"].encode(), values["authority_key"].encode())
-            number, former = int(values.get("number", 0)), tuple(map(_decode_former, values.get("former", ())))
+            number = int(values.get("number", 0))
+            former = tuple(map(_decode_former, values.get("former", ())))
             if len(gossip_key) != GOSSIP_KEY_BYTES or not isinstance(token_key, Ed25519PrivateKey):
                 raise ValueError
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError, UnsupportedAlgorithm) as error:
@@ -178,7 +180,8 @@ def _encode_former(one: RetiredSecrets) -> dict[str, object]:
 
 def _decode_former(values: dict[str, Any]) -> RetiredSecrets:
     """Raises ValueError, KeyError, TypeError or AttributeError."""
-    authority, successor = values["authority"].encode(), values["successor"].encode()
+    authority = values["authority"].encode()
+    successor = values["successor"].encode()
     for certificate in (authority, successor):
         certificate_fingerprint(certificate)
     token_key = Ed25519PublicKey.from_public_bytes(base64.b64decode(values["token_key"], validate=True))

@@ -157,7 +157,8 @@ class ClientSession:
     def renew_session(self) -> None:
         """Replace the session ID after a gateway rejected its timestamp. No gateway may have accepted the ID yet."""
         assert not self._connected
-        old, self.session = self.session, self._make_session()
+        old = self.session
+        self.session = self._make_session()
         for document in self._documents.values():
             if document.session == old:
                 assert not document.sent, "nothing was sent under a session that was never open"
@@ -578,7 +579,8 @@ class ClientSession:
                 self._send(pending, read_operation(pending), b"")
 
         if self._ready:
-            ready, self._ready = self._ready, {}
+            ready = self._ready
+            self._ready = {}
             for document in ready:
                 self._send_writes(document, room)
 
@@ -586,7 +588,8 @@ class ClientSession:
         if document.blocked:
             if document.in_flight:
                 return  # each outstanding reply marks the document ready again
-            refused, again_ms = document.overloaded, max(document.resend_at_ms, self._now_ms)
+            refused = document.overloaded
+            again_ms = max(document.resend_at_ms, self._now_ms)
             waits = chain(document.sent, document.waiting)
             for pending in list(takewhile(lambda pending: self._too_late(pending, refused, again_ms), waits)):
                 if not pending.settled:
@@ -600,7 +603,8 @@ class ClientSession:
             if document.blocked:
                 return
 
-        sent, waiting = document.sent, document.waiting
+        sent = document.sent
+        waiting = document.waiting
         end = (sent[0].sequence if sent else document.next_sequence) + self._settings.window
         while waiting and document.next_sequence < end:
             if len(self._in_flight) >= room:
@@ -622,8 +626,10 @@ class ClientSession:
             error = OutcomeUnknown("the write may have been applied, but the document no longer has its result")
             self._conclude(pending, Reply(0, failure=failure_of(error)))
         sent = document.sent
-        probing, document.probing = document.probing and len(sent) > 1, False
-        document.blocked, document.failed = probing, False
+        probing = document.probing and len(sent) > 1
+        document.probing = False
+        document.blocked = probing
+        document.failed = False
         document.resend_at_ms = 0.0
         if sent:
             acked_through = sent[0].sequence - 1
@@ -674,7 +680,8 @@ class OutgoingFrames:
 
     def take(self) -> list[Frame]:
         """Return and clear the frames built since the last call."""
-        frames, self._frames = self._frames, []
+        frames = self._frames
+        self._frames = []
         return frames
 
     def _frame(self, session: bytes, size: int) -> Frame:

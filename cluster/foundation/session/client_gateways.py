@@ -15,10 +15,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 
 LEARNT_MAX = 16
-AVOID_MIN_MS, AVOID_MAX_MS = 1_000, 10_000
-"""How long the client avoids a gateway that could not serve it. The period doubles, with jitter."""
-APPROACH_MIN_MS, APPROACH_MAX_MS = 2_000, 600_000
-"""The interval between attempts to move to the same leader. It doubles, because the leader may never be reachable."""
+
+# How long the client avoids a gateway that could not serve it. The period doubles, with jitter.
+AVOID_MIN_MS = 1_000
+AVOID_MAX_MS = 10_000
+
+
+# The interval between attempts to move to the same leader. It doubles, because the leader may never be reachable.
+APPROACH_MIN_MS = 2_000
+APPROACH_MAX_MS = 600_000
 
 
 class Gateways:

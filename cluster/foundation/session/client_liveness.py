@@ -67,7 +67,9 @@ class Liveness:
         """Record that a message of any kind arrived from the gateway."""
         if at_ms > self._since_ms or at_ms >= self._asked_ms:
             self._since_ms = max(at_ms, self._since_ms)
-            self.questions, self.is_doubted, self._again_ms = 0, False, 0.0
+            self.questions = 0
+            self.is_doubted = False
+            self._again_ms = 0.0
 
     def due_ms(self, oldest: PendingOperation) -> float:
         """When to check again, unless a message arrives first."""
@@ -83,7 +85,8 @@ class Liveness:
         if late_ms < 0:
             return LivenessAction.WAIT
         if not self.questions:
-            self.questions, self._asked_ms = 1, now_ms
+            self.questions = 1
+            self._asked_ms = now_ms
             return LivenessAction.ASK
         if late_ms >= HELD_UP_MS and not self._again_ms:
             self._again_ms = now_ms + HELD_UP_MS

@@ -101,18 +101,21 @@ class WatchState:
 
     def open(self, wire_id: int) -> Operation:
         """Open a subscription. Unconsumed bytes reduce its initial credit."""
-        self.wire_id, self.lost_id = wire_id, 0
+        self.wire_id = wire_id
+        self.lost_id = 0
         self.opened_version = self.version
         self.granted_late = 0
         if self.shown_version != self.version:  # the delivered view was computed from other arguments
             self.start_over()
         operation = self._operation(wire_id, Kind.WATCH)
-        operation.arguments, operation.version = self.arguments[self.version], self.version
+        operation.arguments = self.arguments[self.version]
+        operation.version = self.version
         if self.query:
             operation.aggregate = self.query
         else:
             operation.presence = self.presence.decode()
-        operation.epoch, operation.index = self.epoch, self.index
+        operation.epoch = self.epoch
+        operation.index = self.index
         operation.credit = max(1, self.credit_max - self.outstanding)
         return operation
 
@@ -128,9 +131,11 @@ class WatchState:
         else:
             if not self.wire_id and self.version:
                 self.refuse(self.version)  # they were never sent, or their reply will never arrive
-            self.arguments[wanted.version], self.version = wanted.arguments, wanted.version
+            self.arguments[wanted.version] = wanted.arguments
+            self.version = wanted.version
             operation = self._operation(wire_id, Kind.ARGUMENTS)
-            operation.arguments, operation.version = wanted.arguments, wanted.version
+            operation.arguments = wanted.arguments
+            operation.version = wanted.version
         operation.watch = self.wire_id
         return operation if self.wire_id else None
 
@@ -184,7 +189,8 @@ class WatchState:
         self.granted_late += size
         if not self.wire_id or 2 * self.granted_late < self.credit_max:
             return 0
-        due, self.granted_late = self.granted_late, 0
+        due = self.granted_late
+        self.granted_late = 0
         return due
 
     def after(self, failure: Failure) -> WatchEndAction:
@@ -202,4 +208,5 @@ class WatchState:
 
     def start_over(self) -> None:
         """Request a full view in the next subscription."""
-        self.epoch, self.index = 0, -1
+        self.epoch = 0
+        self.index = -1

@@ -324,7 +324,8 @@ def write_operation(pending: PendingOperation, acked_through: int) -> Operation:
     names = (0, intent.kind, intent.space, intent.key, "", intent.channel, intent.payload)
     operation = Operation(*names, b"", pending.sequence, acked_through)
     if intent.epoch:
-        operation.pin, operation.pin_is_exact = intent.epoch, 1
+        operation.pin = intent.epoch
+        operation.pin_is_exact = 1
     return operation
 
 

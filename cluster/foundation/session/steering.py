@@ -90,7 +90,8 @@ class Steering:
         """
         rules = self._rules
         viewers: Counter[Name] = Counter()
-        sessions, considered = set(), {}
+        sessions = set()
+        considered = {}
         for client, page in pages.items():
             yield None
             if len(page.watched) <= WATCHES_MAX:
@@ -99,7 +100,8 @@ class Steering:
                 viewers.update(page.watched)
         self._expire(sessions, viewers, now_ms)
 
-        led_here, rooms = set(), {}
+        led_here = set()
+        rooms = {}
         for document, leader in _addressable_leaders(viewers, directory, others):
             yield None
             if leader == directory.here and viewers[document] <= rules.viewers_max * (1 + len(others)):
@@ -107,7 +109,8 @@ class Steering:
             if self._is_room(document, leader, viewers[document]):
                 rooms[document] = leader
 
-        settled, strays = set(), {}
+        settled = set()
+        strays = {}
         for client, page in considered.items():
             yield None
             if led_here.isdisjoint(page.watched):
@@ -127,7 +130,8 @@ class Steering:
         self, pages: Mapping[ClientT, Page], rooms: Mapping[Name, str], directory: Directory, free: Counter[str], now_ms: float
     ) -> Generator[None, None, dict[ClientT, str]]:
         """Choose the pages to send to their leaders. `rooms` has each room's leader, and `free` is from `_vacancies`."""
-        before, self._targets = self._targets, {}
+        before = self._targets
+        self._targets = {}
         steered: dict[ClientT, str] = {}
 
         for client, page in pages.items():

@@ -20,7 +20,8 @@ ACCOUNT: Final = Path(__file__).with_name("account.py")
 
 async def fund_space(context: AdminContext, request: Row) -> Row:
     """AdminService.FundSpace. Returns once the payment has reached all connected nodes."""
-    space, metadata = request["space"], context.core.metadata
+    space = request["space"]
+    metadata = context.core.metadata
     metadata.space(space)
     if space == ACCOUNTS:
         raise InvalidRequest("the built-in space for accounts cannot have a balance")

@@ -33,7 +33,9 @@ _log = logging.getLogger(__name__)
 
 async def cause_fault(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.CauseFault. Raises InvalidRequest if the fault is not allowed, is too long, or has no valid target."""
-    fault, duration_ms, peers = request["fault"], request["duration_ms"], request["peers"]
+    fault = request["fault"]
+    duration_ms = request["duration_ms"]
+    peers = request["peers"]
     what = fault.removeprefix("NODE_FAULT_").lower()
     if fault not in ALLOWED[context.chaos]:
         allowed = f"its setting `chaos`, intended for staging clusters, is {context.chaos}"

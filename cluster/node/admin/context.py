@@ -106,7 +106,8 @@ class EpochCache:
     def read(self, store: HistoryStore, document: DocumentId, *state: object) -> list[int]:
         """Return `HistoryStore.epochs`, cached. state: a cache key that changes whenever the set of epochs does."""
         if self._of != (document, *state):
-            self._epochs, self._of = store.epochs(document), (document, *state)
+            self._epochs = store.epochs(document)
+            self._of = (document, *state)
         return self._epochs
 
 

@@ -33,7 +33,8 @@ HANGS_AFTER_MS: Final = SILENCE_MS_MAX + 2_000
 def recent_work(context: AdminContext, caller: str) -> Row:
     """Return the `recent_work` field of GetStatus."""
     summary = context.core.context.work.summary()
-    now_ms, wall_ms = context.monotonic_ms(), context.wall_ms()
+    now_ms = context.monotonic_ms()
+    wall_ms = context.wall_ms()
     calls, p99_ms = context.times.percentile(SLOWEST, now_ms)
     syncs, sync_ms = context.loop.sync_times.percentile(MEDIAN, now_ms)
     report: Row = {
@@ -89,7 +90,8 @@ def _workers(core: NodeCore, wall_ms: float) -> list[Row]:
 
 def _clients(context: AdminContext) -> list[Row]:
     """Return the principals with the most streams and the most watches."""
-    streams, watches = Counter(context.streams()), context.core.clients.streams.watches_held()
+    streams = Counter(context.streams())
+    watches = context.core.clients.streams.watches_held()
     most = dict([*streams.most_common(SHOWN_MAX), *watches.most_common(SHOWN_MAX)])
     return [{"principal": principal, "streams": streams[principal], "watches": watches[principal]} for principal in most]
 

@@ -52,7 +52,8 @@ async def distrust_node(context: AdminContext, request: Row) -> Row:
     if name == context.core.node:
         raise InvalidRequest(f"{name} cannot distrust itself; send the request to another node with --address")
 
-    changed, now_s = name not in known_access(context).distrusted, int(time.time())
+    changed = name not in known_access(context).distrusted
+    now_s = int(time.time())
     if changed:
         _check_majorities(context, name)
     await _wait_for_newest(context)

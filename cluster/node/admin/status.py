@@ -51,7 +51,8 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     nodes = context.nodes()
     shards = core.routing.map.shards
     alive = {node.node for node in nodes if node.state is State.ALIVE}
-    leaderless, under_replicated = [], []
+    leaderless = []
+    under_replicated = []
     async for shard in in_pieces(shards):
         if not core.clients.routes.is_led(shard.shard):
             leaderless.append(shard.shard)
@@ -332,14 +333,16 @@ def _secrets_status(context: AdminContext) -> Row | None:
     """Return the status of this node's secrets, or None in a plain cluster."""
     if context.security is None or context.security.secrets is None:
         return None
-    wanted, number = context.core.metadata.current.access.secrets, context.security.secrets.number
+    wanted = context.core.metadata.current.access.secrets
+    number = context.security.secrets.number
     row = {"number": number, "wanted": wanted.number, "made_by": wanted.made_by}
     return {**row, "theft": wanted.safe_from > 0, "stolen": number < wanted.safe_from}
 
 
 def _find_misplaced(context: AdminContext, alive: set[NodeId], tolerance: Tolerance) -> dict[str, set[ShardId]]:
     """Return, by label, the shards that needlessly depend on one host. As in placement, a host belongs to one zone."""
-    nodes, settings = context.core.metadata.current.nodes, context.core.metadata.current.placement
+    nodes = context.core.metadata.current.nodes
+    settings = context.core.metadata.current.placement
     hosts = {each.node: (each.zone, each.host_label) for each in nodes if each.host_label}
     able = alive.intersection(each.node for each in nodes) - not_to_lead(nodes, settings.maintenance_holder(context.wall_ms()))
     by_host = tolerance.find_misplaced(hosts, able, settings.replication_factor)

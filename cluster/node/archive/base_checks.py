@@ -37,7 +37,8 @@ class BaseVerifier:
         Raises ArchiveDamaged if a bundle is corrupt or missing. An older base cannot help then, because the other copy of a
         bundle is in the system shard's log.
         """
-        archive, codes = self._archive, self._codes
+        archive = self._archive
+        codes = self._codes
         stubs = []
 
         for name, records in archive.records(Base(base, end)):

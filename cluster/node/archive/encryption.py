@@ -84,8 +84,10 @@ class ArchiveKeys:
         if not self:
             return body
         key_id, wrapping = next(iter(self._ciphers.items()))
-        key, nonce = self._entropy(KEY_BYTES), self._entropy(_NONCE_BYTES)
-        cipher, wrapped = _cipher(key), nonce + wrapping.encrypt(nonce, key, name.encode())
+        key = self._entropy(KEY_BYTES)
+        nonce = self._entropy(_NONCE_BYTES)
+        cipher = _cipher(key)
+        wrapped = nonce + wrapping.encrypt(nonce, key, name.encode())
         pieces = [body[at : at + PIECE_BYTES] for at in range(0, len(body), PIECE_BYTES)]
         frames = [cipher.encrypt(_nonce(number), piece, None) for number, piece in enumerate(pieces)]
         return assemble(Header("", 0, key_id, [len(frame) for frame in frames], wrapped), frames)
@@ -125,7 +127,8 @@ class ArchiveKeys:
                 else "no key is configured"
             )
             raise KeyMissing(f"{name} is encrypted with key {header.key}, but {known}", field=_SETTING)
-        nonce, wrapped = header.index[:_NONCE_BYTES], header.index[_NONCE_BYTES:]
+        nonce = header.index[:_NONCE_BYTES]
+        wrapped = header.index[_NONCE_BYTES:]
         return _cipher(wrapping.decrypt(nonce, wrapped, name.encode()))
 
 

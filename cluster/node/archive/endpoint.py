@@ -35,7 +35,8 @@ def endpoint_of(url: str) -> str:
         given = f"{os.environ.get('AZURE_STORAGE_ACCOUNT_NAME', '')}.blob.core.windows.net"
     try:
         parts = urlsplit(given if "://" in given else f"//{given}")
-        host, port = (parts.hostname or "").rstrip("."), "" if parts.port in (None, 80, 443) else f":{parts.port}"
+        host = (parts.hostname or "").rstrip(".")
+        port = "" if parts.port in (None, 80, 443) else f":{parts.port}"
     except ValueError:  # every request will report it
         return given
     if scheme == "s3":

@@ -212,7 +212,8 @@ class ObjectStore:
 
     def pages(self, prefix: str) -> Iterator[list[str]]:
         """Yield the names with this prefix in pages, to bound memory. A directory lists them unordered. Raises Unavailable."""
-        start, above = self._path(prefix), len(self._path(""))
+        start = self._path(prefix)
+        above = len(self._path(""))
         try:
             for page in self._client().list(start.rpartition("/")[0], chunk_size=1_000):  # lists only whole directories
                 yield [found["path"][above:] for found in page if found["path"].startswith(start)]
@@ -221,7 +222,8 @@ class ObjectStore:
 
     def sizes(self, prefix: str) -> dict[str, int]:
         """Return the stored size of each object under a prefix that ends with a slash. Raises Unavailable."""
-        folder, above = self._path(prefix).rstrip("/"), len(self._path(""))
+        folder = self._path(prefix).rstrip("/")
+        above = len(self._path(""))
         try:
             client = self._client()
             if isinstance(client, DirectoryStore):

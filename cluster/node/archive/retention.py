@@ -71,7 +71,8 @@ async def delete_outdated(
     leads: returns whether this node is responsible for retention.
     known: asks the cluster for its shards and timelines.
     """
-    stopped, thread = threading.Event(), None
+    stopped = threading.Event()
+    thread = None
     try:
         while True:
             pause_s = LOOK_EVERY_S
@@ -150,7 +151,8 @@ def judge_objects(store: ObjectStore, cluster: str, days: int, now_ms: int, know
     if needed is None:
         return
 
-    logs, kept = [], []
+    logs = []
+    kept = []
     for name, day in _logs_before(store, needed.day):
         parts = _parts(store, cluster, name)
         for part in parts or ():

@@ -115,7 +115,9 @@ def build_network(
     load: returns this node's load, for gossip.
     fail: stops the node with a fatal error.
     """
-    node, engine, peers = core.node, storage.engine, storage.cluster_file.peers
+    node = core.node
+    engine = storage.engine
+    peers = storage.cluster_file.peers
     delayed_links = DelayedLinks()
     transport = TcpPeerTransport(
         cluster_id=storage.cluster_id.hex(),

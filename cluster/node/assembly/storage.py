@@ -52,7 +52,8 @@ class Storage:
 
 def build_storage(opened: Bootstrap, guard: RunawayGuard, shutdown: Shutdown) -> Storage:
     """Read how the previous process ended, and record that this one is running. shutdown: closes the files."""
-    config, generation = opened.config, opened.identity.boot_generation
+    config = opened.config
+    generation = opened.identity.boot_generation
     path = Path(config.data_dir)
     power = PowerLossDetector(path, generation, kernel_boot_id())
     marker = PageMarker(path, config.poison_hook, config.halt_hook)

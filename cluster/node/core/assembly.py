@@ -161,7 +161,8 @@ def open_core(around: CoreDependencies) -> NodeCore:
 
     system_program = SystemProgram(around.loader, bundles, is_recovering)
     programs = ProgramCache(bundles, around.loader, {SYSTEM_CODE: system_program}, bundles.named_hashes())
-    uploads, usage = Uploads(files), Usage(leasing=not is_router(around.node))
+    uploads = Uploads(files)
+    usage = Usage(leasing=not is_router(around.node))
     scheduler = Scheduler(FairShareAccounting(around.clock), around.run_clock or around.clock, around.work.turn_cpu_ms)
     traces = Traces(around.node, around.clock)
     chains = MessageChains(around.clock)

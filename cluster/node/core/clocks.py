@@ -158,7 +158,8 @@ class Clocks:
         """Return how far each known voter clock is ahead of the local one, including the local replica if it is a voter."""
         configuration = replica.raft.configuration
         offsets_ms = ChainMap(self._offsets_ms, self._rough_ms) if roughly else self._offsets_ms
-        voters, ahead = configuration.voters, {}
+        voters = configuration.voters
+        ahead = {}
         for peer, node in configuration.places:
             if peer in voters and node in offsets_ms:
                 ahead[peer] = offsets_ms[node] - self._offset_ms

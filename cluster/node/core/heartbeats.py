@@ -107,7 +107,8 @@ class Heartbeats:
         else:
             self.lacking_code.discard(node)
 
-        wall_ms, cluster_ms = self._clocks.wall_ms(now_ms), self._cluster_time.news(now_ms)
+        wall_ms = self._clocks.wall_ms(now_ms)
+        cluster_ms = self._cluster_time.news(now_ms)
         paused = self._liveness.pauses(node, now_ms)  # no heartbeat would carry a delayed reply
         reply, restarted = self._liveness.on_heartbeat(node, beat, now_ms, wall_ms, cluster_ms)
         if reply is not None:

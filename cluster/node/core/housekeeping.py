@@ -107,7 +107,8 @@ class Housekeeping:
     def _tidy_up(self, now_ms: float) -> None:
         """Maintain the replicas that were active since the last round, for one time slice."""
         context = self._context
-        untidy, expired = context.schedule.untidy, context.slice()
+        untidy = context.schedule.untidy
+        expired = context.slice()
         while untidy:
             shard = next(iter(untidy))
             replica = context.replicas[shard]

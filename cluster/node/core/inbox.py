@@ -259,7 +259,9 @@ class Inbox:
 
     def on_frame(self, node: NodeId, lane: Lane, frame: bytes, now_ms: float) -> int:
         """Handle a RAFT or BULK frame. Returns the number of invalid items in it."""
-        garbage, schedule, turn = 0, self._context.schedule, self._context.turn
+        garbage = 0
+        schedule = self._context.schedule
+        turn = self._context.turn
         routed = is_router(node)
         for item in frames.unpack_raft(frame) if lane is Lane.RAFT else frames.unpack_bulk(frame):
             if routed and type(item) not in ROUTER_ITEMS:
@@ -275,7 +277,8 @@ class Inbox:
             try:
                 if check is not None:
                     check(item)
-                at_risk, turn.complete = scope, len(turn.batch.operations)
+                at_risk = scope
+                turn.complete = len(turn.batch.operations)
                 handle(node, item, now_ms)
             except RejectedError:
                 garbage += 1

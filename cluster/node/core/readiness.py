@@ -72,7 +72,8 @@ class Readiness:
             return self.status
 
         if seen.in_contact != self._in_contact:
-            self._in_contact, self._since_ms = seen.in_contact, now_ms
+            self._in_contact = seen.in_contact
+            self._since_ms = now_ms
         is_recent = now_ms - self._since_ms < PATIENCE * self._timeout_ms
         if not seen.in_contact or seen.behind or (seen.blocked and is_recent):
             self._waited_ms = now_ms
@@ -99,7 +100,8 @@ def observe(core: NodeCore, now_ms: float, *, replicas: bool) -> Observation:
     behind = blocked = probed = False
     builders = core.replica_set.changes.builds.builders(None, now_ms) | {core.node} if replicas else ()
     for replica in core.replicas.values() if replicas and in_contact else ():
-        target, health = replica.raft.catch_up_index, replica.health
+        target = replica.raft.catch_up_index
+        health = replica.health
         if replica.is_building and has_leader(replica.id):
             behind |= replica.leader_node not in builders  # if all nodes are building, they must still accept writes
         if target == 0:

@@ -96,7 +96,8 @@ class Routers:
         context = self._context
         for message in frames.unpack_liveness(frame):
             if isinstance(message, Heartbeat) and not message.led:
-                wall_ms, cluster_ms = context.clocks.wall_ms(now_ms), context.cluster_time.news(now_ms)
+                wall_ms = context.clocks.wall_ms(now_ms)
+                cluster_ms = context.cluster_time.news(now_ms)
                 reply, _ = context.liveness.on_heartbeat(router, message, now_ms, wall_ms, cluster_ms)
                 if reply is not None:
                     at_once = message.led is not None or reply.list_needed or self._config.hasty
@@ -125,7 +126,8 @@ class Routers:
 
 def check_routed(operation: Operation) -> None:
     """Raise PermissionDenied unless a gateway could have sent this operation on behalf of a client."""
-    kind, principal = operation.kind, caller_of(operation)
+    kind = operation.kind
+    principal = caller_of(operation)
     if kind == Kind.CONTROL and operation.channel in (REFRESH_ISSUER, REPORT_FAILURE):
         return
     reserved = principal.endswith(_RESERVED) and (principal, kind) not in _GATEWAY_ROLES

@@ -33,7 +33,8 @@ def run_alone(
     compute: runs one step of the node core at the current time.
     expired: returns whether the turn has used up its time slice.
     """
-    held, needs_sync = Ready(), False
+    held = Ready()
+    needs_sync = False
     steps: tuple[Callable[[float], Ready], ...] = (
         lambda now_ms: core.step(now_ms, wall_ms()),
         lambda now_ms: core.on_persisted(core.written, now_ms),

@@ -31,14 +31,16 @@ async def check_not_running(core: NodeCore, node: NodeId) -> None:
     """Raise IdentityFenced if `node` is running. This waits briefly to rule out a process that has just exited."""
     if node == core.node:
         raise _running(node)
-    heard, heard_ms = 0, core.liveness.heard_ms(node)
+    heard = 0
+    heard_ms = core.liveness.heard_ms(node)
     for _ in range(LOOKS_MAX):
         if node not in core.connected:
             return
         core.context.pacer.wanted.add(node)
         latest_ms = core.liveness.heard_ms(node)
         if latest_ms > heard_ms:
-            heard, heard_ms = heard + 1, latest_ms
+            heard = heard + 1
+            heard_ms = latest_ms
             if heard == HEARD_MIN:
                 raise _running(node)
         await asyncio.sleep(LOOK_S)

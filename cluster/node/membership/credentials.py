@@ -192,7 +192,8 @@ def introduce_with_invitation(config: NodeConfig, path: Path, store: bytes) -> I
     It first fetches the cluster's CA certificate, and presents the invitation only to a node that this CA authenticates, so an
     impostor learns nothing. Raises ConfigurationInvalid.
     """
-    invitation, folder = read_invitation(config.invitation), SecretsDirectory(path)
+    invitation = read_invitation(config.invitation)
+    folder = SecretsDirectory(path)
     key = key_fingerprint(folder.node_key()).hex()
 
     async def introduce_at(host: str, port: int) -> JoinResponse:

@@ -51,7 +51,8 @@ _LIVENESS: Final = {
 
 def is_full(load: Load) -> bool:
     """Whether a node has too little free disk space to accept commands. Returns False if that is unknown."""
-    free, least = load.disk_free_mib, load.disk_free_mib_min
+    free = load.disk_free_mib
+    least = load.disk_free_mib_min
     return free is not None and least is not None and free < least
 
 
@@ -225,7 +226,8 @@ class NodeGossip:
         cpu_permille = self._load_sent.cpu_permille
         if due:
             self._load_sent_ms = now_ms
-            (wall, busy), self._cpu = self._cpu, (time.monotonic(), time.process_time())
+            (wall, busy) = self._cpu
+            self._cpu = (time.monotonic(), time.process_time())
             measured = 1000 * (self._cpu[1] - busy) / max(1e-3, self._cpu[0] - wall)
             cpu_permille = min(1000, round(measured / CPU_STEP_PERMILLE) * CPU_STEP_PERMILLE)
 
@@ -246,7 +248,8 @@ class NodeGossip:
             if view.state is State.ALIVE and (known := self._data_path(view.node)) is not None:
                 self.transport.step(DataPath(view.node, *known))
             accused = f", suspected by {', '.join(view.accusers)}" if view.accusers else ""
-            state, level = view.state.name.lower(), logging.WARNING if view.state is State.DEAD else logging.INFO
+            state = view.state.name.lower()
+            level = logging.WARNING if view.state is State.DEAD else logging.INFO
             _log.log(
                 level,
                 "gossip: %(peer)s is %(state)s%(accused)s",
@@ -269,7 +272,8 @@ class NodeGossip:
 
     def explain(self, node: NodeId) -> Row:
         """AdminService.ExplainNode: return this node's view of `node`, and the events that led to it. Raises UnknownNode."""
-        core, now_ms = self.core, clock_ms()
+        core = self.core
+        now_ms = clock_ms()
         row: Row = {
             "observer": self.node,
             "node_id": node,
@@ -293,7 +297,8 @@ class NodeGossip:
                 "rtt_us": None,
             }
 
-        view, why = core.member(node), core.why(node)
+        view = core.member(node)
+        why = core.why(node)
         if view is None or why is None:
             raise UnknownNode(f"gossip on {self.node} has never seen {node}")
         paths, episodes = why

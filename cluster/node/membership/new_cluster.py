@@ -18,7 +18,8 @@ from cluster.node.membership.hosts import hosts_to_separate
 def new_cluster(config: NodeConfig, known_id: bytes = b"") -> ClusterFile:
     """Return the initial configuration of a cluster. known_id: its ID, if the cluster already exists."""
     listed = config.initial_nodes or (configured_node(config),)
-    cluster_id, shard_count = cluster_id_of(listed), config.shard_count
+    cluster_id = cluster_id_of(listed)
+    shard_count = config.shard_count
     if config.processes.isdecimal() and config.sources()["shard_count"] == "default" and cluster_id != known_id:
         shard_count = int(config.processes) * len(listed)
         # Machines with different numbers of processes compute different shard maps, so they must not accept each other.

@@ -50,7 +50,8 @@ def write_directory(path: Path, node: NodeId, archive: Archive, plan: Plan, numb
         from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 
         SecretsDirectory(path).store(Secrets.create())
-    shards, factor = len(plan.shard_map.shards) - 1, plan.metadata.placement.replication_factor
+    shards = len(plan.shard_map.shards) - 1
+    factor = plan.metadata.placement.replication_factor
     store_cluster_file(path, ClusterFile(cluster_id, (), shards, factor, ()))
     (path / RESTORING_FILE).unlink()
     sync_directory(path)

@@ -60,7 +60,8 @@ class SplitBrainDetector:
 
     def check_claim(self, introduction: Introduction) -> None:
         """Judge the claim in an authenticated introduction. Raises WrongCluster if either side must stop."""
-        core, nodes = self._core, self._core.metadata.current.nodes
+        core = self._core
+        nodes = self._core.metadata.current.nodes
         entry = registry.find(nodes, core.node)
         if entry is None:
             return
@@ -83,7 +84,8 @@ class SplitBrainDetector:
         """
         while True:
             await asyncio.sleep(PROBE_INTERVAL_S)
-            peers, responsive = self._peers, self._core.connected - self._core.network.unanswering
+            peers = self._peers
+            responsive = self._core.connected - self._core.network.unanswering
             silent = [(each.host, each.peer_port) for each in peers if each.node not in responsive]
             is_alone = bool(self._core.metadata.current.nodes) and not peers
 

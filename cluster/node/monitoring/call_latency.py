@@ -48,7 +48,8 @@ class LatencyHistogram:
         counts: Counter[int] = Counter()
         for recent in self._recent.recent(now_ms / 1000)[1]:
             counts.update(recent)
-        total, below = counts.total(), 0
+        total = counts.total()
+        below = 0
         for bucket in sorted(counts):
             below += counts[bucket]
             if below >= part * total:
@@ -90,7 +91,8 @@ class InFlightCalls:
 
     def record_replies(self, events: Sequence[Reply | Delta], now_ms: float) -> None:
         """Record the replies in a batch of events. Replies come last in a batch, so deltas are never scanned."""
-        together, count = now_ms, 0
+        together = now_ms
+        count = 0
         for event in reversed(events):
             if type(event) is not Reply:
                 break
@@ -103,7 +105,8 @@ class InFlightCalls:
             if since_ms != together:
                 if count:
                     self._times.note(now_ms - together, count, now_ms)
-                together, count = since_ms, 0
+                together = since_ms
+                count = 0
             count += 1
 
         if count:

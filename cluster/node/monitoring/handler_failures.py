@@ -65,7 +65,8 @@ class HandlerFailures:
             "not logged); see moot space errors",
             log_event("code_failed", **fields, before=self._unlogged),
         )
-        self._logged_ms, self._unlogged = self._clock(), 0
+        self._logged_ms = self._clock()
+        self._unlogged = 0
 
     def expire(self, wall_ms: int) -> None:
         """Drop the failures that are older than KEPT_MS."""
@@ -78,7 +79,9 @@ class HandlerFailures:
                 self._keep(failure)
 
     def _keep(self, failure: HandlerFailure) -> None:
-        space, serial, sizes = failure.document.space, next(self._serials), self._bytes_by_space
+        space = failure.document.space
+        serial = next(self._serials)
+        sizes = self._bytes_by_space
         self._kept[serial] = failure
         self._serials_by_space.setdefault(space, deque()).append(serial)
         sizes[space] += _size_of(failure)

@@ -48,7 +48,8 @@ class SlowTurnProfiler:
 
     def end(self, now_ms: float) -> None:
         """Record the end of a turn, and log it if it was slow."""
-        began_ms, self._began_ms = self._began_ms, None
+        began_ms = self._began_ms
+        self._began_ms = None
         if began_ms is not None and now_ms - began_ms >= LONG_TURN_MS:
             self._report(now_ms, now_ms - began_ms)
         if self._seen:

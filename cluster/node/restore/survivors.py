@@ -95,15 +95,20 @@ class ArchiveSource:
         return bool(bases)
 
     def _find_histories(self) -> None:
-        archive, catalog, ranges = self.archive, self._catalog, self._ranges
+        archive = self.archive
+        catalog = self._catalog
+        ranges = self._ranges
         newest, _ = catalog.sources()
 
         self.histories: list[ArchivedHistory] = []
         for (shard, number), timeline in catalog.timelines.items():
             segments = timeline.chain(None)
             if shard in ranges.newest and segments and not timeline.ends_before_fork:
-                term, time_ms = _last_term(archive, timeline.bases, segments[-1]), max(each.time_ms for each in segments)
-                owned, first, last = ranges.newest[shard], segments[0].first, segments[-1].last
+                term = _last_term(archive, timeline.bases, segments[-1])
+                time_ms = max(each.time_ms for each in segments)
+                owned = ranges.newest[shard]
+                first = segments[0].first
+                last = segments[-1].last
                 history = ArchivedHistory(shard, *owned, number, first, term, last, time_ms, complete=False)
                 history = replace(history, splits=tuple(ranges.splits_in(segments)), heals=ranges.heals_in(segments))
                 terms = tuple([(each, *span) for each, span in sorted(timeline.terms.items())])
@@ -191,7 +196,8 @@ class ArchiveSource:
         timelines = dict(sorted((each.shard, each.timeline) for each in self._surviving if each.last_index))
         by_age = sorted(self._successors.items(), key=lambda each: each[1].recency)
         for shard, later in {history.shard: successor for history, successor in by_age}.items():
-            order, heir = planned.get(shard), planned.get(later.shard)
+            order = planned.get(shard)
+            heir = planned.get(later.shard)
             if order is not None and order.kept[0] < later.timeline:
                 caution = f"an earlier recovery gave this range to shard {later.shard}: {_LOST_SINCE}"
                 planned[shard] = order.abandoning(later.shard, caution)
@@ -322,7 +328,8 @@ def _widen_ranges(archive: Archive, catalog: Catalog, known: Mapping[ShardId, In
 
     If the archive lacks a split before a shard's first base, only the documents that its log created reveal the wider range.
     """
-    widened, ends = dict(known), sorted({end for _, end in known.values()})
+    widened = dict(known)
+    ends = sorted({end for _, end in known.values()})
     for shard, (start, end) in known.items():
         timelines = catalog.timelines.of(shard).values()
         if shard != SYSTEM_SHARD and end < HASH_SPACE:
@@ -400,7 +407,8 @@ def record_portions(archive: Archive, source: RestoreSource, order: ShardRecover
             if order.shard == SYSTEM_SHARD or order.start <= key_hash(*document_of(stored)) < order.end:
                 if portion and size + len(body) > PORTION_BYTES:
                     yield portion
-                    portion, size = [], 0
+                    portion = []
+                    size = 0
                 portion.append((stored, body))
                 size += len(stored) + len(body)
     if portion:
@@ -412,7 +420,10 @@ def portions(archive: Archive, segments: Iterable[LogSegment], forks: Iterable[L
 
     Raises ArchiveDamaged and Unavailable.
     """
-    first, term, size, breaks = LogIndex(0), Term(0), 0, set(forks)
+    first = LogIndex(0)
+    term = Term(0)
+    size = 0
+    breaks = set(forks)
     payloads: list[bytes] = []
     for run in chain.from_iterable(archive.entries(each) for each in segments):
         for index, payload in enumerate(run.payloads, run.first_index):
@@ -420,7 +431,9 @@ def portions(archive: Archive, segments: Iterable[LogSegment], forks: Iterable[L
                 yield Run(first, term, payloads)
                 payloads = []
             if not payloads:
-                first, term, size = LogIndex(index), run.term, 0
+                first = LogIndex(index)
+                term = run.term
+                size = 0
             payloads.append(payload)
             size += len(payload)
     if payloads:

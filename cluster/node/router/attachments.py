@@ -89,7 +89,8 @@ class Attachments:
         return node in self._core.connected and self._core.liveness.responds(node)
 
     async def _attach_to(self, node: NodeId) -> None:
-        attempts, pause_s = 0, RETRY_S_MIN
+        attempts = 0
+        pause_s = RETRY_S_MIN
         try:
             while node in self._members and not self._responds(node):
                 why = await self._try(node)

@@ -99,7 +99,8 @@ class RouterNode:
         introductions = Introductions(self.config, self.node, None if keys is None else keys.peers.dialling)
         found = await self._find(introductions)
 
-        engine, loader = MemoryEngine(), AnalysedLoader(BundleLoader())
+        engine = MemoryEngine()
+        loader = AnalysedLoader(BundleLoader())
         failures = FailureRelay()
         self.core = build_core(self.config, self.node, found, engine, loader, failures.note)
         self.rotation = Rotation(self.core, self.config.election_timeout_ms, lambda: self._attachments.isolated)
@@ -168,7 +169,8 @@ class RouterNode:
         return guard
 
     async def _start_network(self, engine: Engine, introductions: Introductions) -> TcpPeerTransport:
-        config, core = self.config, self.core
+        config = self.config
+        core = self.core
         transport = TcpPeerTransport(
             cluster_id=core.context.cluster_id.hex(),
             node=self.node,
@@ -210,7 +212,9 @@ class RouterNode:
         return transport
 
     def _build_gateways(self, counters: PeerCounters) -> Gateways:
-        config, times, tracing = self.config, LatencyHistogram(), None
+        config = self.config
+        times = LatencyHistogram()
+        tracing = None
         if export := build_span_export(config):
             self._shutdown.add(export.stop)
             tracing = build_tracing(config, self.loop, export)

@@ -53,7 +53,9 @@ class RouterSecurity:
     """The authenticators of one router. The attributes are those of `NodeSecurity`."""
 
     def __init__(self, config: NodeConfig, keys: RouterKeys, core: NodeCore, ask: Ask) -> None:
-        cluster, metadata, page_key = core.context.cluster_id.hex(), core.metadata, keys.credential.page_key
+        cluster = core.context.cluster_id.hex()
+        metadata = core.metadata
+        page_key = keys.credential.page_key
 
         def access() -> Access:
             return metadata.current.access

@@ -110,7 +110,8 @@ class LabelledMetrics:
         self._flow_failures = flow_failures
         self._expiries = expiries
         self._packets = packets
-        self._sent, self._resent = BoundedCounter(), BoundedCounter()
+        self._sent = BoundedCounter()
+        self._resent = BoundedCounter()
         self._steps, self._failed, self._flows, self.commands = [BoundedCounter() for _ in range(4)]
         """`commands` counts per shard, including replicas that have left this node."""
         self.latest: Mapping[str, Mapping[str, float]] = {}

@@ -70,7 +70,8 @@ class SpanExport:
 
     def _convert_span(self, span: Span, ahead_ns: int) -> ReadableSpan:
         """Convert a span to OpenTelemetry's type. ahead_ns: the wall clock minus the monotonic clock."""
-        trace, above = int.from_bytes(span.parent[:TRACE_BYTES], "big"), span.parent[TRACE_BYTES:]
+        trace = int.from_bytes(span.parent[:TRACE_BYTES], "big")
+        above = span.parent[TRACE_BYTES:]
         about = {f"moot.{name}": value for name, value in span.about.items() if name != "key" or self._shows_keys}
         return ReadableSpan(
             span.name,

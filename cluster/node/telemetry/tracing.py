@@ -73,7 +73,8 @@ class Tracing:
     def flush(self) -> None:
         """Export the spans that have finished since the last call. Called after each turn."""
         if self.traces.spans:
-            spans, self.traces.spans = self.traces.spans, []
+            spans = self.traces.spans
+            self.traces.spans = []
             self._export.send(spans)
 
     def stop(self) -> None:

@@ -161,7 +161,8 @@ class GossipTransport:
 
     async def stop(self) -> None:
         """Close all sockets without notifying other nodes. No callback runs afterwards."""
-        server, self._server = self._server, None
+        server = self._server
+        self._server = None
         if self._timer is not None:
             self._timer.cancel()
         if self._udp is not None:
@@ -243,7 +244,8 @@ class GossipTransport:
             and len(self._foreign) < FOREIGN_VERSIONS_LOGGED_MAX
         ):
             self._foreign.add(effects.foreign)
-            low, high = effects.foreign.version_min, effects.foreign.version_max
+            low = effects.foreign.version_min
+            high = effects.foreign.version_max
             _log.warning(
                 "a peer uses gossip versions %(low)d to %(high)d, but this release supports %(own_low)d to %(own_high)d",
                 log_event("gossip_version_unknown", low=low, high=high, own_low=OWN_VERSIONS[0], own_high=OWN_VERSIONS[1]),

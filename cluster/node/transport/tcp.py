@@ -121,7 +121,8 @@ class TcpPeerTransport:
     async def stop(self) -> None:
         """Close all connections and the listener. Frames already passed to the kernel may still arrive."""
         self._local.running = False
-        server, self._server = self._server, None
+        server = self._server
+        self._server = None
         if server is not None:
             await stop_listening(server)
         self._inbound.abort_all()

@@ -145,7 +145,8 @@ class InboundConnections:
         if refusal is not None:
             return refusal
 
-        node, lane = NodeId(hello.node), Lane(hello.lane)
+        node = NodeId(hello.node)
+        lane = Lane(hello.lane)
         if node in local.barred:
             return Refusal.REMOVED
         if local.excludes(hello):
@@ -258,7 +259,8 @@ class Inbound(asyncio.Protocol):
         node = self._node
         if node is not None:
             self.frames_received += len(frames)
-            lane, deliver = self._lane, self._deliver
+            lane = self._lane
+            deliver = self._deliver
             for frame in frames:
                 deliver(node, lane, frame)
                 if self._closed:  # on_frame stopped the transport, or a newer connection replaced this one
@@ -315,7 +317,8 @@ class Inbound(asyncio.Protocol):
             return
         if self._timer is not None:
             self._timer.cancel()
-        self._node, self._lane = NodeId(hello.node), Lane(hello.lane)
+        self._node = NodeId(hello.node)
+        self._lane = Lane(hello.lane)
         self.bytes_received = 0
         self._decoder.frame_bytes_max = FRAME_BYTES_MAX
         self._decoder.takes_compressed = True

@@ -85,7 +85,8 @@ class LocalEnd:
         self._unflushed.append(connection)
 
     def flush(self) -> None:
-        unflushed, self._unflushed = self._unflushed, []
+        unflushed = self._unflushed
+        self._unflushed = []
         for connection in unflushed:
             connection.flush()
 

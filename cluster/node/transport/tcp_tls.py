@@ -39,7 +39,8 @@ class TlsTransport:
     ) -> None:
         self._transport = transport
         self._read_certificate = read
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._ssl = context.wrap_bio(self._incoming, self._outgoing, server_side)
         self.established = False
         """Whether the handshake is complete."""

@@ -116,9 +116,11 @@ class DiskSpace:
 
     def look(self, now_ms: float) -> None:
         """Measure the free space, and reclaim some if it is low. If the measurement fails, keep the previous state."""
-        self._looked_ms, self._written = now_ms, 0
+        self._looked_ms = now_ms
+        self._written = 0
         with contextlib.suppress(OSError):
-            room, least = self._room(now_ms), self._free_bytes_min
+            room = self._room(now_ms)
+            least = self._free_bytes_min
             full = (
                 f"node {self._node} has only {room} bytes of free disk space; it rejects commands until {least} bytes are free"
             )

@@ -92,9 +92,13 @@ class Watchdog:
     def _observe(self) -> Literal["overrun", "blocked"] | None:
         command = self._marker.running() if self._marker.active else None
         cpu_ms = self._cpu_s() * 1000
-        used_ms, self._checked_ms = cpu_ms - self._checked_ms, cpu_ms
+        used_ms = cpu_ms - self._checked_ms
+        self._checked_ms = cpu_ms
         if command is None or command != self._command:
-            self._command, self._began_ms, self._steps, self._blocked_checks = command, cpu_ms, 0, 0
+            self._command = command
+            self._began_ms = cpu_ms
+            self._steps = 0
+            self._blocked_checks = 0
             return None
         if METER.runs:
             self._steps = max(self._steps, METER.steps_charged)  # the credit remains while the command is rolled back

@@ -122,7 +122,8 @@ class RunawayGuard:
         if self._in_step:
             signal.setitimer(signal.ITIMER_PROF, self._stuck_s)
         cpu_s = self._cpu_s()
-        since_ms, self._looked_s = (cpu_s - self._looked_s) * 1000, cpu_s
+        since_ms = (cpu_s - self._looked_s) * 1000
+        self._looked_s = cpu_s
         if not METER.runs or not METER.patience or METER.is_uncounted:
             return
         # Moot's own code around a handler gets twice the limit, so that it is not interrupted during cleanup.

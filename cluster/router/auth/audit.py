@@ -170,7 +170,8 @@ class AuditRateLimit:
         """Whether one more line may be written."""
         if int(now_s) != self._second:
             left_out = self._count - self._most
-            self._second, self._count = int(now_s), 0
+            self._second = int(now_s)
+            self._count = 0
             if left_out > 0:
                 _write("", "", "", "", f"{left_out} more {self._what}")
         self._count += 1
@@ -203,7 +204,8 @@ def _text(value: Any) -> str:
 
 
 def _write_refusal(who: str, address: str, method: str, target: str, outcome: str) -> None:
-    now_s, refusal = time.monotonic(), (who, address, f"{method} {target}")
+    now_s = time.monotonic()
+    refusal = (who, address, f"{method} {target}")
     if not _REFUSALS_SEEN.is_new(refusal, now_s):
         return
     if _REFUSED.admits(now_s):

@@ -73,7 +73,8 @@ class GuestAdmission:
         return self._networks.get(guest, "")
 
     def _count_arrival(self, network: str) -> None:
-        now_s, most = self._clock(), self._arrivals_max
+        now_s = self._clock()
+        most = self._arrivals_max
         left, counted_s = self._buckets.get(network, (most, now_s))
         left = min(most, left + (now_s - counted_s) * most / WINDOW_S)
         if left < 1:

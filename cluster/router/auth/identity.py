@@ -58,7 +58,8 @@ class Caller(NamedTuple):
         if self.spaces and space not in self.spaces:
             if space:  # admin calls are audited separately
                 audit.log_denial(self.principal, "use", space)
-            spaces, wanted = ", ".join(sorted(self.spaces)), f"the space {space!r}" if space else "the cluster itself"
+            spaces = ", ".join(sorted(self.spaces))
+            wanted = f"the space {space!r}" if space else "the cluster itself"
             raise PermissionDenied(f"{self.proof} is valid only for {spaces}, not for {wanted}", spaces=spaces)
         if self.guests is not None:
             self.guests.check(self.principal, space)

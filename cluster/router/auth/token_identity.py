@@ -84,8 +84,11 @@ class TokenIdentity:
         self._known_access: Access | None = None
         self._authorities: dict[str, frozenset[str]] = {}
         """The spaces to which each authority's users are restricted (empty means all), cached from `_known_access`."""
-        self._anyone, self._open_spaces = "", frozenset[str]()
-        """The anonymous principal, and the spaces that allow anonymous access."""
+
+        # The anonymous principal, and the spaces that allow anonymous access.
+        self._anyone = ""
+        self._open_spaces = frozenset[str]()
+
         self._revoked: dict[str, int] = {}
         """For each principal, the Unix time in seconds up to which its issued tokens are revoked."""
         self._delegates: dict[str, frozenset[str]] = {}
@@ -149,7 +152,8 @@ class TokenIdentity:
             check_space(space)
             caller.check(space)
         now_s = int(self._clock_s())
-        issued_s, expires_s = max(now_s, self._revoked.get(user, 0) + 1), min(now_s + life_s, proven.expires_s)
+        issued_s = max(now_s, self._revoked.get(user, 0) + 1)
+        expires_s = min(now_s + life_s, proven.expires_s)
         return self._signer.create(user, expires_s - issued_s, issued_s, spaces, proven), expires_s
 
     def visitor_proof(self) -> list[tuple[str, str]]:
@@ -198,7 +202,8 @@ class TokenIdentity:
         from cluster.foundation.security.claim_selection import select_email, select_groups  # not needed in a plain cluster
 
         self.learn()
-        caller, token = self.revalidate(proof), proof.token
+        caller = self.revalidate(proof)
+        token = proof.token
         if caller.principal != principal or caller.delegate or self.is_anyone(principal):
             raise PermissionDenied("identify requires the user's own token: delegates and anonymous callers have no claims")
         claims = self._verifier.read_claims(proof.text.strip())
@@ -207,7 +212,8 @@ class TokenIdentity:
             raise PermissionDenied(f"identify requires a token from {authority.issuer.url}: a page token has no claims")
 
         selection = selection_of(self._selections(), token.principal.authority)
-        email, groups = select_email(claims, selection), select_groups(claims, selection)
+        email = select_email(claims, selection)
+        groups = select_groups(claims, selection)
         return encode_claims(email, groups, token.issued_s * 1000, token.expires_s * 1000)
 
     def seconds_left(self, token: Token) -> float:
@@ -251,13 +257,15 @@ class TokenIdentity:
     def _guest_claims(self, token: str, peer: str) -> Token:
         from cluster.foundation.security.tokens import Token  # plain clusters do not load the cryptography libraries
 
-        guest, now_s = guest_of(token), int(self._clock_s())
+        guest = guest_of(token)
+        now_s = int(self._clock_s())
         self.guests.arrive(guest, host_of(peer))
         return Token(Principal.parse(guest), now_s + VISIT_S, now_s)
 
     def learn(self) -> None:
         """Apply changes of the access configuration, and end the streams whose tokens they invalidate."""
-        previous, access = self._known_access, self.access()
+        previous = self._known_access
+        access = self.access()
         if access is previous:
             return
         self._known_access = access

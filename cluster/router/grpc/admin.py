@@ -53,7 +53,8 @@ def _method(method: MethodDescriptor, backend: Backend, identity: Identity, acce
         return await _from_large_dict(response_type, await backend.admin(method.name, request, principal, **named))
 
     async def answer_in_secure_cluster(caller: Caller, request: dict[str, Any], node: str, call: Call) -> Message:
-        outcome, principal = "CANCELLED", caller.principal
+        outcome = "CANCELLED"
+        principal = caller.principal
         try:
             if isinstance(identity, TokenIdentity) and calls_as_delegate(access(), principal, method.name):
                 wanted = request["principal"], request["duration_ms"] // 1000, request["spaces"]

@@ -191,7 +191,8 @@ class GrpcSession(GrpcStream):
                 self._renewed = False
                 await self._write_frame(session.build_opened(self._dependencies(), self._proof))
             if self._goodbye is not None:
-                goodbye, self._goodbye = self._goodbye, None
+                goodbye = self._goodbye
+                self._goodbye = None
                 await self._write_frame(goodbye)
             if self._leaving:
                 return

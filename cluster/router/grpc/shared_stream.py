@@ -109,7 +109,8 @@ class SharedUser:
 
     def open(self, part: wire.UserRequest) -> None:
         """Authenticate the user and open the session. Raises ClusterError."""
-        stream, at = self._stream, self._stream.entrance
+        stream = self._stream
+        at = self._stream.entrance
         credentials = ((TOKEN_METADATA, part.authorization), (PRINCIPAL_METADATA, part.principal))
         caller, self._proof = proven(at.identity, self.peer, [each for each in credentials if each[1]], self.end)
         if not has_account(at.identity, caller):
@@ -206,7 +207,9 @@ class SharedUser:
         session.note_written(self._sent_bytes)
         self._sent_bytes = 0
         if not session.crowded and self._held:
-            held, self._held, self._held_bytes = self._held, deque(), 0
+            held = self._held
+            self._held = deque()
+            self._held_bytes = 0
             for request in held:
                 if self.failure is not None:
                     break
@@ -410,14 +413,16 @@ class SharedStream(GrpcStream):
     def _fill(self, frame: wire.SessionsResponse) -> list[SharedUser]:
         """Fill a frame with queued output in round-robin order, and return the users that were served."""
         users: list[SharedUser] = []
-        size, size_max = 0, self._limits.response_frame_bytes
+        size = 0
+        size_max = self._limits.response_frame_bytes
 
         while self._queue and size < size_max:
             user = self._queue.popleft()
             if self._users.get(user.number) is not user:
                 continue  # the session has ended
             users.append(user)
-            before, size = size, user.fill(frame, size)
+            before = size
+            size = user.fill(frame, size)
             if user.failure is not None:
                 self._forget(user)
             elif not user.is_waiting:

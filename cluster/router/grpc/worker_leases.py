@@ -210,7 +210,9 @@ class Worker:
             await self._arrived.wait()
             self._arrived.clear()
             while self._outgoing or self._confirmed or self._is_probed:
-                confirmed, self._confirmed, self._is_probed = self._confirmed, [], False
+                confirmed = self._confirmed
+                self._confirmed = []
+                self._is_probed = False
                 await self._call.write(wire.WorkResponse(asks=self._take_asks(), confirmed=confirmed))
         raise Unavailable("this gateway is shutting down")
 
@@ -222,7 +224,8 @@ class Worker:
             if end and size > FRAME_BYTES:
                 break
             end += 1
-        asks, self._outgoing = self._outgoing[:end], self._outgoing[end:]
+        asks = self._outgoing[:end]
+        self._outgoing = self._outgoing[end:]
         return asks
 
     # -- shards ------------------------------------------------------------------------------------------------------
@@ -244,7 +247,8 @@ class Worker:
             self._order(part)
 
     def _postpone(self) -> None:
-        postponed, self._postponed = self._postponed, {}
+        postponed = self._postponed
+        self._postponed = {}
         for part, asks in postponed.items():
             self._submit(part, {"postpone": asks})  # sent separately, because leaders before 0.3 reject it
 
@@ -307,7 +311,8 @@ class Worker:
                 lost=work.lost,
                 interrupted=work.interrupted,
             )
-            leased.document.space, leased.document.key = self._space, work.key
+            leased.document.space = self._space
+            leased.document.key = work.key
             self._outgoing.append(leased)
 
         if handed.work:

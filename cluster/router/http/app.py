@@ -253,7 +253,8 @@ class HttpEdge:
 
         try:
             space, key, path = _split_path(scope["raw_path"])
-            query, headers = _query(scope["query_string"]), _headers(scope["headers"])
+            query = _query(scope["query_string"])
+            headers = _headers(scope["headers"])
         except ClusterError:
             return False  # the handler reports the error later
         if webhook_in(scope["method"], path) and self._serves(space, key, WEBHOOK):
@@ -415,15 +416,18 @@ class HttpEdge:
         if (path != WATCH_PATH and not is_query) or not self._serves(space, key, AGGREGATE if is_query else WATCH):
             return False
 
-        query, headers = _query(scope["query_string"]), _headers(scope["headers"])
+        query = _query(scope["query_string"])
+        headers = _headers(scope["headers"])
         principal, _ = self._principal(scope, headers, query, space)
         prove = None
         if isinstance(self._identity, TokenIdentity):
-            peer, proof = peer_name(scope.get("client")), _proof(headers)
+            peer = peer_name(scope.get("client"))
+            proof = _proof(headers)
             proof = proof or [(TOKEN_METADATA, f"{SCHEME} {self._identity.page_token(peer, proof, space)}")]
             prove = partial(StreamToken, self._identity, peer, proof)
 
-        last, arguments = headers.get("last-event-id", ""), query.get("arguments", "")
+        last = headers.get("last-event-id", "")
+        arguments = query.get("arguments", "")
         anonymous_client = scope.get(STRANGER)
         if path is not None and is_query:
             question = _question(space, path.removeprefix(AGGREGATE_PATH), query, principal)
@@ -561,7 +565,8 @@ def _headers(raw_headers: list[tuple[bytes, bytes]]) -> dict[str, str]:
     """Index headers by lower-case name. Repeated headers are joined with commas, as HTTP specifies."""
     headers: dict[str, str] = {}
     for name, value in raw_headers:
-        text, key = value.decode("latin-1"), name.decode("latin-1")
+        text = value.decode("latin-1")
+        key = name.decode("latin-1")
         headers[key] = f"{headers[key]}, {text}" if key in headers else text
     return headers
 
@@ -618,7 +623,8 @@ def _blob_answer(document: DocumentId, hash: str, blob: Reply, method: str, head
         return failed
     if has_content(headers.get("if-none-match", ""), f'"{hash}"'):
         return 304, validators, b""
-    request_headers, reply = headers if method == "GET" else {}, shown_blob(blob.payload)
+    request_headers = headers if method == "GET" else {}
+    reply = shown_blob(blob.payload)
     if isinstance(reply, LargeBlobReply):
         raise _LargeFile(document, hash, reply, request_headers)
     return in_part((200, _blob_headers(hash, reply.media_type, len(reply.data)), reply.data), request_headers)

@@ -81,7 +81,8 @@ class FastPathConnection(H11Protocol):
 
     def answer(self, status: int, headers: Iterable[tuple[bytes, bytes]], body: bytes) -> None:
         """Send the complete response to the fast-path request."""
-        request, self._asked = self._asked, None
+        request = self._asked
+        self._asked = None
         assert request is not None, "an exchange has only one response"
         if self.transport.is_closing():
             return
@@ -106,7 +107,8 @@ class FastPathConnection(H11Protocol):
         if self.timeout_keep_alive_task is None:
             self.timeout_keep_alive_task = self.loop.call_later(self.timeout_keep_alive, self.timeout_keep_alive_handler)
         if self._early:
-            early, self._early = self._early, b""
+            early = self._early
+            self._early = b""
             try:
                 self.flow.resume_reading()
                 self.data_received(early)

@@ -76,7 +76,8 @@ def static_answer(file: Reply, method: str, headers: Mapping[str, str]) -> Steps
         return failed
 
     lines.append(BY_ENCODING)
-    named, ranged = dict(lines), headers if method == "GET" else {}
+    named = dict(lines)
+    ranged = headers if method == "GET" else {}
     weak_tag = b"W/" + named.get(b"etag", b"").removeprefix(b"W/")
     if status == 304 and weak_tag.decode() in headers.get("if-none-match", ""):
         return status, _replace_headers(lines, {b"etag": weak_tag}), body

@@ -42,14 +42,17 @@ class OriginalUrl(NamedTuple):
 def route(scope: MutableMapping[str, Any], host: str, space: str) -> None:
     """Rewrite the path of a request to a space's host name, in place. Idempotent. Raises UnknownRoute."""
     segments: list[bytes] = scope["raw_path"].split(b"/")[1:] or [b""]
-    reads, own = scope["method"] in ("GET", "HEAD"), space.encode()
+    reads = scope["method"] in ("GET", "HEAD")
+    own = space.encode()
     if HOSTED_FILE in scope or segments[0] == b"-" or (segments[0] == own and (any(segments[2:]) or not reads)):
         return
     if not reads:
         raise UnknownRoute(f"{host} accepts {scope['method'][:32]} only under /{space}/KEY/")
     target = OriginalUrl(scope["path"], scope["raw_path"], scope["query_string"])
     if not _is_asset(segments, dict(scope["headers"])):
-        segments, scope["query_string"] = [b""], b""  # only the page's script interprets the query
+        # Only the page's script interprets the query.
+        segments = [b""]
+        scope["query_string"] = b""
     elif segments[0] != _STATIC:
         segments.insert(0, _STATIC)
     path = b"/".join([b"", own, host.encode(), *segments])

@@ -203,7 +203,8 @@ def _position(text: str) -> wire.Position | None:
     found = _ID.match(text)
     if found is None:
         return None
-    epoch, index = int(found[1]), int(found[2])
+    epoch = int(found[1])
+    index = int(found[2])
     return wire.Position(epoch=epoch, index=index) if max(epoch, index) <= NUMBER_MAX else None
 
 

@@ -40,5 +40,6 @@ def verified_operation(
         raise verification_error("document", "its secret is restricted to other documents")
     media_type = headers.get("content-type", "").partition(";")[0].strip().lower()
     request = Request("POST", WEBHOOK_PATH + name, {}, {TYPE_HEADER: event} if event else {}, body, media_type)
-    sender, payload = webhook_sender(document.space, name), delivery_payload(request, id)
+    sender = webhook_sender(document.space, name)
+    payload = delivery_payload(request, id)
     return Operation(0, Kind.SEND.value, *document, sender, HTTP_CHANNEL, payload, key_of_call(sender, b""))

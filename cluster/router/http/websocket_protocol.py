@@ -51,7 +51,8 @@ def accept(headers: Sequence[tuple[bytes, bytes]], subprotocol: str) -> bytes:
 
 def frame(opcode: Opcode, payload: bytes) -> bytes:
     """Encode an unfragmented server message. It is hand-written because the library is three times slower."""
-    size, first = len(payload), _FIN | opcode
+    size = len(payload)
+    first = _FIN | opcode
     if size < 126:
         return b"%c%c%b" % (first, size, payload)
     if size < 1 << 16:
@@ -120,9 +121,12 @@ class FrameParser:
     def receive(self, data: bytes) -> Iterator[bytes]:
         """Yield the messages that `data` completes. Raises InvalidRequest or TooLarge, after which input is ignored."""
         if self._header:
-            data, self._header = self._header + data, b""
+            data = self._header + data
+            self._header = b""
 
-        at, size, frames = 0, len(data), 0
+        at = 0
+        size = len(data)
+        frames = 0
         while at < size and not self._stopped:
             if not self._missing:
                 if (frames := frames + 1) > FRAMES_MAX:

@@ -89,7 +89,8 @@ def frame_of(events: Sequence[Reply | Delta]) -> bytes:
         return _LastFrameCache.frame
     frame = websocket_protocol.frame(Opcode.TEXT, frames.encode_events(events))
     if len(events) == 1 and len(frame) <= REPEATED_BYTES_MAX:
-        _LastFrameCache.events, _LastFrameCache.frame = [events[0]], frame
+        _LastFrameCache.events = [events[0]]
+        _LastFrameCache.frame = frame
     return frame
 
 
@@ -199,7 +200,8 @@ class WebSocketSessions:
     def _check_site(self, site: str, headers: Headers) -> None:
         """Raise PermissionDenied if an origin may use no space, or is another server at a space's host name."""
         self.spaces_open_to(site)
-        origin, dependencies = site.encode("latin-1"), self.dependencies()
+        origin = site.encode("latin-1")
+        dependencies = self.dependencies()
         space = self._site.space_of(origin)
         if (
             space
@@ -352,7 +354,8 @@ class WebSocketConnection:
 
     def _hold(self, size: int) -> None:
         """Set the buffered input that is charged to this client. Raises Overloaded if that exceeds the budget."""
-        unfinished, more = self._sessions.unfinished, size - self._held_bytes
+        unfinished = self._sessions.unfinished
+        more = size - self._held_bytes
         if more > 0 and not unfinished.hold(self._stranger, more):
             raise too_many_incomplete_requests()
         if more < 0:
@@ -423,7 +426,8 @@ class WebSocketConnection:
 
     def hand_over(self) -> Session | None:
         """Release the session to the client's new connection, which usually arrives before this one is known to be lost."""
-        session, self._session = self._session, None
+        session = self._session
+        self._session = None
         self.fail(failure_of(InvalidRequest("this session was resumed on another connection")))
         self._abandon()
         return session
@@ -463,7 +467,8 @@ class WebSocketConnection:
             self._work.take(request)
 
     def _open(self, first: wire.SessionRequest, metadata: dict[str, str]) -> None:
-        caller, sessions = self._prove(metadata), self._sessions
+        caller = self._prove(metadata)
+        sessions = self._sessions
         if self.site:
             caller = caller.from_site(self.site, sessions.spaces_open_to(self.site))
         name = first.open.session if first.open.resumes else b""
@@ -480,7 +485,8 @@ class WebSocketConnection:
         if self._stranger is not None:
             self._backlog = Backlog(sessions.unfinished.untaken, self._transport, is_paused=not self._writable)
             self._backlog.wakes.add(self._count)
-            self._transport, self._throttle = self._backlog.transport, AnonymousSessionThrottle(session, self._backlog)
+            self._transport = self._backlog.transport
+            self._throttle = AnonymousSessionThrottle(session, self._backlog)
 
         self._greet(session.open(first, self._dependencies(), self._on_events, self._fail_soon, self._proof))
         self._set_writable(self._writable)

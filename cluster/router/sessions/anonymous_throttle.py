@@ -128,5 +128,6 @@ def _one_by_one(frame: wire.SessionRequest) -> Iterator[_ThrottledOperation]:
             single = wire.SendRun(
                 document=run.document, channel=run.channel, acked_through=run.acked_through, payloads=[payload]
             )
-            single.first_id, single.first_sequence = run.first_id + offset, run.first_sequence + offset
+            single.first_id = run.first_id + offset
+            single.first_sequence = run.first_sequence + offset
             yield _ThrottledOperation(wire.SessionRequest(sends=[single]), single.first_id, WRITE_BYTES)

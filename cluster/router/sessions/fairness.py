@@ -263,7 +263,8 @@ class _SharedStream(_LimitedStream):
 
     def submit(self, operations: list[Operation]) -> None:
         """Submit the operations whose principals are within their limits, and reject the others."""
-        fair, taken = self._fair, []
+        fair = self._fair
+        taken = []
         for operation in operations:
             principal = operation.principal
             if is_guest(principal):

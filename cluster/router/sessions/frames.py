@@ -165,7 +165,8 @@ def _fill_members(message: Message, members: dict[str, Raw]) -> None:
         if field.message_type is not None and field.message_type.GetOptions().map_entry:
             getattr(message, name).update(_metadata(text))
         elif field.is_repeated:
-            several, elements = getattr(message, name), _elements(text)
+            several = getattr(message, name)
+            elements = _elements(text)
             if len(elements) > ELEMENTS_MAX:
                 raise TooLarge(f"a frame may contain at most {ELEMENTS_MAX} operations", limit="operations_max")
             for each in elements:

@@ -119,7 +119,8 @@ class _RedactingStream:
         """Record and forward operations, dropping the trace context of anonymous callers."""
         self._asked.update([(each.id, (each.kind, each.space, each.key, each.principal)) for each in operations])
         if self._parents and self._stream.follow is not None:
-            parents, self._parents = self._parents, {}
+            parents = self._parents
+            self._parents = {}
             traced_ids = [each.id for each in operations if each.id in parents and not self._discreet.is_anyone(each.principal)]
             self._stream.follow({operation: parents[operation] for operation in traced_ids})
         self._stream.submit(operations)
@@ -135,6 +136,7 @@ class _RedactingStream:
                 if event.failure is not None and pending is not None:
                     redacted = self._discreet.redact(pending, event.failure)
                     if redacted is not event.failure:
-                        event.failure, event.payload = redacted, b""
+                        event.failure = redacted
+                        event.payload = b""
                         event.epoch = event.index = 0
         self._deliver(batch)

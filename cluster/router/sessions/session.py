@@ -172,7 +172,8 @@ class Session:
         if not first.HasField("open"):
             raise InvalidRequest("the first frame of a session must carry `open`")
         self._enter(first.open)
-        self._arrived, self._failed = arrived, failed
+        self._arrived = arrived
+        self._failed = failed
         self._proof = proof
         if self._stream is None:
             self._stream = self._backend.open(self._deliver, self._principal)
@@ -182,7 +183,8 @@ class Session:
 
     def build_opened(self, dependencies: Dependencies, proof: StreamToken | None) -> wire.SessionResponse:
         """Build the response that is sent when the session opens and after each token renewal. `proof` is the token, if any."""
-        limits, now_ms = self._limits, self._clock_ms()
+        limits = self._limits
+        now_ms = self._clock_ms()
         opened = wire.Opened(
             frame_bytes_max=limits.frame_bytes_max,
             operations_max=limits.operations_max,
@@ -203,7 +205,9 @@ class Session:
         """Handle the loss of the connection. Operations and watches stay open, so that the client can resume."""
         self.write_through = None
         self.left = {*self._open, *self._watches}
-        waiting, self._outgoing, self._outgoing_bytes = self._outgoing, [], 0
+        waiting = self._outgoing
+        self._outgoing = []
+        self._outgoing_bytes = 0
         self._much_since_ms = 0
         for event in waiting:
             self._drops(event)
@@ -311,7 +315,9 @@ class Session:
 
     def take_send(self, request: Send) -> bool:
         """Submit a single message. If it must be rejected, change nothing and return False; `take` reports the cause."""
-        identifier, limits, open_operations = request.id, self._limits, self._open
+        identifier = request.id
+        limits = self._limits
+        open_operations = self._open
         if identifier in open_operations or identifier in self._watches or not 0 < identifier <= NUMBER_MAX:
             return False
         if len(open_operations) >= limits.open_operations_max:
@@ -561,13 +567,15 @@ class Session:
 
         A single turn can queue more than any client reads before the next one.
         """
-        now_ms, most = self._clock_ms(), self._limits.outgoing_bytes_max
+        now_ms = self._clock_ms()
+        most = self._limits.outgoing_bytes_max
         if self._outgoing_bytes > max(BURST_BYTES_MAX, most):
             return True
         if self._much_since_ms and now_ms - self._much_since_ms < TAKING_MS:
             return False
         slow = self._much_since_ms > 0 and self._taken_bytes < most // TAKEN_PART
-        self._much_since_ms, self._taken_bytes = now_ms, 0
+        self._much_since_ms = now_ms
+        self._taken_bytes = 0
         return slow
 
 

@@ -139,7 +139,8 @@ class UnaryCalls:
         while True:
             try:
                 if first is not None:
-                    reply, first = first, None
+                    reply = first
+                    first = None
                 else:
                     async with asyncio.timeout_at(deadline):
                         reply = await self._attempt(operation, parent)
@@ -217,7 +218,8 @@ class UnaryCalls:
             self._deliver([Reply(started.operation.id, failure=failure_of(self._out_of_time(started.operation)))])
 
     def _submit(self) -> None:
-        batch, self._submitting = self._submitting, []
+        batch = self._submitting
+        self._submitting = []
         if self._parents and self._follow is not None:
             self._follow(self._parents)
             self._parents = {}

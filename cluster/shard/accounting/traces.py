@@ -252,7 +252,8 @@ class Traces:
         self, shard: ShardId, ticket: Ticket, entries: Iterable[list[LogCommand]], nodes: Iterable[NodeId]
     ) -> None:
         """Record that the entries with these commands are in the leader's log and are being replicated to `nodes`."""
-        encoded, self.encoded = self.encoded, []
+        encoded = self.encoded
+        self.encoded = []
         for offset, commands in enumerate(entries):
             for known, traced in encoded:
                 if known is commands:
@@ -306,9 +307,11 @@ class Traces:
         contexts = {offset: context for offset, context in entry.traces or () if len(context) == CONTEXT_BYTES}
         for live, ran in rows:
             for offset in contexts.keys() & ran.offsets:
-                parent, number = contexts[offset], ran.offsets.index(offset)
+                parent = contexts[offset]
+                number = ran.offsets.index(offset)
                 own = self._within("moot.apply", parent, location, offset)
-                command, outcome = ran.commands[number], ran.outcomes[number]
+                command = ran.commands[number]
+                outcome = ran.outcomes[number]
                 if is_new or was_new:
                     self._note(
                         "moot.apply",

@@ -65,7 +65,8 @@ def abort(live: LiveDocument, cause: Abort, epoch: int, now_ms: int) -> Outcome:
     if live.alive:
         live.aborted_ms = (*[each for each in live.aborted_ms if now_ms - each < ABORTS_KEPT_MS], now_ms)[-ABORTS_TO_FREEZE:]
         if len(live.aborted_ms) == ABORTS_TO_FREEZE:
-            live.frozen, live.aborted_ms = live.frozen or FREEZE_AFTER_POISON, ()
+            live.frozen = live.frozen or FREEZE_AFTER_POISON
+            live.aborted_ms = ()
     answer = canonical_json.encode({"limit": cause.limit, "where": cause.where})
     return Outcome(Code.BUDGET, answer, error=Runaway(cause.limit, cause.where, cause.source).diagnostic)
 

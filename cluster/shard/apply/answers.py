@@ -110,7 +110,8 @@ def deliver(origins: list[Origin], replies: dict[int, Reply], offsets: Iterable[
     for offset in offsets:
         stream = origins[offset][0]
         if stream != waiting:
-            waiting, lane = stream, turn.replies.setdefault(stream, [])
+            waiting = stream
+            lane = turn.replies.setdefault(stream, [])
         lane.append(replies[offset])
 
 

@@ -39,7 +39,8 @@ RECORD_BYTES_MAX: Final = 2 * 1024 * 1024
 """The largest checkpoint that one command can carry through the log."""
 ARCHIVE_PRINCIPAL = str(Principal("archive", "moot"))
 """The principal that sends these commands. Clients cannot impersonate it, because gateways reject the authority `moot`."""
-_SHELVE, _UNSHELVE = int(CommandKind.SHELVE), int(CommandKind.UNSHELVE)
+_SHELVE = int(CommandKind.SHELVE)
+_UNSHELVE = int(CommandKind.UNSHELVE)
 COLD_STORAGE_KINDS: Final = frozenset((_SHELVE, _UNSHELVE))
 
 
@@ -124,7 +125,8 @@ def offload(live: LiveDocument, command: LogCommand, cluster: bytes) -> bool:
     if live.waiting != NOT_WAITING:
         return False
     live.show()
-    live.pack, live.last_row = order.pack, order.last_row
+    live.pack = order.pack
+    live.last_row = order.last_row
     live.instance = live.program = live.heard = None
     live.sessions = SessionTable()
     live.clear_ring()
@@ -156,7 +158,8 @@ def reload(live: LiveDocument, body: bytes, program: Program) -> bool:
     live.take_sent(record)
     live.imported = record.imported
     live.created_epoch = record.created_epoch
-    live.pack, live.last_row = "", None
+    live.pack = ""
+    live.last_row = None
     live.code_revision = 0
     live.rested = True  # its history may have been truncated in the meantime
     return True

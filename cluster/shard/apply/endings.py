@@ -98,7 +98,8 @@ def settle(live: LiveDocument, command: LogCommand, outcome: Outcome, now_ms: in
     before = live.lifetime
     if live.instance is None:
         has_ended = outcome.deletes or before is not None or live.ended_ms
-        live.lifetime, live.ended_ms = None, now_ms if has_ended and not live.erased_ms else 0
+        live.lifetime = None
+        live.ended_ms = now_ms if has_ended and not live.erased_ms else 0
     elif not (period_ms := live.instance.delete_after_ms):
         live.lifetime = None
     elif before is None:

@@ -118,7 +118,8 @@ def check(live: LiveDocument, run: Run) -> None:
 
 def run(live: LiveDocument, run: Run) -> Outcome:
     """Create the document. The command takes the index after the exported position."""
-    order, program = order_of(run.payload), run.program(run.command.code_hash)
+    order = order_of(run.payload)
+    program = run.program(run.command.code_hash)
     begin_incarnation(live, run, program, program.load(live.id, order.state), order.index)
     live.imported = order.digest
     live.frozen = FREEZE_AFTER_POISON if order.frozen else ""

@@ -48,7 +48,8 @@ def is_purge(entry: Entry) -> bool:
 
 def apply(entry: Entry, index: LogIndex, cache: DocumentCache, history: HistoryStore, batch: Batch) -> list[LiveDocument]:
     """Apply an entry of purges, and return the documents, which are now blank. Raises StorageDamaged."""
-    note, floors = cache.purged, floors_of(entry)
+    note = cache.purged
+    floors = floors_of(entry)
     if index <= note.through:
         return []
     assert not cache.parked, "a parked document may lack a checkpoint, so replay would skip its creation"

@@ -64,7 +64,8 @@ def parse_history_name(name: str) -> HistoryName | None:
     if found is None:
         return None
     document, epoch, index, until_epoch, until_index, day, node, boot, number = found.groups()
-    start, until = (int(epoch), int(index)), (int(until_epoch), int(until_index))
+    start = (int(epoch), int(index))
+    until = (int(until_epoch), int(until_index))
     return HistoryName(bytes.fromhex(document), start, until, day, NodeId(node), int(boot), int(number))
 
 

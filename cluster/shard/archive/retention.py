@@ -108,7 +108,8 @@ def needed_for(
     since_ms = min([now_ms, max([end.now_ms for end in bases.values()], default=0)]) - days * DAY_MS
     oldest = {shard: base for shard, base in _oldest_needed(bases, since_ms).items() if base.timeline == timelines.get(shard)}
     owned = sorted([(bases[base].start, bases[base].end) for shard, base in oldest.items() if shard != SYSTEM_SHARD])
-    starts, ends = [start for start, _ in owned], [end for _, end in owned]
+    starts = [start for start, _ in owned]
+    ends = [end for _, end in owned]
     # Each range is compared only with its predecessor: a grandparent's base is of no use once the parent's log has expired.
     complete = all(start <= end for start, end in zip([*starts, HASH_SPACE], [0, *ends], strict=True))
     if not complete or SYSTEM_SHARD not in oldest or recovered_ms > since_ms:

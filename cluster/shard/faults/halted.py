@@ -87,7 +87,8 @@ def _has_applied(replica: ShardReplica, index: LogIndex, document: DocumentId) -
     if passed or not replica.cache.owns(document.space, document.key):
         return True
     try:
-        record, row = replica.cache.read_checkpoint(document), replica.stored.history.last(document)
+        record = replica.cache.read_checkpoint(document)
+        row = replica.stored.history.last(document)
         in_record = record is not None and decode_head(record).applied_through >= index
         return in_record or (row is not None and row_index(row.body) >= index)
     except StorageDamaged:

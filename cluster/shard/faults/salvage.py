@@ -73,7 +73,8 @@ class Salvage:
     """
 
     def __init__(self, engine: Engine, shard: ShardId, first: Configuration) -> None:
-        self._engine, self._shard = engine, shard
+        self._engine = engine
+        self._shard = shard
         log, knows_votes = ShardLog.open_damaged(engine, shard)
         self.log = log
         self.records = records = CheckpointStore(engine, shard)
@@ -111,7 +112,8 @@ class Salvage:
 
     def _read(self, log: ShardLog) -> list[LogIndex]:
         """Scan the log, and return the indexes of the corrupt entries up to the first one after `applied`."""
-        damaged, timed = [], b""
+        damaged = []
+        timed = b""
         for index, payload in log.checked_entries():
             if payload is None:
                 damaged.append(index)
@@ -165,7 +167,8 @@ class Salvage:
 
     def as_corrupt(self, why: str) -> Unsalvageable:
         """Return the description of this replica once one of its checkpoints has turned out to be unreadable."""
-        timeline, saved = self.configuration.lineage.timeline, max(self.saved, self.last_index)
+        timeline = self.configuration.lineage.timeline
+        saved = max(self.saved, self.last_index)
         return Unsalvageable(why, timeline, saved, log_unreadable=bool(self.damaged_through))
 
     def read_unapplied(self, last: LogIndex) -> tuple[Term, list[Run]]:
@@ -195,7 +198,8 @@ class Salvage:
 
         kept = tuple([index for index in self._configurations if index > self._cut])
         vote = log.hard_state.vote if log.hard_state.term == self.term else ReplicaId(0)
-        hard_state, end = HardState(Term(self.term), vote, kept), LogIndex(self.last_index + 1)
+        hard_state = HardState(Term(self.term), vote, kept)
+        end = LogIndex(self.last_index + 1)
         log.persist(batch, Persist(self.term, 0, hard_state, end, [], snapshot if self._cut > log.snapshot.index else None))
         self.records.put_metadata(batch, msgspec.msgpack.encode(self._metadata))
 
@@ -248,19 +252,23 @@ def read_salvage(engine: Engine, shard: ShardId, first: Configuration) -> Salvag
 
 def _remains(engine: Engine, shard: ShardId, first: Configuration, why: str) -> Unsalvageable:
     """Describe an unsalvageable replica from whichever parts of its storage are still readable."""
-    timeline, saved = first.lineage.timeline, LogIndex(1)  # a log that cannot be opened must not count as empty
+    # A log that cannot be opened must not count as empty.
+    timeline = first.lineage.timeline
+    saved = LogIndex(1)
     intact_through = LogIndex(0)
     with suppress(StorageDamaged):
         saved = max(saved, last_stored_entry(engine, shard))
         log, _ = ShardLog.open_damaged(engine, shard)
-        timeline, saved = max(timeline, _timeline_of(log)), log.last_index
+        timeline = max(timeline, _timeline_of(log))
+        saved = log.last_index
         if all(payload is not None for _, payload in log.checked_entries()):
             intact_through = log.last_index
     with suppress(StorageDamaged):
         records = CheckpointStore(engine, shard)
         saved = max(saved, records.written_through())
         saved_timeline, newest = _newest_in(records)
-        timeline, saved = max(timeline, saved_timeline), max(saved, newest)
+        timeline = max(timeline, saved_timeline)
+        saved = max(saved, newest)
     return Unsalvageable(why, timeline, saved, log_unreadable=intact_through < saved)
 
 
@@ -272,9 +280,11 @@ def _timeline_of(log: ShardLog) -> int:
 
 def _newest_in(records: CheckpointStore) -> tuple[int, LogIndex]:
     """Return the latest timeline and the latest entry that any checkpoint reflects."""
-    timeline, index = 0, int(max(records.written_through(), records.newest_saved()))
+    timeline = 0
+    index = int(max(records.written_through(), records.newest_saved()))
     for _, head in _heads(records):
-        timeline, index = max(timeline, head.epoch // EPOCHS_SKIPPED), max(index, head.applied_through)
+        timeline = max(timeline, head.epoch // EPOCHS_SKIPPED)
+        index = max(index, head.applied_through)
     return timeline, LogIndex(index)
 
 

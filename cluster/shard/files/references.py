@@ -68,7 +68,8 @@ class UploadedFiles:
         from `Uploads`.
         """
         assert live.instance is not None, "the document exists"
-        blobs, settings = live.instance.blobs, self._settings.by_space.get(operation.space)
+        blobs = live.instance.blobs
+        settings = self._settings.by_space.get(operation.space)
         if operation.offset < 0:
             if blobs is None or not blobs.takes_files:
                 raise InvalidRequest(

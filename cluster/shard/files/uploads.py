@@ -78,7 +78,9 @@ class Uploads:
 
         referenced: the files that the document already references.
         """
-        name, size, who = (operation.space, operation.key), operation.size, operation.principal
+        name = (operation.space, operation.key)
+        size = operation.size
+        who = operation.principal
         if (name, operation.upload) in self._open or self._files.find(name, operation.upload) is not None:
             return  # a retry after a lost response
         if operation.upload in self._files.holds:
@@ -122,7 +124,9 @@ class Uploads:
 
     def _check_quotas(self, operation: Operation, referenced: Mapping[str, int], settings: SpaceSettings | None) -> None:
         """Raise TooLarge if an upload would exceed a quota."""
-        name, size, who = (operation.space, operation.key), operation.size, operation.principal
+        name = (operation.space, operation.key)
+        size = operation.size
+        who = operation.principal
         file_max = FILE_BYTES if settings is None or settings.file_bytes_max is None else settings.file_bytes_max
         if size > file_max:
             raise TooLarge(f"the file exceeds the space's limit of {file_max} bytes", limit="file_bytes_max")
@@ -179,7 +183,8 @@ class Uploads:
         if operation.offset < upload.received:
             return None
 
-        data, number = operation.payload, operation.offset // part_bytes(upload.size, 0)
+        data = operation.payload
+        number = operation.offset // part_bytes(upload.size, 0)
         if len(data) != part_bytes(upload.size, number):
             raise InvalidRequest(
                 f"chunk {number} of this file must have {part_bytes(upload.size, number)} bytes, not {len(data)}"

@@ -29,7 +29,8 @@ def claim_indexes(engine: Engine, boot: int) -> bool:
 
 def drop_indexes(engine: Engine) -> None:
     """Delete the indexes of every shard and generation, including retired copies. No replica may be running."""
-    batch, start = Batch(), b""
+    batch = Batch()
+    start = b""
     while found := list(engine.scan(Family.WAITS, start, keys.WAITS_END, limit=1)):
         prefix = keys.waits_indexes(*keys.generation_of(found[0][0]))
         batch.delete_range(Family.WAITS, prefix, keys.after_prefix(prefix))

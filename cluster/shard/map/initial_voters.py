@@ -36,7 +36,8 @@ def _system_voters(nodes: list[NodeId], copies: int, hosts: Mapping[NodeId, str]
 
 def _spread(nodes: list[NodeId], count: int, hosts: Mapping[NodeId, str], held: Counter[NodeId]) -> list[NodeId]:
     """Choose `count` nodes, starting with the first. Prefers the hosts with the fewest so far, and then the emptiest nodes."""
-    chosen, used = [nodes[0]], [hosts[nodes[0]]]
+    chosen = [nodes[0]]
+    used = [hosts[nodes[0]]]
     while len(chosen) < count:
         best = min((node for node in nodes if node not in chosen), key=lambda node: (used.count(hosts[node]), held[node]))
         chosen.append(best)

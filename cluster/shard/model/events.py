@@ -130,7 +130,9 @@ class EventBuffer:
 
     def _reaches(self, index: int, who: Principal, rights: int) -> bool:
         pending = self._events[index]
-        admits, audience, admitted = pending.emission.admits, pending.emission.audience, pending.admitted.get(who)
+        admits = pending.emission.admits
+        audience = pending.emission.audience
+        admitted = pending.admitted.get(who)
         if admits is None:
             if admitted is not None:
                 return admitted

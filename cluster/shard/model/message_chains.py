@@ -84,7 +84,8 @@ class MessageChains:
     def count_hops(self, rows: Iterable[tuple[LiveDocument, ExecutedBatch]]) -> None:
         """Count the hops of the commands in an entry that this node has proposed and applied."""
         for live, ran in rows:
-            name, sends = live.id, live.sends
+            name = live.id
+            sends = live.sends
             if not sends and name not in self._discounts:
                 continue
             for index, command in enumerate(ran.commands, ran.first_index):

@@ -90,7 +90,8 @@ class MetadataCache:
         self.settings.adopt(metadata.settings)
 
         if metadata.spaces != tuple(self._spaces.values()):
-            before, self._spaces = self._spaces, {space.name: space for space in metadata.spaces}
+            before = self._spaces
+            self._spaces = {space.name: space for space in metadata.spaces}
             for name, space in before.items():
                 if self._spaces.get(name) != space:
                     self.on_deployed(name)

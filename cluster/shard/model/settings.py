@@ -115,7 +115,8 @@ class SettingsIndex:
         self._some_cut = any(kept_ms < math.inf for kept_ms in self._kept_ms.values())
 
         self.page_policies = {each.space: each.page_policy for each in settings if each.page_policy}
-        self.sites, self.open_to_pages = {}, {}
+        self.sites = {}
+        self.open_to_pages = {}
         for each in settings:
             for space in each.page_spaces or ():
                 self.open_to_pages.setdefault(space, set()).add(each.space)
@@ -252,5 +253,6 @@ def _is_space(value: Any) -> bool:
 
 
 def _invalid_setting(name: str, described: SettingDefinition, value: object) -> InvalidSetting:
-    text, legal = str(value)[:200], described.shape
+    text = str(value)[:200]
+    legal = described.shape
     return InvalidSetting(f"{name} = {text} is not legal: {legal}", setting=name, value=text, legal=legal)

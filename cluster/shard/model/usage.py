@@ -36,7 +36,8 @@ NAMES_MAX: Final = 1_000
 """The number of documents and principals per space whose usage is tracked individually."""
 WAIT_MS: Final = 50
 
-_principal, _steps = attrgetter("principal"), attrgetter("steps")
+_principal = attrgetter("principal")
+_steps = attrgetter("steps")
 
 
 class Payment(Struct, frozen=True, array_like=True):
@@ -167,11 +168,14 @@ class Usage:
             lease = self.leases.setdefault(balance.space, Lease())
             if balance.daily != lease.daily:
                 lease.empty_at = -1
-            lease.paid, lease.daily, lease.limited = balance.paid, balance.daily, balance.limited
+            lease.paid = balance.paid
+            lease.daily = balance.daily
+            lease.limited = balance.limited
 
     def charge(self, document: DocumentId, commands: Sequence[LogCommand], outcomes: Sequence[Outcome]) -> None:
         """Charge for one document's executed commands, which this node proposed."""
-        use, total = self._of(document.space), 0
+        use = self._of(document.space)
+        total = 0
         for principal, count, steps in by_principal(commands, outcomes):
             steps += MESSAGE_STEPS * count
             use.principals.add(principal, steps)
@@ -204,7 +208,8 @@ class Usage:
         for space in deleted:
             self.spaces.pop(space, None)
             if (lease := self.leases.get(space)) is not None:
-                lease.limited, lease.daily = False, 0
+                lease.limited = False
+                lease.daily = 0
 
     def _of(self, space: str) -> SpaceSteps:
         use = self.spaces.get(space)

@@ -43,7 +43,8 @@ def begin_pause(cache: DocumentCache, busy: BusyState) -> None:
 
 def end_run(cache: DocumentCache, busy: BusyState) -> None:
     """Return a busy document to the cache. Its run has finished or was cancelled."""
-    name, live = busy.id, busy.live
+    name = busy.id
+    live = busy.live
     cache.busy = {other: each for other, each in cache.busy.items() if each is not busy} or NO_ENTRIES
     cache.reads.unblock(name)
     del cache.reads.scheduler.busy[busy]

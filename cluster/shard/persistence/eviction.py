@@ -51,7 +51,8 @@ def evict(
 
     pinned, spared: the watched documents and one other, which are not evicted. Nor are those that a load has reserved.
     """
-    budget, documents = cache.budget, cache.documents
+    budget = cache.budget
+    documents = cache.documents
     if cache.totals is not None:
         cache.totals.forget_groups(GROUPS_SHARE * kept_bytes)
     current = cache.eviction = cache.eviction or EvictionPass(least_recently_used(documents))
@@ -116,7 +117,8 @@ def least_recently_used(documents: Mapping[Name, LiveDocument]) -> Iterator[list
 
     `documents` may change between steps. New documents are omitted, and removed ones may be included.
     """
-    names, runs = list(documents), []
+    names = list(documents)
+    runs = []
     while names:
         used_ms = {name: live.touched_ms for name in reversed(names[-SORTED_AT_ONCE:]) if (live := documents.get(name))}
         del names[-SORTED_AT_ONCE:]

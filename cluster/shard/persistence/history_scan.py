@@ -38,7 +38,8 @@ def scan_since(
     page: list[tuple[bytes, bytes]] = []
     read_bytes = old_rows = old_bytes = 0
     previous: DocumentId | None = None
-    rows, room = history.walk(after, documents), bytes_max
+    rows = history.walk(after, documents)
+    room = bytes_max
     while (room > 0 and len(page) < PAGE_ROWS) or not page:
         if (row := next(rows, None)) is None:
             if documents:
@@ -49,17 +50,22 @@ def scan_since(
             break
         name, body = history.unseal(*row)
         page.append((name, body))
-        after, read_bytes = name, read_bytes + len(name) + len(body)
+        after = name
+        read_bytes = read_bytes + len(name) + len(body)
         if row_index(body[keys.HISTORY_COUNT_BYTES :]) > since:
             continue
 
         document = keys.history_document_of(name)
         if document != previous:
-            previous, old_rows, old_bytes = document, 0, 0
-        old_rows, old_bytes = old_rows + 1, old_bytes + len(body)
+            previous = document
+            old_rows = 0
+            old_bytes = 0
+        old_rows = old_rows + 1
+        old_bytes = old_bytes + len(body)
         if old_rows >= SEEK_ROWS or old_bytes >= SEEK_BYTES:
             (epoch, index), searched_bytes = _find_last_old(history, document, keys.history_position(name), since)
-            previous, read_bytes = None, read_bytes + searched_bytes
+            previous = None
+            read_bytes = read_bytes + searched_bytes
             room -= searched_bytes
             after = max(name, history.name_at(document, epoch, max(0, index - 1)))
             rows = history.walk(after, documents)
@@ -69,14 +75,17 @@ def scan_since(
 def _find_last_old(history: HistoryStore, document: DocumentId, old: Position, since: LogIndex) -> tuple[Position, int]:
     """Return the position of the last old row, starting from the one at `old`, and the number of bytes read."""
     read_bytes = 0
-    low, high = old, (keys.EPOCH_MAX, keys.INDEX_MAX - 1)  # the rows up to `low` are old, and those after `high` are not
+    # The rows up to `low` are old, and those after `high` are not.
+    low = old
+    high = (keys.EPOCH_MAX, keys.INDEX_MAX - 1)
     middle = high
     with suppress(StorageDamaged):  # the scan reports the corrupt row if it needs it
         while low < high:
             row = history.last_within(document, low, middle)
             read_bytes += len(row.body) if row else 0
             if row is None or row_index(row.body) <= since:
-                low, old = middle, row.first if row else old
+                low = middle
+                old = row.first if row else old
             else:
                 high = (row.epoch, row.first_index - 1) if row.first_index else (row.epoch - 1, keys.INDEX_MAX - 1)
             middle = _between(low, high)

@@ -61,7 +61,8 @@ class HistoryTruncator:
         if first is None or row_time_ms(first.body) >= before_ms or not self._cache.owns(document.space, document.key):
             return
 
-        row, last = decode_first_row(first.body), self._history.last(document)
+        row = decode_first_row(first.body)
+        last = self._history.last(document)
         assert last is not None, "the history is not empty"
         unused = row_time_ms(last.body) < before_ms
         if unused and first == last and not row.record:
@@ -112,7 +113,8 @@ class HistoryTruncator:
         turn.
         """
         try:
-            first, stored = self._history.first(live.id), self._cache.read_checkpoint(live.id)
+            first = self._history.first(live.id)
+            stored = self._cache.read_checkpoint(live.id)
             if stored is not None and _end_of(stored) == (live.epoch, live.index):
                 if live.pack or decode_head(stored).format != STUB_FORMAT:
                     return True

@@ -57,7 +57,9 @@ def drop_packed(cache: DocumentCache, history: HistoryStore, document: DocumentI
     if not cache.owns(*name) or name in cache.held or cache.peek_even_if_busy(*name) is not None:
         return False
 
-    first, last, packed = history.first(document), history.last(document), cache.packed_row(document)
+    first = history.first(document)
+    last = history.last(document)
+    packed = cache.packed_row(document)
     if first is None or last is None or packed is None:
         return False
 
@@ -83,7 +85,8 @@ def put_back(
     record: the checkpoint from the pack.
     """
     with suppress(StorageDamaged):  # a later read of that history reports the corruption
-        stored, last = cache.read_checkpoint(document), history.last(document)
+        stored = cache.read_checkpoint(document)
+        last = history.last(document)
         if stored is None or decode_head(stored).format != STUB_FORMAT or (last is not None and last.first >= row.first):
             return
         if decode_record(stored).chain != decode_record(record).chain:

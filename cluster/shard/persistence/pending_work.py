@@ -104,23 +104,29 @@ class PendingWorkScanner:
     def _read_on(self, now_ms: float) -> None:
         """Read the next batch of names."""
         if self._cursor is None:
-            self._cursor, self._names = b"", [*self._cache.busy, *self._first()]
+            self._cursor = b""
+            self._names = [*self._cache.busy, *self._first()]
             if self._names:
                 return
 
         try:
             stored = self._index(self._cursor, AT_ONCE)
         except StorageDamaged as error:
-            self._cache.unreadable, self.due_ms = error.message, now_ms + LATER_MS
+            self._cache.unreadable = error.message
+            self.due_ms = now_ms + LATER_MS
             return
 
         if stored:
             self._cursor = stored[-1]
             self._names = [document_of(name) for name in reversed(stored)]
         elif self._busy:
-            self._names, self._busy, self.due_ms = self._busy, [], now_ms + LATER_MS
+            self._names = self._busy
+            self._busy = []
+            self.due_ms = now_ms + LATER_MS
         elif self._again:
-            self._cursor, self._again, self.due_ms = None, False, now_ms + LATER_MS
+            self._cursor = None
+            self._again = False
+            self.due_ms = now_ms + LATER_MS
         else:
             self.due_ms = _NEVER
 
@@ -129,4 +135,5 @@ class PendingWorkScanner:
         if self.due_ms < _NEVER:
             self._again = True
         else:
-            self._cursor, self.due_ms = None, now_ms + LATER_MS
+            self._cursor = None
+            self.due_ms = now_ms + LATER_MS

@@ -37,7 +37,8 @@ def is_memory_short(cache: DocumentCache, live: LiveDocument) -> bool:
 
 def postpone(cache: DocumentCache, live: LiveDocument) -> bool:
     """Queue an unsaved document if it has too much left to encode for one turn. Return whether it is queued."""
-    tree, dump = live.tree, live.sliced_dump
+    tree = live.tree
+    dump = live.sliced_dump
     if tree is None or tree.size_bytes() <= cache.budget.slice_bytes or (dump and dump.root is tree and dump.is_ready):
         return False
     cache.slicing = cache.slicing or {}

@@ -319,7 +319,8 @@ class StoredShard:
         except StorageDamaged:
             self._erase_all_history(shard, batch)
             return
-        self._stale_after, stale_end = after, 0 if after is None else end
+        self._stale_after = after
+        stale_end = 0 if after is None else end
         if stale_end != leaving.heir.stale_end:
             leaving.heir = msgspec.structs.replace(leaving.heir, stale_end=stale_end)
             self._records.put_transfer_note(batch, keys.SHARD_LEAVING, msgspec.msgpack.encode(leaving.heir))
@@ -430,7 +431,8 @@ class StoredShard:
 
         after = max(last_name, pieces[-1][0] if pieces else partial.after)
         interval_end = min(filter(None, (partial.interval_end, interval_end)), default=0)
-        through, doubted = max(partial.through, through), partial.doubted or doubted
+        through = max(partial.through, through)
+        doubted = partial.doubted or doubted
         self._note(PartialSnapshot(partial.generation, partial.point, through, after, interval_end, doubted), turn.batch)
 
     def note_damage(self, what: str, batch: Batch) -> None:
@@ -456,7 +458,8 @@ class StoredShard:
         assert partial is not None, "a snapshot was received"
         # The checkpoints say nothing about an earlier gap, or about the entries of another timeline.
         is_comparable = self.lacking is None and not partial.doubted and meta.configuration.lineage == self._cache.lineage
-        collected, old = self._collected, self._cache.generation
+        collected = self._collected
+        old = self._cache.generation
         self._records.set_generation(turn.batch, partial.generation)
         self._records.drop_generation(turn.batch, old)
         self.save_metadata(metadata, turn)
@@ -484,11 +487,15 @@ class StoredShard:
             keys.check_history_name(name)
         if pieces:
             self.asked_in_vain = False
-        last, erased, begun = None, LogIndex(0), True
+        last = None
+        erased = LogIndex(0)
+        begun = True
         for name, body in pieces:
             document = keys.history_document_of(name)
             if document != last:
-                last, erased, begun = document, LogIndex(0), True
+                last = document
+                erased = LogIndex(0)
+                begun = True
                 with suppress(StorageDamaged):  # a later read of that history reports the corruption
                     erased = erased_through(self._history, document)
                     begun = self._history.first(document) is not None
@@ -535,7 +542,8 @@ class StoredShard:
     def lack_only(self, first: LogIndex, last: LogIndex, turn: ReadyBuilder) -> None:
         """Narrow the missing range to (first, last], because the rest was handed over. This replica can now serve the rest."""
         assert self.lacking is not None, "some history is missing"
-        first, last = max(first, self.lacking.first), min(last, self.lacking.last)
+        first = max(first, self.lacking.first)
+        last = min(last, self.lacking.last)
         self._note_lacking(msgspec.structs.replace(self.lacking, first=first, last=last) if first < last else None, turn.batch)
 
     def history_complete(self, turn: ReadyBuilder) -> None:
@@ -550,9 +558,11 @@ class StoredShard:
         """Mark a range of history as missing. It is merged with any earlier range, so rows that already arrived are fetched
         again.
         """
-        before, self.changed = self.lacking, None
+        before = self.lacking
+        self.changed = None
         if before is not None:
-            first, last = min(first, before.first), max(last, before.last)
+            first = min(first, before.first)
+            last = max(last, before.last)
         if first < last:
             self._note_lacking(MissingHistory(first, last, b"", until_ms), batch)
 
@@ -651,7 +661,8 @@ def found_stored(
     Its checkpoints are already stored, and its history up to `history_last` arrives later.
     """
     found_log(shard, hard_state, meta, batch)
-    metadata, lacking = ShardMetadata(now_ms), MissingHistory(LogIndex(0), history_last, b"", now_ms)
+    metadata = ShardMetadata(now_ms)
+    lacking = MissingHistory(LogIndex(0), history_last, b"", now_ms)
     initialize_checkpoints(shard, generation, msgspec.msgpack.encode(metadata), msgspec.msgpack.encode(lacking), batch)
 
 

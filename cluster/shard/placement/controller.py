@@ -182,7 +182,8 @@ class Controller:
 
         A node looks idle until its shards have been measured, and a split cannot be undone, so it waits for their reports.
         """
-        period_ms, before = self._rules.split_load_after_ms, self._splittable_since_ms
+        period_ms = self._rules.split_load_after_ms
+        before = self._splittable_since_ms
         self._splittable_since_ms = {each: before.get(each, draft.now_ms) for each in splits.relieved_by_split(draft, stable)}
         return {
             shard: max(since_ms + LOAD_REPORT_PERIODS * period_ms, self._reshaped_ms + LOAD_PERIODS_MAX * period_ms)
@@ -239,7 +240,8 @@ def _finish_learner(draft: Draft, shard: ShardId, regrouping: CopysetRebalancer)
 
 def _notes(draft: Draft) -> dict[NodeId, NodeSummary]:
     """Return each node's known replica and leader counts, with a remark for operators."""
-    replicas, leads = draft.holds, draft.led
+    replicas = draft.holds
+    leads = draft.led
     unknown = len(draft.view.shards) - len(draft.known)
 
     notes = {}

@@ -41,7 +41,8 @@ class CopysetRebalancer:
 
     def observe(self, draft: Draft) -> None:
         """Abandon the round if the conditions for which it was planned have changed."""
-        view, factor = draft.view, draft.view.settings.replication_factor
+        view = draft.view
+        factor = draft.view.settings.replication_factor
         targets = [(node, view.nodes[node].zone, view.nodes[node].host) for node in draft.targets]
         conditions = (view.term, targets, len(view.shards), factor)
         if conditions != self._conditions:
@@ -72,7 +73,8 @@ class CopysetRebalancer:
 
     def voter_to_replace(self, draft: Draft, shard: ShardId, joining: NodeId) -> NodeId | None:
         """Return the voter that a replica on `joining` should replace for rebalancing, or None."""
-        report, destination = draft.known[shard], self._destinations.get(shard)
+        report = draft.known[shard]
+        destination = self._destinations.get(shard)
         if destination is None:
             return balance.voter_to_replace(draft, report, joining)
         voters = report.voters
@@ -138,7 +140,8 @@ def _movable(draft: Draft, shards: list[ShardId]) -> Generator[None, None, tuple
 
     A shard cannot if one of its voters must stay, for example on a drained node.
     """
-    targets, factor = set(draft.targets), draft.view.settings.replication_factor
+    targets = set(draft.targets)
+    factor = draft.view.settings.replication_factor
     current = {}
     tied: Counter[NodeId] = Counter()
     for shard in sorted(set(shards).union(*draft.at_rest.values()) - {SYSTEM_SHARD}):

@@ -58,7 +58,8 @@ def find_cells(draft: Draft, nodes: list[NodeId], used: Counter[Copyset]) -> Gen
         return sum(shared[node][other] for other in others)
 
     views = draft.view.nodes
-    zones, hosts = Counter(views[node].zone for node in free), Counter(views[node].host for node in free)
+    zones = Counter(views[node].zone for node in free)
+    hosts = Counter(views[node].host for node in free)
 
     def preference(node: NodeId, chosen: Copyset) -> tuple[int, ...]:
         # Use up the largest zones and hosts first, because nodes that are left over in one of them cannot form a cell.
@@ -109,7 +110,8 @@ def assign(
     current: Mapping[ShardId, Copyset], layout: Counter[Copyset], factor: int
 ) -> Generator[None, None, dict[ShardId, Copyset]]:
     """Return the destination of each shard that must move to reach a layout. Those that need the fewest moves come first."""
-    room, unassigned = layout.copy(), dict(current)
+    room = layout.copy()
+    unassigned = dict(current)
     destinations = {}
 
     for kept in range(factor, -1, -1):

@@ -225,7 +225,8 @@ def leader_loads(draft: Draft) -> Counter[NodeId | None]:
 
 def can_hand_over_half(draft: Draft, shard: ShardId, loads: Counter[NodeId | None]) -> bool:
     """Return whether `balance_load` would find another leader for half of a shard. `loads` is from `leader_loads`."""
-    report, half = draft.known[shard], load_of(draft, shard) / 2
+    report = draft.known[shard]
+    half = load_of(draft, shard) / 2
     before = loads[report.place.leader]
     return any(_is_relief(draft, before, max(before - half, loads[to] + half)) for to in able_to_lead(draft, report))
 

@@ -103,7 +103,8 @@ class Tolerance:
             counts = Counter(hosts.get(node, node) for node in voters)
             for host in [host for host, count in counts.items() if count > 1 and 2 * count >= len(voters)]:
                 room = Counter(hosts.get(node, node) for node in voters | able).values()
-                data, system = _can_separate(factor, room), _can_separate(max(factor, TOLERANT_VOTERS_MIN), room)
+                data = _can_separate(factor, room)
+                system = _can_separate(max(factor, TOLERANT_VOTERS_MIN), room)
                 if avoidable := [shard for shard in shards if (system if shard == SYSTEM_SHARD else data)]:
                     found.setdefault(host, set()).update(avoidable)
         return found

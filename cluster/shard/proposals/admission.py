@@ -159,7 +159,8 @@ class _Jobs(Flow):
 
     def __init__(self, job: Job, account: Account) -> None:
         super().__init__(job.command.space, _name_of(job), account)
-        self.key, self.principal = job.command.key, job.command.principal
+        self.key = job.command.key
+        self.principal = job.command.principal
         self.jobs: deque[Job] = deque()
         self.cost: HandlerCost | None = None
 
@@ -251,7 +252,8 @@ class Admission:
         """
         if self._queue or not self._has_room(applied):
             return False
-        work_ms, estimate = 0.0, self._scheduler.shares.estimate_ms
+        work_ms = 0.0
+        estimate = self._scheduler.shares.estimate_ms
         for _, operations in arrived:
             for payer, group in groupby(operations, _payer):
                 each_ms = estimate(*payer)
@@ -321,14 +323,18 @@ class Admission:
             self._remove(flow)
         for cost in list(self._throttled):
             self._unthrottle(cost)
-        self._due, self.commands, self._payloads_bytes = None, 0, 0
+        self._due = None
+        self.commands = 0
+        self._payloads_bytes = 0
         batches = sorted([batch for flow in flows if isinstance(flow, _Commands) for batch in flow.batches], key=lambda b: b[0])
         jobs = [job for flow in flows if isinstance(flow, _Jobs) for job in flow.jobs]
         return AdmittedBatch(jobs, [(stream, operations) for _, stream, operations in batches])
 
     def _flow_name(self, operation: Operation) -> tuple[str, str, str | None]:
         """Return the space, principal and key of the flow to which an operation belongs."""
-        space, principal, key = operation.space, operation.principal, operation.key
+        space = operation.space
+        principal = operation.principal
+        key = operation.key
         return space, principal, key if self._waiting_flows and self._queue.find(space, (principal, key)) else None
 
     def _commands_of(self, space: str, principal: str, key: str | None, now_ms: float) -> _Commands:
@@ -342,7 +348,8 @@ class Admission:
         return flow
 
     def _jobs_of(self, job: Job, now_ms: float) -> _Jobs:
-        space, key = job.command.space, job.command.key
+        space = job.command.space
+        key = job.command.key
         flow = self._queue.find(space, _name_of(job))
         if flow is None:
             flow = _Jobs(job, self._scheduler.shares.space(space, now_ms).principal(payer_of(key), now_ms))
@@ -412,7 +419,8 @@ class Admission:
         """Dequeue the commands for the next entry."""
         taken = AdmittedBatch([], [])
         rooms: dict[HandlerCost, int] = {}
-        due, self._due = self._due, None
+        due = self._due
+        self._due = None
         self._overtook = due is not None
         self._taken_ms = 0.0
 
@@ -457,7 +465,8 @@ class Admission:
             flow.batches.appendleft((number, stream, operations[count:]))
             operations = operations[:count]
 
-        dequeued, counted = operations, min(flow.counted, len(operations))
+        dequeued = operations
+        counted = min(flow.counted, len(operations))
         flow.counted -= counted
         if self._waiting_flows and flow.key is None:
             operations = [each for each in operations if not self._joins_waiting(number, stream, each)]
@@ -535,7 +544,9 @@ class Admission:
         self._look_ms = now_ms + LOOK_MS
 
         used_at_ms = math.inf if self._overflows else now_ms  # past usage takes no memory, so it does not count in an overflow
-        pace, room_ms, spaces = self._pace, 0.0, []
+        pace = self._pace
+        room_ms = 0.0
+        spaces = []
         for index, flows in enumerate(self._queue.by_space() if self.commands else ()):
             clients = [flow for flow in flows if isinstance(flow, _Commands) and _is_external(flow.principal)]
             waiting = [(flow.rank(used_at_ms), order, flow) for order, flow in enumerate(clients)]
@@ -549,7 +560,8 @@ class Admission:
         if room_ms >= 0:
             self._crowded_since_ms = None
         elif self._crowded_since_ms is None:
-            self._crowded_since_ms, self._crowded_entries = now_ms, 0
+            self._crowded_since_ms = now_ms
+            self._crowded_entries = 0
         patient = self._crowded_since_ms is None or now_ms - self._crowded_since_ms < PATIENCE_MS
         patient = patient or self._crowded_entries < PATIENCE_ENTRIES
 
@@ -573,7 +585,8 @@ class Admission:
             else:
                 heapq.heappop(waiting)
 
-        ahead_ms, refused = WAIT_MS_MAX - room_ms * pace, []
+        ahead_ms = WAIT_MS_MAX - room_ms * pace
+        refused = []
         for stream, operation, each_ms in reversed(cut):  # stagger the retries
             ahead_ms += each_ms * pace
             refused.append(ShedCommand(stream, operation, min(max(RETRY_MS_MIN, int(ahead_ms)), RETRY_MS_MAX)))

@@ -93,13 +93,15 @@ class AskLeases:
             return pending.next_ask(principal, 0)[1]
 
         if known.pending != pending.serial:
-            known.pending, known.places = pending.serial, {}
+            known.pending = pending.serial
+            known.places = {}
         cursor = known.places.get(principal)
         if cursor is None:
             cursor = known.places[principal] = _ScanCursor()
 
         while cursor.free:
-            ask, lease = pending.find_ask(cursor.free[0]), known.leases.get(cursor.free[0])
+            ask = pending.find_ask(cursor.free[0])
+            lease = known.leases.get(cursor.free[0])
             if ask is not None and (lease is None or not lease.until_ms):
                 return ask
             closed = cursor.free.popleft()
@@ -125,7 +127,8 @@ class AskLeases:
         if lease is None:
             lease = known.leases[ask] = Lease(principal, now_ms)
             self.count += 1
-        lease.stream, lease.until_ms = stream, now_ms + lease_ms
+        lease.stream = stream
+        lease.until_ms = now_ms + lease_ms
         lease.attempt += 1
         self._ends_at(lease.until_ms, name, ask)
         return lease
@@ -148,7 +151,9 @@ class AskLeases:
             self._drop(name, known, ask)
             return False
         if until_ms:
-            lease.stream, lease.until_ms, lease.interrupted = None, until_ms, False
+            lease.stream = None
+            lease.until_ms = until_ms
+            lease.interrupted = False
             self._ends_at(until_ms, name, ask)
             return False
 
@@ -159,7 +164,8 @@ class AskLeases:
         return True
 
     def _free(self, known: _Document, ask: str, lease: Lease) -> None:
-        lease.stream, lease.until_ms = None, 0.0
+        lease.stream = None
+        lease.until_ms = 0.0
         cursor = known.places.get(lease.principal)
         if cursor is not None:  # without a cursor, all asks are rescanned anyway
             cursor.free.append(ask)

@@ -95,13 +95,15 @@ class ColdStorageQueue(LeaderTask):
 
     def take_barrier(self) -> list[LogCommand]:
         """Dequeue the commands for the next entry."""
-        size, count = 0, 0
+        size = 0
+        count = 0
         for command in self.commands[:COMMANDS_MAX]:
             size += len(command.payload)
             if count and size > ENTRY_BYTES_MAX:
                 break
             count += 1
-        taken, self.commands = self.commands[:count], self.commands[count:]
+        taken = self.commands[:count]
+        self.commands = self.commands[count:]
         return taken
 
     def on_concluded(self, commands: list[LogCommand], replies: list[Reply], turn: ReadyBuilder) -> None:
@@ -111,7 +113,8 @@ class ColdStorageQueue(LeaderTask):
 
     def withdraw(self) -> list[Name]:
         """Drop the commands that are not yet proposed, and return their documents, which stay where they are."""
-        commands, self.commands = self.commands, []
+        commands = self.commands
+        self.commands = []
         return self._forget(commands)
 
     def _forget(self, commands: list[LogCommand]) -> list[Name]:
@@ -156,7 +159,8 @@ def await_reloads(replica: ShardReplica, cold: list[Waiting], turn: ReadyBuilder
 
 def is_used(replica: ShardReplica, name: Name, since_ms: float) -> bool:
     """Whether a document is watched, subscribed to or held, awaits a job or an upgrade, or was used after `since_ms`."""
-    cache, live = replica.cache, replica.cache.peek_even_if_busy(*name)
+    cache = replica.cache
+    live = replica.cache.peek_even_if_busy(*name)
     if live is not None and (live.touched_ms > since_ms or live.first_unsaved or name in cache.busy):
         return True
     if cache.totals is not None and cache.totals.awaits_upgrade(*name):

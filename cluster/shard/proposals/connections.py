@@ -60,7 +60,8 @@ LATER_MS: Final = 250
 """The retry delay for a document whose code is missing or that is being compared with other replicas."""
 
 _NEVER: Final = math.inf
-_CONNECT, _DISCONNECT = CommandKind.CONNECT.value, CommandKind.DISCONNECT.value
+_CONNECT = CommandKind.CONNECT.value
+_DISCONNECT = CommandKind.DISCONNECT.value
 
 Key = tuple[str, str, str]
 """(space, key, connection)."""
@@ -169,7 +170,8 @@ class Connections(LeaderTask):
     @classmethod
     def begin(cls, replica: ShardReplica) -> Connections:
         """See LeaderTask."""
-        reader, resume = replica.read_server.reader, replica.read_server.await_confirmation
+        reader = replica.read_server.reader
+        resume = replica.read_server.await_confirmation
         return cls(replica.cache, replica.fanout, reader.waiting_watches, reader.connection_grace_ms, resume)
 
     @staticmethod

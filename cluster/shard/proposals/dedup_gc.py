@@ -27,8 +27,9 @@ from cluster.shard.model.entries import SUBSCRIBER, CommandKind, LogCommand
 from cluster.shard.model.outbox_queries import WAITS_CHANNEL, PendingQuery, encode
 from cluster.shard.persistence.cache import DocumentCache
 
-FORGETS_FROM, KEEPS = 3 / 4, 1 / 2
-"""The high and low watermarks of a deduplication table, as fractions of its capacity."""
+# The high and low watermarks of a deduplication table, as fractions of its capacity.
+FORGETS_FROM = 3 / 4
+KEEPS = 1 / 2
 
 ASKED_AT_ONCE: Final = 64
 """The maximum number of senders queried per document, and of documents collected concurrently."""
@@ -104,7 +105,8 @@ class DedupGC:
 
     def take(self, now_ms: float) -> tuple[list[LogCommand], list[Cause]]:
         """Query more senders, and evict those that are confirmed. Returns the commands and their causal dependencies."""
-        commands, causes = [], []
+        commands = []
+        causes = []
         for name, crowded in list(self._crowded.items()):
             if crowded.missing or crowded.due_ms > now_ms or self._asked >= ASKED_MAX:
                 continue
@@ -120,7 +122,8 @@ class DedupGC:
                 payload = msgspec.json.encode(ForgetOrder(tuple(crowded.concluded)))
                 commands.append(LogCommand(_FORGET, *name, "", payload, SUBSCRIBER, b"", 0, 0, live.code_hash))
                 causes += crowded.causes
-                crowded.concluded, crowded.causes = [], []
+                crowded.concluded = []
+                crowded.causes = []
                 crowded.due_ms = now_ms + LATER_MS
             elif senders := live.heard.quietest(crowded.stay, ASKED_AT_ONCE):
                 crowded.missing = len(senders)
@@ -129,7 +132,8 @@ class DedupGC:
                     on_reply = partial(self._on_reply, crowded, heard)
                     self._ask(Kind.READ, heard.sender, str(live.id), WAITS_CHANNEL, encode(PendingQuery(heard.item)), on_reply)
             elif _remembers(live, FORGETS_FROM):  # all senders have been queried
-                crowded.stay, crowded.due_ms = 0, now_ms + LATER_MS
+                crowded.stay = 0
+                crowded.due_ms = now_ms + LATER_MS
             else:
                 del self._crowded[name]
         return commands, causes

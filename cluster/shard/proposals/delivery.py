@@ -75,7 +75,9 @@ class DeliveryStateMachine:
         cut: whether the item predates a truncation of the sender's history.
         creates: whether to create the target if it never existed.
         """
-        self._item, self._cut, self._creates = item, cut, creates
+        self._item = item
+        self._cut = cut
+        self._creates = creates
         if cut:
             return DeliveryAction.ASK
         return DeliveryAction.GLANCE if self.fence is None else DeliveryAction.DELIVER
@@ -107,7 +109,8 @@ class DeliveryStateMachine:
 
     def on_confirmation(self) -> DeliveryAction:
         """Handle the confirmation that this replica is still the leader and that the item is still pending."""
-        memory, self._dedup_state = self._dedup_state, None
+        memory = self._dedup_state
+        self._dedup_state = None
         assert memory is not None, "the target has reported a fence"
         if memory.standing is not TargetStatus.ALIVE:
             return DeliveryAction.CREATE

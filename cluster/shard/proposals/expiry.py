@@ -55,7 +55,8 @@ class Expiry:
     def take_visits(self, time_ms: int) -> list[Name]:
         """Return the documents that gained their first viewer or lost their last. Call this at the start of every step."""
         self._began_ms = self._began_ms or time_ms
-        names, self._fanout.visited = list(self._fanout.visited), NO_ENTRIES
+        names = list(self._fanout.visited)
+        self._fanout.visited = NO_ENTRIES
         if names:
             self._viewed = self._viewed or {}
             self._viewed.update(dict.fromkeys(names, time_ms))
@@ -78,7 +79,8 @@ class Expiry:
 
     def command(self, live: LiveDocument, time_ms: int) -> LogCommand | None:
         """Return the command that a document's lifetime needs now. None if there is none, or if expiry must wait."""
-        lifetime, watched = live.lifetime, live.id in self._fanout.documents
+        lifetime = live.lifetime
+        watched = live.id in self._fanout.documents
         if lifetime is None:
             return None
         if self._is_stale(live.id, lifetime):

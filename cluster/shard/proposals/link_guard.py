@@ -85,7 +85,8 @@ class LinkGuard(LeaderTask):
 
     def end(self, error: ClusterError, leader: str, turn: ReadyBuilder) -> list[Waiting]:
         """Break the reference cycle with the freshness, and redirect the operations that still wait."""
-        self._freshness.keeps, self._freshness.hurry = lambda name: False, lambda name: None
+        self._freshness.keeps = lambda name: False
+        self._freshness.hurry = lambda name: None
         redirect(self.waiting.release_all(), leader, turn)
         return NO_ITEMS
 
@@ -105,10 +106,12 @@ class LinkGuard(LeaderTask):
 
     def step(self, now_ms: float, time_ms: int, turn: ReadyBuilder) -> None:
         """Advance the grace periods, act on the changes of freshness, and retry the operations that waited for them."""
-        freshness, budget = self._freshness, self._cache.begin_slice()
+        freshness = self._freshness
+        budget = self._cache.begin_slice()
         if now_ms >= self._retry_ms:
             freshness.requested.update(self._unloaded)
-            self._unloaded, self._retry_ms = {}, math.inf
+            self._unloaded = {}
+            self._retry_ms = math.inf
 
         while self._may_load and budget.take_row():
             name, _ = freshness.requested.popitem(last=False)
@@ -132,7 +135,8 @@ class LinkGuard(LeaderTask):
 
     def _is_needed(self, name: Name) -> bool:
         """Return whether an operation, an ask, another document or an aggregate may depend on a document's links."""
-        totals, subscribers = self._cache.totals, self._fanout.subscribers
+        totals = self._cache.totals
+        subscribers = self._fanout.subscribers
         links = None if totals is None else totals.counted_links(name[0])
         if name[1].startswith(SHARED):
             return links is not None and name[1].removeprefix(SHARED) in links.sources
@@ -166,7 +170,8 @@ class LinkGuard(LeaderTask):
                 self._cache.want(name)
 
     def _notify(self, name: Name, turn: ReadyBuilder) -> None:
-        freshness, live = self._freshness, self._cache.peek_even_if_busy(*name)
+        freshness = self._freshness
+        live = self._cache.peek_even_if_busy(*name)
         program = live.program if live is not None and live.alive else None
         if program is not None and freshness.of(name, program.link_uses.watch) is Freshness.STALE:
             self._fanout.end_viewers(name, stale_link(), turn, lost=True)
@@ -174,7 +179,8 @@ class LinkGuard(LeaderTask):
         if subscribers is not None and subscribers.depends_on_links(name):
             subscribers.note_change(name)
 
-        totals, key = self._cache.totals, name[1]
+        totals = self._cache.totals
+        key = name[1]
         if totals is None or (counted := totals.counted_links(name[0])) is None or not counted.sources:
             return
         if key in counted.followed:

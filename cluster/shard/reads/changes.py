@@ -180,7 +180,9 @@ class Feed:
         """
         stored = (each for each in store.changes(cursor.index, cursor.key) if each[1] not in self._pins)
         found: list[Raw] = []
-        size, previous, was_named = 0, (cursor.index, cursor.key), False
+        size = 0
+        previous = (cursor.index, cursor.key)
+        was_named = False
         for position, key, number in merge(stored, self._pinned.irange((cursor.index, f"{cursor.key}\0"))):
             if position > last:
                 break
@@ -195,7 +197,8 @@ class Feed:
             was_named = entry.segment < end and (bool(value) or self._reports_absence(entry, position > cursor.since))
             if was_named:
                 found.append(Raw(msgspec.json.encode({"document": key, "value": Raw(value or b"null")})))
-            size, previous = size + len(body), (position, key)
+            size = size + len(body)
+            previous = (position, key)
         return ChangePage(
             end, Cursor(cursor.basis, last + 1, "", cursor.since) if cursor.index <= last else cursor, False, found
         )
@@ -234,7 +237,8 @@ class PublicFeed(Feed):
         return was_listed or entry.key in self._removed or bool(self._value_of(entry))
 
     def _value_of(self, entry: Entry) -> bytes:
-        value, public = super()._value_of(entry), decode_outline(self.aggregate.outline).public_indexes
+        value = super()._value_of(entry)
+        public = decode_outline(self.aggregate.outline).public_indexes
         return value if value and not public.isdisjoint(entry.parts[self._name].listings) else b""
 
     def _masks(self, outline: bytes) -> bool:

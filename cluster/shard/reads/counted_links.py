@@ -33,7 +33,9 @@ class CountedLinks:
     """
 
     def __init__(self, space: str, cache: DocumentCache) -> None:
-        self._space, self._cache, self._store = space, cache, cache.indexer.store(space)
+        self._space = space
+        self._cache = cache
+        self._store = cache.indexer.store(space)
         self.sources: dict[str, tuple[Freshness, bytes]] = {}
         self.followed: dict[str, Freshness] = {}
         self.confirmed_at = 0
@@ -103,7 +105,8 @@ class CountedLinks:
                 self.note_document(key, self._scan_index)
 
         for key in list(islice(self._unchecked, 2 * AT_ONCE)):
-            index, entry = self._unchecked.pop(key), self._store.entry(key, batch)
+            index = self._unchecked.pop(key)
+            entry = self._store.entry(key, batch)
             if (freshness := self._check(key, entry.links)) is Freshness.CONFIRMING:
                 since, until_ms = self._unconfirmed.get(key, (index, now_ms + PATIENCE_MS))
                 self._unconfirmed[key] = min(since, index), until_ms
@@ -141,7 +144,8 @@ class CountedLinks:
 
     def _check(self, key: str, copies: Mapping[str, bytes]) -> Freshness:
         """Return the state of a document's copies, and have it followed if a source that responds does not confirm one."""
-        name, freshness = (self._space, key), self._cache.get_freshness()
+        name = (self._space, key)
+        freshness = self._cache.get_freshness()
         doubted = {link: self.sources[link][0] for link, digest in copies.items() if self._watch(link)[1] != digest}
         for link in filter(doubted.get, doubted):
             self._blocked.setdefault(link, {})[key] = None

@@ -32,5 +32,6 @@ def _memory(live: LiveDocument | None, operation: Operation) -> DedupState:
     standing = TargetStatus.ALIVE if live.alive else TargetStatus.DELETED
     if live.heard is None:
         return DedupState(standing, (live.epoch, 0))
-    fence, last = (live.epoch, live.heard.forgets), live.heard.last(sender_in(operation.principal))
+    fence = (live.epoch, live.heard.forgets)
+    last = live.heard.last(sender_in(operation.principal))
     return DedupState(standing, fence) if last is None else DedupState(standing, fence, last.item, last.code, last.answer)

@@ -141,7 +141,8 @@ class LiveQueryRegistry:
 
     def take_affected(self) -> list[Waiting]:
         """Do a slice of the comparisons. Remove and return the queries whose result may have changed."""
-        met, cost = [], 0
+        met = []
+        cost = 0
         while self._changes and cost < COMPARED_AT_ONCE:
             cost += 1
             if self._candidates:
@@ -162,7 +163,9 @@ class LiveQueryRegistry:
     def take_all(self) -> list[Waiting]:
         """Remove and return all queries."""
         taken = [(stream, question.operation) for stream, question in self._by_stream.items()]
-        self._by_stream, self._by_row, self._lengths = {}, {}, {}
+        self._by_stream = {}
+        self._by_row = {}
+        self._lengths = {}
         self._changes.clear()
         self._candidates.clear()
         return taken

@@ -41,7 +41,10 @@ class OutdatedDocuments:
     """
 
     def __init__(self, space: Space, cache: DocumentCache, unlisted: UnlistedCode, programs: ProgramCache) -> None:
-        self._space, self._cache, self._unlisted, self._programs = space, cache, unlisted, programs
+        self._space = space
+        self._cache = cache
+        self._unlisted = unlisted
+        self._programs = programs
         self._store = cache.indexer.store(space.name)
         self._codes = [code for code in self._store.census(cache.interval[1]).codes if code != space.code_hash]
         """The code versions whose documents have yet to be searched."""
@@ -97,7 +100,8 @@ class OutdatedDocuments:
 
     def examine(self, key: str) -> bool:
         """Record whether a document is outdated, and return whether it can be upgraded now."""
-        space, cache = self._space, self._cache
+        space = self._space
+        cache = self._cache
         self._keys.pop(key, None)
         found = cache.peek_with_stubs(space.name, key) or cache.read_checkpoint(DocumentId(space.name, key))
         state = decode_record(found) if isinstance(found, bytes) else found
@@ -107,7 +111,8 @@ class OutdatedDocuments:
             if differs := changes_exports(space, key, state.code_hash, self._programs):
                 self._keys[key] = 1 + len(state.shown or b"") // BYTES_PER_WEIGHT
         except CodeMissing:
-            differs, self._keys[key] = False, 1
+            differs = False
+            self._keys[key] = 1
         return differs
 
     def begin_round(self) -> None:
@@ -117,19 +122,23 @@ class OutdatedDocuments:
         """Start the pause. A batch shares a log entry, so it ends with its first upgrade."""
         if self._requested_ms is not None:
             took_ms = min(now_ms - self._requested_ms, BATCH_TIMEOUT_MS)
-            self._requested_ms, self._resumes_ms = None, now_ms + PAUSE_FACTOR * took_ms
+            self._requested_ms = None
+            self._resumes_ms = now_ms + PAUSE_FACTOR * took_ms
 
     def upgrade(self, now_ms: float) -> None:
         """Request a batch of upgrades. The documents take turns, so one that cannot be upgraded blocks no other."""
         self._sought = min(len(self._keys) + BATCH_WEIGHT, OUTDATED_MAX)
         self.search()
 
-        self._requested_ms, self._resumes_ms, room = now_ms, now_ms + BATCH_TIMEOUT_MS, BATCH_WEIGHT
+        self._requested_ms = now_ms
+        self._resumes_ms = now_ms + BATCH_TIMEOUT_MS
+        room = BATCH_WEIGHT
         if self._unsearched is None:  # otherwise the same documents would be retried until the round ends
             self._allowance = min(self._allowance, len(self._keys))
         for key, weight in list(islice(self._keys.items(), min(self._allowance, BATCH_WEIGHT))):
             if room <= 0:
                 break
-            self._allowance, room = self._allowance - 1, room - weight
+            self._allowance = self._allowance - 1
+            room = room - weight
             if self.examine(key):
                 self._cache.touch((self._space.name, key))

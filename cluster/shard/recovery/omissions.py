@@ -105,7 +105,8 @@ def _naming_later_entries(order: ShardRecovery, copy: StoredCopy) -> ShardRecove
 
     The source's extent may stem from a single checkpoint, and the copy's extent omits whatever follows a corrupt entry.
     """
-    replica, log = copy.replica, order.log_extent
+    replica = copy.replica
+    log = order.log_extent
     is_split_off = any(each.at <= order.start and each.index <= log.index for each in (*order.splits, *replica.splits))
     if copy.start != order.log_start or replica.loaded or is_split_off:
         return order

@@ -195,7 +195,8 @@ class ShardRecovery:
     @property
     def continuation(self) -> Continuation:
         """The summary against which stored copies are checked."""
-        hashes, history = (self.start, self.end, self.log_start), (self.history_gap, self.history_deleted)
+        hashes = (self.start, self.end, self.log_start)
+        history = (self.history_gap, self.history_deleted)
         return Continuation(self.shard, *hashes, self.extent, self.forfeited, *history, self.splits)
 
     def keeps_less_than(self, other: ShardRecovery) -> bool:

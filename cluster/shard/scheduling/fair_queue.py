@@ -165,7 +165,10 @@ class FairQueue(Generic[F]):
         if not space.flows:
             del self._spaces[flow.space]
         if not self._spaces:
-            self._suspended, self._timers, self._slow, self._lane_ms = {}, [], {}, math.inf
+            self._suspended = {}
+            self._timers = []
+            self._slow = {}
+            self._lane_ms = math.inf
 
     def first(self) -> F | None:
         """Return the flow to serve next, or None if all are suspended."""
@@ -207,7 +210,8 @@ class FairQueue(Generic[F]):
         one, which is the least likely to belong to the burst that caused the presumption.
         """
         if flow.active:
-            flow.active, self._lane_ms = False, -math.inf
+            flow.active = False
+            self._lane_ms = -math.inf
             rank = next(_numbers) if (key, "") in cost.known else -flow.number
             heapq.heappush(self._slow.setdefault(cost, []), (rank, flow))
 

@@ -91,7 +91,9 @@ class HandlerCost:
         """Count runs that were applied or dropped. The costs of applied ones are already recorded."""
         if applied:
             grown = max(self.window, self._earned, min(self.window + runs, 2 * max(self.in_flight, runs)))
-            self.window, self._limit, self._earned = min(grown, self._limit), _UNLIMITED, 0
+            self.window = min(grown, self._limit)
+            self._limit = _UNLIMITED
+            self._earned = 0
         self.in_flight = max(0, self.in_flight - runs)
         self._active_ms = now_ms
 

@@ -59,13 +59,16 @@ class SlowLane:
     def note_cheap(self, document: Name, now_ms: float) -> None:
         """Record that a cheap run has been requested or has ended."""
         if document != self._cheap:
-            self._cheap, self._cheap_before_ms = document, self._cheap_ms
+            self._cheap = document
+            self._cheap_before_ms = self._cheap_ms
         self._cheap_ms = now_ms
 
     def note_expensive(self, now_ms: float, took_ms: float, read: Name | None = None) -> None:
         """Record an expensive run, whether or not it had a turn. `read` is its document, unless it was a command."""
         self._usage.charge(now_ms, took_ms)
-        self._ran_ms, self._paused_until_ms, self._read = now_ms, now_ms + PAUSE * took_ms, read
+        self._ran_ms = now_ms
+        self._paused_until_ms = now_ms + PAUSE * took_ms
+        self._read = read
         self._offered_ms = None
 
     def active_until_ms(self, besides: Name | None) -> float:

@@ -129,7 +129,8 @@ class FileStore:
         """
         self.has_orphans = False
         complete: set[bytes] = set()
-        start, end = keys.FILE_PARTS, keys.after_prefix(keys.FILE_PARTS)
+        start = keys.FILE_PARTS
+        end = keys.after_prefix(keys.FILE_PARTS)
         while first := [key for key, _ in self._engine.scan(_FILES, start, end, limit=1)]:
             receipt = first[0].removeprefix(keys.FILE_PARTS)[:RECEIPT_BYTES]
             if self._engine.get(_FILES, keys.file_receipt(receipt)) is None:

@@ -105,7 +105,8 @@ class HistoryStore:
         """Return the epochs that have stored commands, in order. Reads one key per epoch."""
         prefix = keys.history_document(self._shard, document)
         found: list[int] = []
-        start, end = prefix, keys.after_prefix(prefix)
+        start = prefix
+        end = keys.after_prefix(prefix)
         while pairs := list(self._engine.scan(_HISTORY, start, end, limit=1)):
             found.append(keys.history_position(pairs[0][0])[0])
             start = keys.history_entry(prefix, found[-1] + 1, 0)
@@ -114,7 +115,8 @@ class HistoryStore:
     def earliest_index(self, document: DocumentId, epoch: int) -> int | None:
         """Return the first stored index of an epoch, or None. Reads only the key."""
         prefix = keys.history_document(self._shard, document)
-        start, end = keys.history_entry(prefix, epoch, 0), keys.history_entry(prefix, epoch, keys.INDEX_MAX)
+        start = keys.history_entry(prefix, epoch, 0)
+        end = keys.history_entry(prefix, epoch, keys.INDEX_MAX)
         for key, _ in self._engine.scan(_HISTORY, start, end, limit=1):
             return keys.history_position(key)[1]
         return None
@@ -148,8 +150,10 @@ class HistoryStore:
 
     def ending_at(self, document: DocumentId, position: tuple[int, int]) -> StoredCommands | None:
         """Return the row whose last command is at this position, if any. Raises StorageDamaged."""
-        prefix, (epoch, index) = keys.history_document(self._shard, document), position
-        start, end = keys.history_entry(prefix, epoch, 0), keys.history_entry(prefix, epoch, index + 1)
+        prefix = keys.history_document(self._shard, document)
+        (epoch, index) = position
+        start = keys.history_entry(prefix, epoch, 0)
+        end = keys.history_entry(prefix, epoch, index + 1)
         found = self._one(start, end, reverse=True)
         return found if found is not None and found.last == position else None
 
@@ -161,7 +165,8 @@ class HistoryStore:
         Raises StorageDamaged.
         """
         prefix = keys.history_document(self._shard, document)
-        first, end = keys.history_entry(prefix, *start), keys.history_entry(prefix, *until)
+        first = keys.history_entry(prefix, *start)
+        end = keys.history_entry(prefix, *until)
         pairs = scan_bytes(self._engine, _HISTORY, first, end, limit_bytes)
         return [stored_commands(key, keys.unseal(_HISTORY, key, value)) for key, value in pairs]
 

@@ -65,5 +65,6 @@ class HistoryCursor:
 
     def _advance(self) -> tuple[bytes, bytes]:
         pair = self._peek()
-        self.start, self._pair = pair[0] + b"\0", None
+        self.start = pair[0] + b"\0"
+        self._pair = None
         return pair

@@ -105,7 +105,8 @@ class ShardLog:
         Also returns whether the hard state is intact. Raises StorageDamaged if the snapshot position or the terms are
         unreadable.
         """
-        log, has_hard_state = cls(engine, shard), True
+        log = cls(engine, shard)
+        has_hard_state = True
         try:
             log._hard_state = log._load(keys.SHARD_HARD_STATE, _decode_hard_state) or NO_HARD_STATE
         except StorageDamaged:
@@ -147,14 +148,17 @@ class ShardLog:
 
         runs: list[Run] = []
         payloads: list[bytes] = []
-        run_first, run_term, size = first, Term(-1), 0
+        run_first = first
+        run_term = Term(-1)
+        size = 0
         for index, term, payload in self._entries(first, last):
             size += len(payload)
             if size > bytes_max and index > first:
                 break
             if term != run_term:
                 payloads = []
-                run_first, run_term = index, term
+                run_first = index
+                run_term = term
                 runs.append(Run(run_first, run_term, payloads))
             payloads.append(payload)
         return runs
@@ -210,11 +214,14 @@ class ShardLog:
         kept = bisect_left(self._term_starts, index)
         if kept < len(self._term_starts):
             batch.delete_range(_META, keys.term_start(self._shard, index), keys.term_start(self._shard, keys.INDEX_MAX))
-            self._term_starts, self._terms = self._term_starts[:kept], self._terms[:kept]
+            self._term_starts = self._term_starts[:kept]
+            self._terms = self._terms[:kept]
         self._last_index = LogIndex(index - 1)
 
     def _append(self, batch: Batch, run: Run) -> None:
-        payloads, term, index = run.payloads, run.term, run.first_index
+        payloads = run.payloads
+        term = run.term
+        index = run.first_index
         assert payloads, "a run is never empty"
         assert index == self._last_index + 1, f"run starts at {index}, log ends at {self._last_index}"
         if not self._terms or term != self._terms[-1]:
@@ -233,7 +240,8 @@ class ShardLog:
             self.reset(batch, snapshot)
             return
         next_index = snapshot.index + 1
-        start, end = keys.log_entry(self._shard, self.first_index), keys.log_entry(self._shard, next_index)
+        start = keys.log_entry(self._shard, self.first_index)
+        end = keys.log_entry(self._shard, next_index)
         batch.delete_range(_LOG, start, end)
         # Keep the start of the first remaining entry's term, even if it precedes that entry.
         stale = max(0, bisect_right(self._term_starts, next_index) - 1)
@@ -242,7 +250,8 @@ class ShardLog:
         if stale:
             last_stale = self._term_starts[stale - 1]
             batch.delete_range(_META, keys.term_start(self._shard, 0), keys.term_start(self._shard, last_stale + 1))
-            self._term_starts, self._terms = self._term_starts[stale:], self._terms[stale:]
+            self._term_starts = self._term_starts[stale:]
+            self._terms = self._terms[stale:]
         self._set_snapshot(batch, snapshot)
 
     def _set_snapshot(self, batch: Batch, snapshot: SnapshotMeta) -> None:
@@ -260,7 +269,8 @@ class ShardLog:
 
     def _drop_entries(self, batch: Batch) -> None:
         _drop_entries(self._shard, batch)
-        self._term_starts, self._terms = (), ()
+        self._term_starts = ()
+        self._terms = ()
 
     def _load(self, kind: int, decode: Callable[[bytes], _Stored]) -> _Stored | None:
         key = keys.shard_meta(self._shard, kind)
@@ -274,7 +284,8 @@ class ShardLog:
             raise self._corruption_error(f"cannot decode the metadata value of kind {kind}: {error}") from error
 
     def _load_term_starts(self) -> None:
-        start, end = keys.term_start(self._shard, 0), keys.term_start(self._shard, keys.INDEX_MAX)
+        start = keys.term_start(self._shard, 0)
+        end = keys.term_start(self._shard, keys.INDEX_MAX)
         starts: list[LogIndex] = []
         terms: list[Term] = []
         for key, value in self._engine.scan(_META, start, end):
@@ -284,11 +295,13 @@ class ShardLog:
                 raise self._corruption_error(f"the term does not increase at index {keys.term_start_index(key)}")
             starts.append(keys.term_start_index(key))
             terms.append(term)
-        self._term_starts, self._terms = tuple(starts), tuple(terms)
+        self._term_starts = tuple(starts)
+        self._terms = tuple(terms)
 
     def _find_last_index(self) -> LogIndex:
         """Find the last index by scanning from first_index. A lower start would iterate over all compacted entries."""
-        start, end = keys.log_entry(self._shard, self.first_index), keys.log_entry(self._shard, keys.INDEX_MAX)
+        start = keys.log_entry(self._shard, self.first_index)
+        end = keys.log_entry(self._shard, keys.INDEX_MAX)
         for key, _ in self._engine.scan(_LOG, start, end, limit=1):
             if keys.log_entry_index(key) != self.first_index:
                 raise self._corruption_error(f"first entry is {keys.log_entry_index(key)}, expected {self.first_index}")
@@ -316,8 +329,10 @@ class ShardLog:
 
     def _entries(self, first: LogIndex, last: LogIndex) -> Iterator[tuple[LogIndex, Term, bytes]]:
         """Yield the verified entries first..last. Raises StorageDamaged if one is missing, corrupt or of the wrong term."""
-        (_, seed), unpack = _prefix_and_seed(self._shard), _HEADER.unpack_from
-        expected, end = first, keys.log_entry(self._shard, last + 1)
+        (_, seed) = _prefix_and_seed(self._shard)
+        unpack = _HEADER.unpack_from
+        expected = first
+        end = keys.log_entry(self._shard, last + 1)
 
         while expected <= last:
             chunk = self._engine.scan(_LOG, keys.log_entry(self._shard, expected), end, limit=SCAN_ENTRIES)
@@ -344,16 +359,22 @@ class ShardLog:
 
 def last_stored_entry(engine: Engine, shard: ShardId) -> LogIndex:
     """Return the index of the last entry on disk, even in a corrupt log, or 0 if there is none."""
-    start, end = keys.log_entry(shard, 0), keys.log_entry(shard, keys.INDEX_MAX)
+    start = keys.log_entry(shard, 0)
+    end = keys.log_entry(shard, keys.INDEX_MAX)
     return next((keys.log_entry_index(key) for key, _ in engine.scan(_LOG, start, end, limit=1, reverse=True)), LogIndex(0))
 
 
 def put_entries(shard: ShardId, run: Run, batch: Batch) -> None:
     """Store entries at their indexes. An open ShardLog does not see them, so external callers must follow with `found_log`."""
     # The loop runs once per entry, so it does minimal work and inlines Batch.put.
-    (prefix, seed), packed_term, term = _prefix_and_seed(shard), _TERM.pack(run.term), run.term
-    pack_index, pack_header, append = _INDEX.pack, _HEADER.pack, batch.operations.append
-    size, index = 0, run.first_index
+    (prefix, seed) = _prefix_and_seed(shard)
+    packed_term = _TERM.pack(run.term)
+    term = run.term
+    pack_index = _INDEX.pack
+    pack_header = _HEADER.pack
+    append = batch.operations.append
+    size = 0
+    index = run.first_index
     for payload in run.payloads:
         packed_index = pack_index(index)
         checksum = crc32(payload, crc32(packed_index + packed_term, seed))

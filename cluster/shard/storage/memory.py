@@ -44,7 +44,8 @@ class _Table:
         return before
 
     def delete_range(self, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
-        low, high = bisect_left(self.keys, start), bisect_left(self.keys, end)
+        low = bisect_left(self.keys, start)
+        high = bisect_left(self.keys, end)
         removed = [(key, self.values.pop(key)) for key in self.keys[low:high]]
         if removed:
             del self.keys[low:high]
@@ -85,7 +86,8 @@ class MemoryEngine:
         self._check()
         assert limit is None or limit >= 0
         table = self._tables[family]
-        low, high = bisect_left(table.keys, start), bisect_left(table.keys, end)
+        low = bisect_left(table.keys, start)
+        high = bisect_left(table.keys, end)
         if limit is not None and high - low > limit:
             low, high = (high - limit, high) if reverse else (low, low + limit)
         keys = table.keys[low:high]

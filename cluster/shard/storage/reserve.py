@@ -63,7 +63,8 @@ class Reserve:
         self.held = self._length = 0
         with contextlib.suppress(FileNotFoundError):
             found = os.stat(self.path)
-            self.held, self._length = min(found.st_size, found.st_blocks * 512), found.st_size
+            self.held = min(found.st_size, found.st_blocks * 512)
+            self._length = found.st_size
 
     def _cut(self, length: int) -> None:
         with contextlib.suppress(FileNotFoundError):

@@ -27,7 +27,9 @@ NUMBERS_AHEAD: Final = 1_000
 """The gap in file numbers that is left for RocksDB, which is still running and may create files of its own."""
 _ADDED: Final = rb"\xc8\x01([\x00-\x7f])\xc9\x01%c%s"
 """The manifest record that adds a column family: tag 200 with the family's ID, and tag 201 with its name."""
-_PUT, _DELETION, _RANGE_DELETION = b"\x05", b"\x04", b"\x0e"
+_PUT = b"\x05"
+_DELETION = b"\x04"
+_RANGE_DELETION = b"\x0e"
 
 
 def family_numbers(directory: Path) -> dict[Family, bytes]:
@@ -170,7 +172,8 @@ def _name_ahead(newest: Path) -> Path:
 
 def _prefix_length(text: bytes) -> bytes:
     """Prefix the bytes with their length as a varint."""
-    length, head = len(text), bytearray()
+    length = len(text)
+    head = bytearray()
     while length > 0x7F:
         head.append(length & 0x7F | 0x80)
         length >>= 7

@@ -30,7 +30,8 @@ def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Bat
     counts as corrupt entries. A hole in an unused generation only discards the progress of a snapshot transfer. In any other
     case the copy is marked as damaged, and StorageDamaged is raised after the last batch.
     """
-    lacks_history, damage = False, None
+    lacks_history = False
+    damage = None
     for (family, old), (_, new) in zip(keys.shard_prefixes(source), keys.shard_prefixes(target), strict=True):
         try:
             for pairs in _slices(engine, source, family, old, keys.after_prefix(old)):
@@ -63,10 +64,9 @@ def _copy_current(engine: Engine, family: Family, source: ShardId, target: Shard
     """Copy only the current generation, which may lie between unreadable blocks. Returns whether all of it is readable."""
     with suppress(StorageDamaged):
         generation = CheckpointStore(engine, source).generation
-        old, new = (
-            keys.checkpoints_prefix(source, generation),
-            keys.checkpoints_prefix(target, generation),
-        )  # WAITS has the same
+        # WAITS has the same.
+        old = keys.checkpoints_prefix(source, generation)
+        new = keys.checkpoints_prefix(target, generation)
         for pairs in _slices(engine, source, family, old, keys.after_prefix(old)):
             yield _move_to_prefix(family, pairs, new)
         return True
@@ -103,7 +103,8 @@ def _slices(engine: Engine, shard: ShardId, family: Family, start: bytes, end: b
 def _entries_within(engine: Engine, shard: ShardId, start: bytes, end: bytes) -> Iterator[Pairs]:
     """Yield the readable log entries in a range. Each is sought by its index, so an unreadable block hides no others."""
     log, _ = ShardLog.open_damaged(engine, shard)
-    indexes, key_of = range(log.first_index, log.last_index + 1), partial(keys.log_entry, shard)
+    indexes = range(log.first_index, log.last_index + 1)
+    key_of = partial(keys.log_entry, shard)
     for key in map(key_of, indexes[bisect_left(indexes, start, key=key_of) : bisect_left(indexes, end, key=key_of)]):
         try:
             yield list(engine.scan(Family.LOG, key, key + b"\0", limit=1))
@@ -120,7 +121,8 @@ def _ends_intact(engine: Engine, prefix: bytes) -> bool:
 
 def mark_damaged(shard: ShardId, why: str) -> Batch:
     """Return a batch that marks a copy as damaged, so that it cannot be salvaged."""
-    batch, key = Batch(), keys.shard_meta(shard, keys.SHARD_DAMAGED)
+    batch = Batch()
+    key = keys.shard_meta(shard, keys.SHARD_DAMAGED)
     batch.put(Family.META, key, keys.seal(Family.META, key, why.encode()))
     return batch
 

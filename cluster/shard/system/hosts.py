@@ -44,7 +44,8 @@ def hosts_of(space: str, metadata: ClusterMetadata) -> list[str]:
 
 def decide(request: AssignHosts, now: ClusterMetadata, by: str, now_ms: int) -> ClusterMetadata:
     """Return the metadata with a space's new names, or the same object if nothing changes. Raises InvalidRequest."""
-    space, before = request.space, hosts_of(request.space, now)
+    space = request.space
+    before = hosts_of(request.space, now)
     names = sorted({*request.hosts, *(before if request.adds else ())})
     if names == before:
         return now

@@ -105,7 +105,8 @@ def _trim_log(recoveries: tuple[Recovery, ...], semantics: int) -> tuple[Recover
 
 def _above(now: ClusterMetadata, request: Recover) -> ClusterMetadata:
     """Advance the metadata's versions past the copy of every survivor, which may stem from a history that is now lost."""
-    shard_map, behind = now.shard_map, max(0, request.version - 1 - now.version)
+    shard_map = now.shard_map
+    behind = max(0, request.version - 1 - now.version)
     return replace(
         now,
         version=now.version + behind,
@@ -123,7 +124,8 @@ def _move_to_survivors(before: MapState, rows: tuple[RecoveredShard, ...], skipp
     for shard in before.shards:
         row = found.get(shard.shard)
         if row is not None:
-            placements, configured = (Placement(row.replica, row.source),), LogIndex(row.last_index + 1)
+            placements = (Placement(row.replica, row.source),)
+            configured = LogIndex(row.last_index + 1)
             shard = replace(shard, epoch=shard.epoch + 1, replicas=placements, configured=configured)
         shards.append(shard)
     next_replica = max(before.next_replica, *[row.replica + 1 for row in found.values()], 0)

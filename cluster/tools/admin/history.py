@@ -91,7 +91,8 @@ async def read_history(
     """
     commands: list[Any] = []
     answered = None
-    page, longest = PAGE, PAGE_MAX
+    page = PAGE
+    longest = PAGE_MAX
     while True:
         wanted = min(page, limit - len(commands)) if limit else page
         try:
@@ -107,7 +108,9 @@ async def read_history(
             if skips_gaps and isinstance(error, HistoryTrimmed) and "epoch" in error.details:
                 # The page has a gap. The error says only where the gap ends, so its start is found by bisection.
                 if wanted == 1:
-                    first, page, longest = int(error.details["earliest"]), PAGE, PAGE_MAX
+                    first = int(error.details["earliest"])
+                    page = PAGE
+                    longest = PAGE_MAX
                 else:
                     page = longest = wanted // 2
             elif wanted > PAGE:
@@ -166,12 +169,14 @@ async def _most_complete(routes: Mapping[str, NodeRoute], target: DocumentId, re
     asked = await _first_running(routes, holders, target)
     ask = _caller(routes[asked])
 
-    best, failure = None, None
+    best = None
+    failure = None
     try:
         best = await read(ask)
         current = best.position
     except HistoryTrimmed as error:
-        failure, current = error, _position((await _inspect(ask, target)).position)
+        failure = error
+        current = _position((await _inspect(ask, target)).position)
 
     for node in holders[holders.index(asked) + 1 :]:
         if best is None or any(best.shortfall):
@@ -235,11 +240,13 @@ async def list_commands(
     async def read(ask: Ask) -> Listing:
         if last is None:
             commands, answer = await read_history(ask, target, epoch, first, limit, archived=True, skips_gaps=True)
-            start, reaches_end = first, not limit or len(commands) < limit
+            start = first
+            reaches_end = not limit or len(commands) < limit
         else:
             commands, answer = await read_end(ask, target, epoch, last)
             is_short = len(commands) < last and (epoch or answer.epochs[-1]) == answer.position.epoch
-            start, reaches_end = max(answer.position.index - last + 1, answer.earliest_index) if is_short else 0, True
+            start = max(answer.position.index - last + 1, answer.earliest_index) if is_short else 0
+            reaches_end = True
 
         rows = [command_row(each) for each in commands]
         listed = epoch or max(answer.epochs, default=0)
@@ -260,14 +267,17 @@ async def list_across_restores(
     addresses: Sequence[NodeRoute], target: DocumentId, first: int, limit: int, last: int | None = None
 ) -> Listing:
     """Like `list_commands`, for the latest epoch together with the earlier ones from which only restores separate it."""
-    rows, gaps, epoch = list[dict[str, Any]](), list[Gap](), 0
+    rows = list[dict[str, Any]]()
+    gaps = list[Gap]()
+    epoch = 0
     while True:
         try:
             part = await list_commands(addresses, target, epoch, first, limit, last)
         except HistoryTrimmed:  # `first` may belong to an earlier epoch
             if not first or not (part := await list_commands(addresses, target, epoch, 0, limit)).starts_at_restore:
                 raise
-        rows, gaps = part.rows + rows, part.gaps + gaps
+        rows = part.rows + rows
+        gaps = part.gaps + gaps
         if not part.starts_at_restore or position_of(rows[0]).index <= first or (last is not None and len(rows) >= last):
             break
         epoch = position_of(rows[0]).epoch - 1
@@ -280,7 +290,8 @@ async def list_across_restores(
 
 async def position_at_time(addresses: Sequence[NodeRoute], target: DocumentId, time_ms: float) -> Position | None:
     """Return a document's position at a time, or None if it did not exist yet. Raises HistoryTrimmed or HistoryGap."""
-    epoch, count = 0, 1
+    epoch = 0
+    count = 1
     while True:
         listing = await list_commands(addresses, target, epoch, 0, 0, count)
         if earlier := [row for row in listing.rows if row["time_ms"] <= time_ms]:
@@ -404,7 +415,9 @@ async def export_from(
     inspected = await _inspect(ask, target)
     if not inspected.exists:
         raise UnknownDocument(f"{target} was never created")
-    position, warnings, archived = _position(inspected.position), list[str](), False
+    position = _position(inspected.position)
+    warnings = list[str]()
+    archived = False
     epochs, record, begins_at = await _beginning(ask, target, warnings.append)
     if back_to is not None and (back_to[0] or min(position.epoch, begins_at[0]), back_to[1]) < begins_at:
         archived = True

@@ -217,7 +217,8 @@ async def _recent(target: DocumentId, ask: Ask, why_not: str) -> CachedHistory:
 async def _extend(past: CachedHistory, inspected: Any) -> bool:
     """Append new commands to a cached history. Returns False if the history must be fetched from scratch."""
     last = past.commands[-1]["position"] if past.commands else {"epoch": 0, "index": 0}
-    epoch, index = inspected.position.epoch, inspected.position.index
+    epoch = inspected.position.epoch
+    index = inspected.position.index
     if past.has_gap or epoch != last["epoch"] or index < last["index"] or (index > COMMANDS_MAX and not past.why_not):
         return False
 

@@ -79,5 +79,6 @@ def find_matches(text: str, value: Any, path: str) -> Iterator[Row]:
         return
     shown = value if isinstance(value, str) else json.dumps(value)
     if (at := shown.lower().find(text.lower())) >= 0:
-        begin, end = max(0, at - AROUND), at + len(text) + AROUND
+        begin = max(0, at - AROUND)
+        end = at + len(text) + AROUND
         yield {"path": path, "around": f"{'…' if begin else ''}{shown[begin:end]}{'…' if end < len(shown) else ''}"}

@@ -174,7 +174,9 @@ class DashboardServer:
         return StreamingResponse(self._server.until_stopped(self._events()), media_type="text/event-stream")
 
     async def _events(self) -> AsyncGenerator[bytes]:
-        readings, shown, sampled = self._readings, Row(), 0
+        readings = self._readings
+        shown = Row()
+        sampled = 0
         self._streams += 1
         try:
             while True:
@@ -183,7 +185,8 @@ class DashboardServer:
                     shown = readings.status
                     yield event("status", self._status(shown))
                 if readings.sampled > sampled:
-                    new, sampled = readings.sampled - sampled, readings.sampled
+                    new = readings.sampled - sampled
+                    sampled = readings.sampled
                     yield event("samples", list(readings.samples)[-new:])
                 await changed.wait()
         finally:
@@ -251,11 +254,13 @@ class DashboardServer:
 
     async def _list_documents(self, request: Request) -> tuple[list[str], bool]:
         """Return the first documents whose keys have the requested prefix, and whether there are more."""
-        space, prefix = one(request, "space"), one(request, "prefix")
+        space = one(request, "space")
+        prefix = one(request, "prefix")
         check_space(space)
 
         found: list[str] = []
-        token, route = "", await self._readings.find_gateway()
+        token = ""
+        route = await self._readings.find_gateway()
         while len(found) <= DOCUMENTS_SHOWN_MAX:
             page = await ask_documents(
                 route, "List", space=space, key_prefix=prefix, page_size=DOCUMENTS_SHOWN_MAX + 1, page_token=token

@@ -357,7 +357,8 @@ class DevelopmentServer:
         return JSONResponse({"arguments": call.arguments})
 
     async def _blob(self, request: Request) -> Response:
-        who, hash = one(request, "as"), one(request, "hash")
+        who = one(request, "as")
+        hash = one(request, "hash")
         if not is_blob_hash(hash):
             raise InvalidRequest("a blob hash must have 64 hexadecimal digits")
         arguments = request.query_params.get("arguments", "").encode()
@@ -418,7 +419,8 @@ class DevelopmentServer:
         return JSONResponse(self._node.code())
 
     async def _live(self, request: Request) -> Response:
-        whos, document = list(dict.fromkeys(_principals(request))), self._document(request)
+        whos = list(dict.fromkeys(_principals(request)))
+        document = self._document(request)
         for who in whos:
             self._node.viewer(who, document)  # validates the names before the stream starts
         return self._stream(self._events(whos, document))
@@ -454,7 +456,8 @@ class DevelopmentServer:
                     for who in whos:
                         viewer = self._node.viewer(who, document)
                         if viewer is not viewers.get(who):  # initially, and after a restart
-                            viewers[who], sent[who] = viewer, 0
+                            viewers[who] = viewer
+                            sent[who] = 0
                             viewer.readers += 1
                 for who, viewer in viewers.items():
                     if sent[who] != viewer.revision:

@@ -82,7 +82,8 @@ class DevelopmentWorkers(NodeTaskBackend):
             return
 
         self._seen = seen
-        before, self._functions = self._functions, {}
+        before = self._functions
+        self._functions = {}
 
         try:
             paths = worker_files(self._root, below=self._below)
@@ -100,7 +101,8 @@ class DevelopmentWorkers(NodeTaskBackend):
 
     def take(self) -> None:
         """Dispatch the open asks that are due."""
-        now, open_ids = self.now(), set()
+        now = self.now()
+        open_ids = set()
         for who, functions in self._functions.items():
             for document, asked in self._node.open_asks(who):
                 open_ids.add(asked.id)

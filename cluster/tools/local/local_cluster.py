@@ -501,7 +501,8 @@ class LocalCluster:
         if is_free(port, kind):
             return
 
-        who, next_step = "a program of another user", "stop it"
+        who = "a program of another user"
+        next_step = "stop it"
         with contextlib.suppress(psutil.Error, OSError):
             if (process := holder_of(port, kind)) is not None:
                 who = f"{process.name()} (process {process.pid})"
@@ -631,7 +632,8 @@ class LocalCluster:
         for _, process in found:
             self._signal(process, signal.SIGTERM)
             self._signal(process, signal.SIGCONT)
-        deadline, polite = time.monotonic() + STOP_TIMEOUT_S, True
+        deadline = time.monotonic() + STOP_TIMEOUT_S
+        polite = True
         for node, process in found:
             try:
                 self._await_exit(node, process, max(0.1, deadline - time.monotonic()))
@@ -680,7 +682,8 @@ class LocalCluster:
         self._registry.highest = max(self._registry.highest, written.highest)
         self.nodes[:] = [node for node in self.nodes if node.number in newest]
         for node in self.nodes:
-            node.pid, node.created_s = newest[node.number].pid, newest[node.number].created_s
+            node.pid = newest[node.number].pid
+            node.created_s = newest[node.number].created_s
         del self.routers[len(written.routers) :]
         for router, current in zip(self.routers, written.routers, strict=False):
             for name, value in asdict(current).items():  # another command may have recreated it with other ports

@@ -34,7 +34,8 @@ class NodeSecrets:
     def __init__(self, data_dir: Path) -> None:
         try:
             data_dir = min(process_directories(data_dir).values(), key=_is_down, default=data_dir)
-            identity, cluster = load_directory_identity(data_dir), load_cluster_file(data_dir)
+            identity = load_directory_identity(data_dir)
+            cluster = load_cluster_file(data_dir)
             secrets = SecretsDirectory(data_dir).load()
         except PermissionError as error:
             raise WrongUsage(
@@ -66,7 +67,8 @@ class NodeSecrets:
 
 
 def _is_down(data_dir: Path) -> bool:
-    identity, cluster = load_directory_identity(data_dir), load_cluster_file(data_dir)
+    identity = load_directory_identity(data_dir)
+    cluster = load_cluster_file(data_dir)
     if identity is None or cluster is None:
         return True
     return not any(_listening_at(each) for each in cluster.peers if each.node_id == identity.node_id)

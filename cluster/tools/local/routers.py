@@ -17,7 +17,8 @@ POLL_S: Final = 0.05
 
 async def wait_for_router(local: LocalCluster, router: LocalNode, timeout_s: float) -> None:
     """Wait until a router serves clients. Raises CommandFailed if it exits or the time runs out."""
-    deadline, route = time.monotonic() + timeout_s, access_to_local(local).at(router.address)
+    deadline = time.monotonic() + timeout_s
+    route = access_to_local(local).at(router.address)
     while local.process(router) is not None and time.monotonic() < deadline:
         try:
             await ask_one(route, "ListNodes")

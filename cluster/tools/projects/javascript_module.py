@@ -103,7 +103,8 @@ def join_parts(parts: dict[str, bytes], folder: Path, merge: str, optimise: str,
     (folder / "stubs").write_bytes(wasmtime.wat2wasm(f"(module {' '.join(stubs.values())})"))
     modules = [each for role in ("runtime", "memory", "world", "stubs") for each in (str(folder / role), role)]
     features = [f"--enable-{name}" for name in FEATURES]
-    whole, small = folder / "whole", folder / "small"
+    whole = folder / "whole"
+    small = folder / "small"
     _run(merge, *modules, *features, "--skip-export-conflicts", "-o", str(whole))
     whole.write_bytes(_restrict_exports(whole.read_bytes(), exported))
     _run(optimise, str(whole), *features, *PASSES, "-o", str(small))
@@ -152,7 +153,8 @@ def _imports(section: bytes) -> Iterator[tuple[str, str, int, bytes]]:
     for _ in range(count):
         module, at = text(section, at)
         name, at = text(section, at)
-        begin, kind = at, section[at]
+        begin = at
+        kind = section[at]
         if kind == _FUNCTION:
             _, at = number(section, at + 1)
         elif kind == _GLOBAL:

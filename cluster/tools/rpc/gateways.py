@@ -59,7 +59,8 @@ async def _choose_route(node: str, announced: str, through: NodeRoute, cluster: 
             return False
         return bool(status.node_id == node and status.cluster_id == cluster)
 
-    straight, around = through.access.at(announced), through.passed_on(node)
+    straight = through.access.at(announced)
+    around = through.passed_on(node)
     direct, indirect = await asyncio.gather(leads(straight), leads(around))
     return around if indirect and not direct else straight
 

@@ -68,7 +68,8 @@ def value_of(message: Any, name: str) -> Any:
 
     An unset message or optional field becomes None, except that an unset position becomes "0.0".
     """
-    field, value = message.DESCRIPTOR.fields_by_name[name], getattr(message, name)
+    field = message.DESCRIPTOR.fields_by_name[name]
+    value = getattr(message, name)
     inner = field.message_type
     if inner is not None and inner.name == "Position":
         return f"{value.epoch}.{value.index}"

@@ -112,7 +112,8 @@ def hoarding_clients(rows: Rows) -> Bottlenecks:
     """Report principals that use a large share of their stream or watch limit on a node, which usually indicates a leak."""
     for row in rows:
         for each in row["clients"]:
-            who, where = each["principal"], row["node_id"]
+            who = each["principal"]
+            where = row["node_id"]
             if each["streams"] >= HELD_SHARE_MAX * row["streams_max"]:
                 text = f"{who} has {each['streams']:,} sessions and other streams open on {where} (max {row['streams_max']:,})"
                 yield text, "check that the client closes them; if it needs this many, raise principal_streams_max"

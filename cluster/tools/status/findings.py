@@ -159,7 +159,8 @@ def _secrets(data: dict[str, Any]) -> Iterator[Finding]:
         return
 
     old = "the stolen ones are still valid" if secrets["stolen_in_use"] else "the old ones are still valid"
-    severity, maker = "error" if secrets["stolen_in_use"] else "warning", secrets["made_by"]
+    severity = "error" if secrets["stolen_in_use"] else "warning"
+    maker = secrets["made_by"]
     if secrets["missing"]:
         text = f"no reachable node has the new secrets that {maker} generated, so {old}"
         yield finding(severity, "secrets", text, f"start {maker}; if it is lost or slow to return: moot secrets rotate")
@@ -216,7 +217,8 @@ def _vitals(model: ClusterModel) -> Iterator[Finding]:
     for name, row in model.nodes.items():
         if name in model.down or name in model.silent:
             continue
-        free, least = row["disk_free_bytes"], row["disk_free_bytes_min"]
+        free = row["disk_free_bytes"]
+        least = row["disk_free_bytes_min"]
         if name not in model.full and free is not None and least is not None and free < 2 * least:
             text = f"{name}: {size(free)} of disk left; below {size(least)} it rejects commands"
             yield finding("warning", "disk", text, "free up disk space")
@@ -245,7 +247,8 @@ def _time(data: dict[str, Any]) -> Iterator[Finding]:
 def _maintenance(data: dict[str, Any], now_ms: int) -> Iterator[Finding]:
     worked_on = data["maintenance"]
     if worked_on is not None:
-        host, left_ms = worked_on.get("host"), max(0, worked_on["until_ms"] - now_ms)
+        host = worked_on.get("host")
+        left_ms = max(0, worked_on["until_ms"] - now_ms)
         name = f"host {host}" if host else worked_on["node_id"]
         argument = f"--host {host}" if host else name
         text = f"{name} is under maintenance for {duration(left_ms)} more: it leads no shards and its replicas stay in place"

@@ -25,7 +25,8 @@ def incomplete_copies(answers: Sequence[Any], alive: Set[str]) -> Row:
     answers: the GetStatus responses of all nodes.
     alive: the nodes that are running.
     """
-    incomplete, lost = [], set()
+    incomplete = []
+    lost = set()
     for answer in answers:
         for row in map(row_of, answer.replicas_incomplete):
             if row["missing"] == _UNAVAILABLE and alive >= set(row["voters"]):

@@ -193,7 +193,8 @@ class ClusterModel:
 
     def lacks_nodes_without(self, leaving: Set[NodeId]) -> bool:
         """Return whether too few other nodes could take over the replicas of `leaving`. See `cluster.shard.placement.drain`."""
-        able, factor = self.able, self.data["copies_wanted"] or 0
+        able = self.able
+        factor = self.data["copies_wanted"] or 0
         sets = {half for halves in self.voters.values() for half in halves if half & leaving}
         return any(len((half | able) - leaving) < min(factor, len(half)) for half in sets)
 
@@ -206,7 +207,8 @@ def _is_full(row: Row) -> bool:
     """Return whether a node is out of disk space. Before release 0.5, only its gossip shows this."""
     if row.get("disk_full") is not None:
         return bool(row["disk_full"])
-    free, least = row["disk_free_bytes"], row["disk_free_bytes_min"]
+    free = row["disk_free_bytes"]
+    least = row["disk_free_bytes_min"]
     return free is not None and least is not None and free < least
 
 

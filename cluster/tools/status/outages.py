@@ -83,7 +83,8 @@ def _absence(row: Row) -> str:
 
 def _explain_absence(model: ClusterModel, node: NodeId) -> Finding | None:
     """Return the finding for an absent node if the reason for its absence is known."""
-    row, data = model.nodes[node], model.data
+    row = model.nodes[node]
+    data = model.data
     runs = row.get("process") in (None, "running")
     # The clock offset of a node is known only while it is connected.
     if runs and data["secrets"] is not None and abs(row["clock_ahead_ms"] or 0) > GOSSIP_OFF_MS_MAX:

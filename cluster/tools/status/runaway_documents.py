@@ -46,7 +46,8 @@ def stalled_asks(rows: Rows) -> Bottlenecks:
         alike = [each for each in asks if (each["principal"], each["attempts"] > 0) == (principal, is_failing)]
         workers = f"the workers of {principal}" if principal else "workers"
         for space, found in _by_space([{"asks": alike}], "asks").items():
-            names, waited = _names(space, found), duration(max(each["waiting_ms"] for each in found))
+            names = _names(space, found)
+            waited = duration(max(each["waiting_ms"] for each in found))
             if is_failing:
                 attempts = counted(max(each["attempts"] for each in found), "attempt")
                 yield f"{workers} keep failing on the asks of {names}: {attempts} in {waited}", "check their output"

@@ -87,10 +87,14 @@ def _failure_domains(model: ClusterModel) -> list[Row]:
 def _domain_row(model: ClusterModel, reported: Row) -> Row:
     """Complete a node's report on a failure domain. The node does not know the faults of replicas on other nodes."""
     nodes = sorted(reported["nodes"], key=natural_order)
-    stops, why, tolerated = reported["shards_stopped"], reported["why"], reported["failures_tolerated"]
+    stops = reported["shards_stopped"]
+    why = reported["why"]
+    tolerated = reported["failures_tolerated"]
     if model.voters:
         loss = model.tolerance.loss(reported["name"], nodes)
-        stops, why, tolerated = list(loss.stops), loss.why or None, loss.failures_tolerated
+        stops = list(loss.stops)
+        why = loss.why or None
+        tolerated = loss.failures_tolerated
 
     last_copies = sorted(model.last_copies_on(set(nodes)))
     impacts = [f"{numbers(sorted(model.unavailable))} would remain unavailable"] if model.unavailable else []

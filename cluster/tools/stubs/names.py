@@ -19,7 +19,8 @@ class Names:
 
     def take(self, wanted: str) -> str:
         """Allocate `wanted`, adding the lowest numeric suffix that makes it unique if it is taken."""
-        name, number = wanted, 1
+        name = wanted
+        number = 1
         while name in self._taken:
             number += 1
             name = f"{wanted}{number}"

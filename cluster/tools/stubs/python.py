@@ -200,7 +200,8 @@ class _Writer:
         return window
 
     def _record_type(self, name: str) -> str:
-        seen, sent = self.records.seen[name], self.records.sent[name]
+        seen = self.records.seen[name]
+        sent = self.records.sent[name]
         if not self.sending:
             return seen
         return f"{seen} | {sent}" if name in self.records.returned else sent
@@ -231,7 +232,8 @@ class _Writer:
             each: kind if required else f"{self._use_import('NotRequired')}[{kind}]"
             for each, (kind, required) in members.items()
         }
-        used, base = {*USED, *self.records.names()}, self._use_import("TypedDict")
+        used = {*USED, *self.records.names()}
+        base = self._use_import("TypedDict")
         if any("date" in kind.replace("datetime", "") for kind in types.values()):
             used.add("date")
         # In a class body, these names would be invalid, or shadow types that later members use.
@@ -375,7 +377,8 @@ class _Writer:
         return [*lines, f"        answer: {result} = {call}", "        return answer"]
 
     def _method(self, name: str, channel: str, description: Schema, how: str) -> list[str]:
-        parameters, required = description["parameters"]["properties"], set(description["parameters"]["required"])
+        parameters = description["parameters"]["properties"]
+        required = set(description["parameters"]["required"])
         result = self._type(description["result"], channel or "created")
 
         ordered = sorted(parameters, key=lambda each: each not in required)

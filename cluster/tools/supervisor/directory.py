@@ -107,7 +107,8 @@ class MachineDirectory:
         """
         if not _is_restored(self.path):
             return
-        first, last = self.path / f"{PROCESS_PREFIX}1", self.path / CLUSTER_FILE
+        first = self.path / f"{PROCESS_PREFIX}1"
+        last = self.path / CLUSTER_FILE
         first.mkdir(exist_ok=True)
         for entry in sorted(own_entries(self.path), key=lambda entry: entry == last):
             entry.rename(first / entry.name)

@@ -160,7 +160,8 @@ class Supervisor:
 
     def _start(self, number: int, now_s: float) -> None:
         child = self._children[number]
-        child.start_s, node = now_s, child.config.node_id
+        child.start_s = now_s
+        node = child.config.node_id
 
         try:
             child.process = subprocess.Popen(
@@ -194,7 +195,9 @@ class Supervisor:
                 "node %(child)s exited with code %(code)d; restarting it in %(delay_s).1f s",
                 log_event("process_exited", child=child.config.node_id, code=code, delay_s=delay_s),
             )
-            child.process, child.start_s, child.delay_s = None, now_s + delay_s, delay_s
+            child.process = None
+            child.start_s = now_s + delay_s
+            child.delay_s = delay_s
 
 
 def _release(process: subprocess.Popen[bytes]) -> int:

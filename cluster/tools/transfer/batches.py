@@ -62,7 +62,8 @@ class ImportBatcher:
         while self._sending and (len(self._sending) >= IN_FLIGHT_MAX or self._bytes > BATCH_BYTES):
             await self._sending.popleft()
         self._sending.append(asyncio.create_task(self._import(self._waiting)))
-        self._waiting, self._bytes = [], 0
+        self._waiting = []
+        self._bytes = 0
         await asyncio.sleep(0)  # reading the input never yields
 
     async def _import(self, waiting: list[tuple[int, Imported]]) -> None:
@@ -85,7 +86,8 @@ class ImportBatcher:
     async def send(self, documents: list[Imported]) -> list[Any]:
         """Return the final `ImportResult` of each document. Raises ClusterError."""
         results: dict[int, Any] = {}
-        pending, backoff = list(range(len(documents))), Backoff()
+        pending = list(range(len(documents)))
+        backoff = Backoff()
         while pending:
             answer = await insist(
                 self._admin, "ImportDocuments", space=self._space, documents=[documents[at] for at in pending]

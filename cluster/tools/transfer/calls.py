@@ -70,7 +70,8 @@ class Backoff:
 
 async def insist(admin: Admin, method: str, **fields: Any) -> Any:
     """Make an idempotent call, and retry it after transient errors."""
-    backoff, in_doubt = Backoff(), False
+    backoff = Backoff()
+    in_doubt = False
     while True:
         try:
             return await admin(method, **fields)

@@ -87,7 +87,8 @@ def csv_rows(text: TextIO, header: CsvHeader) -> Iterator[Row]:
         except csv.Error as error:
             yield Row(number, [], f"invalid quoting, through line {header.last_line + reader.line_num}: {error}")
             continue
-        raw, stripped = "".join(record), [each.strip() for each in texts]
+        raw = "".join(record)
+        stripped = [each.strip() for each in texts]
         if not any(stripped) or stripped == columns:
             continue
         if len(texts) < needed or any(stripped[len(columns) :]):

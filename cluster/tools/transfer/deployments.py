@@ -57,7 +57,8 @@ def _needed_suffix(timeline: list[Deployment], used: set[str]) -> list[Deploymen
 
 async def prepare_space(admin: Admin, space: str, text: TextIO, summary: Summary, report: Report, *, dry_run: bool) -> None:
     """Give a space the code and settings of an export, resuming an earlier attempt. Raises Refused if it has other code."""
-    wanted, settings = summary.space.deployments, summary.space.settings | summary.space.operator_settings
+    wanted = summary.space.deployments
+    settings = summary.space.settings | summary.space.operator_settings
 
     try:
         empty = await _is_empty(admin, space)
@@ -66,7 +67,8 @@ async def prepare_space(admin: Admin, space: str, text: TextIO, summary: Summary
         if error.details.get("deleted"):
             why = f"space {space} was deleted, and its name cannot be reused"
             raise Refused(why, next_step="import under another name", reason=error.reason) from None
-        empty, present = True, []
+        empty = True
+        present = []
 
     if not empty or present != [each.code for each in wanted[: len(present)]]:
         if not summary.used <= set(present):

@@ -148,7 +148,9 @@ def verify(text: TextIO) -> Summary:
     if header.version != FORMAT:
         raise bad_input(f"the export has version {header.version}, and this release reads version {FORMAT}", "upgrade `moot`")
 
-    space, used, codes = None, set[str](), set[str]()
+    space = None
+    used = set[str]()
+    codes = set[str]()
     documents = omitted = chunks = offset = 0
     digest = hashlib.sha256()
 
@@ -158,11 +160,13 @@ def verify(text: TextIO) -> Summary:
         match record:
             case Chunk():
                 digest.update(record.data)
-                chunks, offset = chunks + 1, offset + len(record.data)
+                chunks = chunks + 1
+                offset = offset + len(record.data)
                 if offset == record.size:
                     if digest.hexdigest() != record.hash:
                         raise _damage_error(line, "the file does not match its hash")
-                    digest, offset = hashlib.sha256(), 0
+                    digest = hashlib.sha256()
+                    offset = 0
             case Document():
                 documents += 1
                 used.add(record.code)

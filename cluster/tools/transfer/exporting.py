@@ -91,7 +91,8 @@ class _DocumentWriter:
 
     async def write(self, document: Any) -> None:
         """Write an `ExportedDocument`, or the reason why it is omitted."""
-        key, problem = document.key, "its files changed faster than they could be exported"
+        key = document.key
+        problem = "its files changed faster than they could be exported"
         for _ in range(READS_MAX):
             if document.problem:
                 problem = document.problem
@@ -115,7 +116,9 @@ class _DocumentWriter:
         self._report.refuse(0, key, problem)
 
     def _write_state(self, document: Any) -> None:
-        code, at, state = document.code_hash.hex(), document.position, document.state
+        code = document.code_hash.hex()
+        at = document.position
+        state = document.state
         self._out.write(
             line_of(Document(document.key, at.epoch, at.index, code, Raw(state_json.encode(state)), document.frozen))
         )

@@ -188,7 +188,8 @@ class _Scanner:
         return space.end()
 
     def _advance(self, offset: int) -> str:
-        passed, self._offset = self._buffer[self._offset : offset], offset
+        passed = self._buffer[self._offset : offset]
+        self._offset = offset
         self.line += len(_LINE_END.findall(passed))
         return passed
 
@@ -197,12 +198,14 @@ class _Scanner:
         rest = self._buffer[self._offset :]
         if len(rest) > LINE_CHARACTERS_MAX:
             raise bad_input(f"the value on line {self.line} is longer than {LINE_CHARACTERS_MAX:,} characters")
-        lines, size = [], 0
+        lines = []
+        size = 0
         while size <= len(rest) and (line := next(self._lines, "")):
             lines.append(line)
             size += len(line)
         if lines:
-            self._buffer, self._offset = rest + "".join(lines), 0
+            self._buffer = rest + "".join(lines)
+            self._offset = 0
         return bool(lines)
 
     def _invalid(self, offset: int, cause: str) -> WrongUsage:

@@ -185,7 +185,8 @@ class Restorer:
             await asyncio.gather(*workers, return_exceptions=True)
 
     async def _replace(self, current: Snapshot, snapshot: Snapshot, expected: Position | None) -> Result:
-        target, kept = current.source, list[str]()
+        target = current.source
+        kept = list[str]()
         program = await self._program(current)
         left = self._alarms_left(snapshot, alarms_in(current.state))
         if snapshot.code_hash != current.code_hash:

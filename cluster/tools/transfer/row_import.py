@@ -119,7 +119,8 @@ class _Source:
         self.rows: Callable[[], Iterator[Row]]
 
         declared = {name for each in classes for name in each.targets}
-        ignored, mapped = options.ignored, options.mapped
+        ignored = options.ignored
+        mapped = options.mapped
         present: Collection[str]
         if layout := json_layout(text, options.key):
             self.rows = partial(layout, text)
@@ -166,7 +167,8 @@ class _Source:
 
     def _settle_key_field(self, target: _Class) -> None:
         """Let the key beside `fields` fill a field `key`, unless the file shows that the field means something else."""
-        columns, first = self._columns[target], 0
+        columns = self._columns[target]
+        first = 0
         if (name := columns.target(KEY)) is None or target.required[name]:
             return
         for row in self.rows():

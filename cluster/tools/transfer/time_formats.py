@@ -74,7 +74,8 @@ def _as_written(value: RawTime, conventions: Conventions, sample: str) -> dateti
     if not isinstance(value, str):
         return _unix(value, conventions.unix_time)
 
-    text, order = value.strip().upper(), conventions.date_order
+    text = value.strip().upper()
+    order = conventions.date_order
     if re.fullmatch(r"(19|20)\d{6}", text) and not conventions.unix_time:
         return _parse_date(text)
     if PLAIN_NUMBER.fullmatch(text):

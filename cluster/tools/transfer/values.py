@@ -77,8 +77,11 @@ class ValueConverter:
         return f"{self._location}: {str(value)[:40]!r}"
 
     def _cell(self, target: Parameter, cell: Cell) -> Any:
-        kind, text, nulls = target.type.without_none, cell.text.strip(), self._conventions.nulls
-        is_optional, is_text = kind is not target.type, isinstance(kind, _TEXTS)
+        kind = target.type.without_none
+        text = cell.text.strip()
+        nulls = self._conventions.nulls
+        is_optional = kind is not target.type
+        is_text = isinstance(kind, _TEXTS)
         could_be_text = is_text or (text in NULL_MARKERS and accepts(kind, text))
 
         typed = TypedCell(

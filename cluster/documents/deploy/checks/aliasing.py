@@ -99,7 +99,8 @@ def stored_twice(
 
 def _with_called(nodes: list[ast.AST], methods: Mapping[str, ast.FunctionDef]) -> list[ast.AST] | None:
     """Return these nodes and those of all methods that they call, or None if `self` may escape to other code."""
-    found, called = list(nodes), set[str]()
+    found = list(nodes)
+    called = set[str]()
     read = {id(node.value) for node in found if isinstance(node, ast.Attribute)}
     for node in found:  # the list grows during iteration
         if isinstance(node, ast.FunctionDef | ast.Lambda):
@@ -140,7 +141,8 @@ def stores(node: ast.AST) -> Iterator[tuple[str, ast.expr]]:
         if is_of_self(owner):
             yield owner.attr, node.value
     elif isinstance(node, ast.Expr) and isinstance(node.value, ast.Call) and isinstance(node.value.func, ast.Attribute):
-        called, given = node.value.func, node.value.args
+        called = node.value.func
+        given = node.value.args
         index = _STORING.get(called.attr, len(given))
         if index < len(given) and is_of_self(called.value):
             yield called.value.attr, given[index]
@@ -152,7 +154,8 @@ def _state_aliases(nodes: list[ast.AST]) -> dict[str, tuple[str, _Part]]:
     found: dict[str, tuple[str, _Part]] = {}
     for node in nodes:
         if isinstance(node, ast.Assign) and len(node.targets) == 1 and isinstance(node.targets[0], ast.Name):
-            name, source = node.targets[0].id, _origin(node.value)
+            name = node.targets[0].id
+            source = _origin(node.value)
             if source is not None and source[1] == "item" and bound[name] == 1:
                 found[name] = source
     return found

@@ -61,7 +61,9 @@ class BundleFacts(NamedTuple):
 
 def known_of(nodes: Iterable[ast.AST]) -> BundleFacts:
     """Collect the facts from all nodes of a bundle."""
-    functions, mentioned, assigned = set(), set(), set()
+    functions = set()
+    mentioned = set()
+    assigned = set()
     classes: dict[str, ast.ClassDef] = {}
     for node in nodes:
         kind = type(node)
@@ -76,7 +78,9 @@ def known_of(nodes: Iterable[ast.AST]) -> BundleFacts:
         elif isinstance(node, ast.ClassDef):
             classes[node.name] = node
 
-    telling, makers, enums = set(), set(_COPYING), set()
+    telling = set()
+    makers = set(_COPYING)
+    enums = set()
     bases = {name: set(map(class_name, node.bases)) for name, node in classes.items()}
     for name in classes:
         lineage = reachable_names(bases, [name])
@@ -130,7 +134,8 @@ def changes_before_storing(function: ast.FunctionDef, known: BundleFacts) -> set
 def _read_from_message(function: ast.FunctionDef, known: BundleFacts) -> Iterator[_Part]:
     decorators = {_dotted_name(each.func if isinstance(each, ast.Call) else each) for each in function.decorator_list}
     if decorators and decorators <= _HANDLERS and function.name not in known.mentioned:
-        begin, arguments = _begin(function), function.args
+        begin = _begin(function)
+        arguments = function.args
         for one in arguments.args[2 : len(arguments.args) - len(arguments.defaults)]:
             yield _Part(one.arg, (), begin, begin, _end(function), read=True)
 

@@ -31,7 +31,8 @@ def fields_filled(before: Program, after: Program) -> set[str]:
     """Return the fields that an upgrade may fill, in the form of `strip_class_name`."""
     if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
         return set()
-    old, new = before.declaration, after.declaration
+    old = before.declaration
+    new = after.declaration
     fields = set(_fields(new))
     # `was` may stay in the class after the version that renamed the field.
     filled = {name for name, was in fields - set(_fields(old)) if was is not None}

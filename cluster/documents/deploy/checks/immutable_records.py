@@ -113,7 +113,8 @@ class AttributeUses(Visitor):
 
     def _only_read(self) -> bool:
         """Whether a container at the current node is only read."""
-        node, above = self._above[-1], self._above[-2]
+        node = self._above[-1]
+        above = self._above[-2]
         if isinstance(above, ast.Call):
             joins = isinstance(above.func, ast.Attribute) and above.func.attr == "join"
             return node is not above.func and (joins or ast.unparse(above.func) in self._reading)

@@ -263,7 +263,8 @@ class Linter(Visitor):
                 if _is_written(inner) and root_of(inner) == "self":
                     self.refuse(inner, "write-in-read", f"{node.name} is read-only", "move the write to an @on handler")
 
-        outer, self._hashing = self._hashing, self._new and _only_hashes(node)
+        outer = self._hashing
+        self._hashing = self._new and _only_hashes(node)
         self._within("function", node.body)
         self._hashing = outer
 
@@ -504,7 +505,8 @@ class Linter(Visitor):
         if isinstance(node.func, ast.Attribute) and node.func.attr in lint_rules.DATE_METHODS and not self._says_zone(node):
             code, reason, replacement = lint_rules.DATE_METHODS[node.func.attr]
             if isinstance(node.func.value, ast.Name) and node.func.value.id == "ctx" and node.func.attr == "now":
-                reason, replacement = "is not a method of ctx", "write ctx.now without parentheses"
+                reason = "is not a method of ctx"
+                replacement = "write ctx.now without parentheses"
             self.refuse(node, code, f".{node.func.attr}() {reason}", replacement)
 
         if (
@@ -645,7 +647,8 @@ def _reaches_inside(template: ast.expr) -> bool:
 def document_family(trees: Iterable[ast.Module]) -> tuple[frozenset[str], frozenset[str]]:
     """Return the names of the document classes, and of the plain classes that they derive from, directly or indirectly."""
     bases = bases_in(trees)
-    documents, mixins = {"Document"}, set[str]()
+    documents = {"Document"}
+    mixins = set[str]()
     for _ in bases:  # the inheritance depth is at most the number of classes
         known = len(documents), len(mixins)
         documents |= {name for name, above in bases.items() if above & documents}
@@ -662,7 +665,8 @@ def _only_hashes(node: ast.FunctionDef) -> bool:
     """
     if node.name != "__hash__" or node.decorator_list or not isinstance(node.body[-1], ast.Return):
         return False
-    returned, pending = [], [node.body[-1].value]
+    returned = []
+    pending = [node.body[-1].value]
     while pending:
         match pending.pop():
             case ast.BinOp(left=left, op=ast.BitXor(), right=right):

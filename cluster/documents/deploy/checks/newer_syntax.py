@@ -49,7 +49,8 @@ def newer_f_string(source: bytes) -> int:
 def _newer_characters(source: bytes) -> Iterator[tuple[int, str, str]]:
     raw: list[bool] = []  # whether each open f-string is raw
     for token in tokenize.tokenize(io.BytesIO(source).readline):
-        kind, text = tokenize.tok_name[token.type], token.string
+        kind = tokenize.tok_name[token.type]
+        text = token.string
         if kind == "NAME" and (has_newer(text) or not set(JOINERS).isdisjoint(text)):
             yield token.start[0], f"the name {text} has a character that is newer than Unicode 14", "choose another name"
         elif kind == "FSTRING_START":

@@ -23,7 +23,9 @@ def decorators_in(trees: Iterable[ast.Module]) -> Mapping[str, int]:
 
     Each maps to the number of nesting levels that run at load time: 1 for `@award`, and 2 for `@award("x")`.
     """
-    uses, decorating, levels = Counter[str](), Counter[str](), dict[str, int]()
+    uses = Counter[str]()
+    decorating = Counter[str]()
+    levels = dict[str, int]()
     for tree in trees:
         uses.update(_base_name(node) for node in walk(tree))
         for statement in tree.body:

@@ -79,7 +79,8 @@ def _find_sends(space: str, program: Program) -> Iterator[tuple[str, Message, in
     """Yield (target space, message, argument count) for each `ctx.send` that names its handler directly."""
     if not isinstance(program, DocumentProgram):
         return
-    cls, sources = program.declaration.cls, program.sources
+    cls = program.declaration.cls
+    sources = program.sources
     own = {base.__name__ for base in cls.__mro__}
     others = {name for name, each in program.classes.items() if issubclass(each, Document)} - own
     used = reachable_names(names_used(tree for _, tree in sources), own, others)

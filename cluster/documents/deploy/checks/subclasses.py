@@ -47,7 +47,8 @@ def stored_subclasses(
             kind = fields[each.target].type
             kind = (item_of(kind) or kind).without_none
             if isinstance(kind, RecordType) and kind.record in made.__mro__[1:]:
-                new, held = each.called, kind.name
+                new = each.called
+                held = kind.name
                 reason = f"{each.target} is declared to hold {held} and cannot store its subclass {new}"
                 instead = f"move the fields of {new} into {held} with an Enum for the kind, or use one field per class"
                 yield Finding(path, each.line, "subclass", reason, instead)

@@ -42,7 +42,8 @@ def reachable_names(uses: Mapping[str, Set[str]], names: Iterable[str], beyond: 
 
 def only_after_sends(trees: Iterable[ast.Module]) -> frozenset[str]:
     """Return the handlers that appear only as the `then=` of a `ctx.send`. Workers never answer them."""
-    named, after_sends = Counter[str](), Counter[str]()
+    named = Counter[str]()
+    after_sends = Counter[str]()
     for tree in trees:
         for node in walk(tree):
             match node:

@@ -63,8 +63,10 @@ if TYPE_CHECKING:
 WAITS_FIELD: Final = "-waits"
 """This is not a valid attribute name, so document code can neither declare nor access it."""
 
-FAILED_MS, FAILED_MS_MAX = 5_000, 3_600_000
-"""The initial and maximum delay before a failed segment is retried. The delay doubles with each failure."""
+# The initial and maximum delay before a failed segment is retried. The delay doubles with each failure.
+FAILED_MS = 5_000
+FAILED_MS_MAX = 3_600_000
+
 UPGRADE_STEPS: Final = 1_000
 """The number of steps that each flow adds to the budget of an upgrade."""
 _HALTING: Final = (MemoryError, RecursionError, SystemError)
@@ -149,7 +151,8 @@ class Call:
     __slots__ = ("arguments", "name")
 
     def __init__(self, name: str, arguments: dict[str, Any]) -> None:
-        self.name, self.arguments = name, arguments
+        self.name = name
+        self.arguments = arguments
 
 
 class Running:
@@ -188,7 +191,12 @@ class Running:
     )
 
     def __init__(self, flows: DocumentFlows, flow: FlowDeclaration, ctx: Command, id: str, above: str, by: Principal) -> None:
-        self.flows, self.flow, self.ctx, self.id, self.above, self.by = flows, flow, ctx, id, above, by
+        self.flows = flows
+        self.flow = flow
+        self.ctx = ctx
+        self.id = id
+        self.above = above
+        self.by = by
         self.cancelled = self.suspended = False
         self.value: Any = None
         self.result: Any = None
@@ -252,7 +260,8 @@ class DocumentFlows:
     def _run(self, running: Running, number: int, given: Mapping[str, Any]) -> None:
         """Run one segment, from the entry point `number`."""
         ctx = running.ctx
-        before, ctx.sender = ctx.sender, running.by
+        before = ctx.sender
+        ctx.sender = running.by
         try:
             running.result = running.flow.function(self._document, ctx, number, running, **given)
         finally:
@@ -271,7 +280,10 @@ class DocumentFlows:
             self._drop(running.ctx, [each for each in group.parts if isinstance(each, Wait)])
             raise Cancelled
 
-        running.how, running.waits, running.results, running.below = group.how, [], {}, []
+        running.how = group.how
+        running.waits = []
+        running.results = {}
+        running.below = []
         parts = group.parts
         try:
             for index, part in enumerate(parts):
@@ -352,12 +364,15 @@ class DocumentFlows:
         charge_items(len(data) + 64)
         if len(data) > VARIABLES_BYTES_MAX:
             METER.exhaust("variables")
-        flows, waits = self._flows, self._waits
+        flows = self._flows
+        waits = self._waits
         if running.id not in flows and len(flows) >= FLOWS_MAX:
             METER.exhaust("flows")
 
         since = running.ctx._moot_invocation.now_ms
-        at, ids, classes = f"{running.flow.name}.{step}", tuple(running.waits), tuple(packing.classes)
+        at = f"{running.flow.name}.{step}"
+        ids = tuple(running.waits)
+        classes = tuple(packing.classes)
         flows.put(running.id, Flow(at, running.above, running.by, since, data, classes, running.how, ids, results))
         for index, id in enumerate(ids):
             if index not in results and id not in flows:
@@ -368,7 +383,8 @@ class DocumentFlows:
         if self._declaration.semantics < FLOW_VARIABLES:
             packing = VariableEncoder(self._document, self._declaration.classes)
             return packing.pack(running.keeps), packing
-        sharing, waiting = running.sharing, [each for each in running.below if each.id in self._flows]
+        sharing = running.sharing
+        waiting = [each for each in running.below if each.id in self._flows]
         sharing.below = {each.id: each.sharing for each in waiting}
         borrowers = sharing.borrowers()
 
@@ -378,7 +394,8 @@ class DocumentFlows:
 
         packing = VariableEncoder(self._document, self._declaration.classes, lend if borrowers else None, sharing.borrowed)
         data = packing.pack(running.keeps | sharing.hidden_variables(), sharing.marks(borrowers))
-        sharing.kept, sharing.stale = packing.objects, False
+        sharing.kept = packing.objects
+        sharing.stale = False
         sharing.settle(borrowers)
         for below in waiting:
             if below.sharing.stale:
@@ -421,7 +438,8 @@ class DocumentFlows:
         """Resume a flow with its retained input."""
         flow = self._flows[id]
         overtakes = self._declaration.semantics >= HELD_ANSWERS and has_priority(self._flows, id)
-        came, flow.came = flow.came, ()
+        came = flow.came
+        flow.came = ()
         for at in range(0, len(came), 4):
             cause, handler, payload, ctx._moot_refused = came[at : at + 4]
             answering = self._declaration.answers.get(handler)
@@ -469,15 +487,19 @@ class DocumentFlows:
             if error is None and not self._complete(ctx, id, cause, value):
                 return
             running = Running(self, self._declaration.flows[flow.at.partition(".")[0]], ctx, id, flow.above, flow.by)
-            running.value, running.error = value, error
-            self._running[id], waited = running, flow.waits
+            running.value = value
+            running.error = error
+            self._running[id] = running
+            waited = flow.waits
             try:
                 self._continue(running, flow, cause)
-                value, error = running.result, None
+                value = running.result
+                error = None
             except _HALTING:
                 raise
             except Exception as raised:
-                value, error = None, raised
+                value = None
+                error = raised
             finally:
                 del self._running[id]
             if self.answers is not None:
@@ -508,7 +530,8 @@ class DocumentFlows:
 
     def _continue(self, running: Running, flow: Flow, cause: str) -> None:
         """Restore a suspended flow and run its next segment."""
-        ctx, results = running.ctx, flow.results
+        ctx = running.ctx
+        results = flow.results
         charge_items(len(flow.variables))
 
         ended: dict[int, dict[str, Any]] = {}
@@ -530,7 +553,8 @@ class DocumentFlows:
         running.variables = tuple([variables.get(name, UNSET) for name in step.kept])
 
         if running.cancelled:
-            running.cancelled, running.error = False, Cancelled()
+            running.cancelled = False
+            running.error = Cancelled()
         if self.answers is not None and running.error is None:
             self.answers.consume(flow.waits if flow.how in _ALL else [cause])
         self._run(running, step.number, {})
@@ -582,14 +606,16 @@ class DocumentFlows:
 
     def _cancel(self, ctx: Command, id: str, *, heard: bool) -> None:
         """Cancel a flow and its descendants, deepest first. heard: whether its parent, if any, receives the outcome."""
-        flows, found = self._flows, [id]
+        flows = self._flows
+        found = [id]
         for each in found:  # breadth-first: the list grows during iteration
             found += [below for below in flows[each].waits if below in flows] if each in flows else []
         for each in reversed(found):
             tells = heard and each == id
             if each in self._running:
                 running = self._running[each]
-                running.cancelled, running.above = True, running.above if tells else ""
+                running.cancelled = True
+                running.above = running.above if tells else ""
             elif each in flows:
                 if not tells and flows[each].above:
                     flows[each].above = ""
@@ -609,7 +635,8 @@ class DocumentFlows:
         take_back: withdraws a message from the outbox.
         Raises ValueError if the flow does not exist or has a parent.
         """
-        flows, found = self._flows, [id]
+        flows = self._flows
+        found = [id]
         if id not in flows:
             raise ValueError(f"there is no suspended flow {id}")
         if flows[id].above:
@@ -798,7 +825,8 @@ BUILTINS: Final[dict[str, Any]] = {
 
 def _take_result(running: Running) -> Any:
     """Return the result of an await, or raise its exception."""
-    error, running.error = running.error, None
+    error = running.error
+    running.error = None
     if error is not None:
         raise error
     return running.value

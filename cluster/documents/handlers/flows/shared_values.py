@@ -58,7 +58,8 @@ class Sharing:
     def of(cls, variables: Mapping[str, Any]) -> Sharing:
         """Reconstruct a flow's Sharing from its restored variables or result."""
         sharing = cls()
-        sharing.lent, sharing._stored = list(variables.get(LENT, ())), _STORES in variables
+        sharing.lent = list(variables.get(LENT, ()))
+        sharing._stored = _STORES in variables
         sharing.borrowed = {id(value): value for value in sharing.lent}
         sharing.copied = {id(value): value for value in variables.get(COPIED, ())}
         return sharing
@@ -108,7 +109,8 @@ class Sharing:
         """Mark objects as copied."""
         for value in values:
             if id(value) not in self.copied:
-                self.copied[id(value)], self.stale = value, True
+                self.copied[id(value)] = value
+                self.stale = True
 
     def settle(self, borrowers: dict[int, str]) -> None:
         """After serialization, forbid the children to modify objects that this flow references and has not lent."""
@@ -138,7 +140,8 @@ class Sharing:
     def lost_change(self) -> StaleHandle | None:
         """Return an error if the segment has modified a copied object."""
         for value, before in self._before:
-            after, stored = _content(value), METER.stored.get(id(value))
+            after = _content(value)
+            stored = METER.stored.get(id(value))
             if len(after) != len(before) or not all(map(_same, before, after)) or (stored is not None and stored.kept != value):
                 return StaleHandle(
                     f"a change of this {name_of(type(value))} would be lost, because another flow or the state has a copy of "

@@ -86,7 +86,8 @@ class Rest:
     __slots__ = ("items", "place")
 
     def __init__(self, items: list[Any] | range) -> None:
-        self.items, self.place = items, 0
+        self.items = items
+        self.place = 0
 
     def __bool__(self) -> bool:
         return self.place < len(self.items)
@@ -206,7 +207,8 @@ class VariableEncoder:
             return [_IMMUTABLE, self._author_class(value, kind), _json_of(value), *self._lossy_fields(value, depth)]
         if self._lend is None or (loan := self._lend(value)) is None:
             return self._mutable(value, kind, depth)
-        lend, self._lend = self._lend, None
+        lend = self._lend
+        self._lend = None
         try:
             return [_LENT, *loan, self._mutable(value, kind, depth)]
         finally:
@@ -280,7 +282,9 @@ class VariableEncoder:
     def _path_of(self, value: Node) -> list[Any] | None:
         """Return the path from the document to a value in its state, or None if the value is not in the state."""
         found: list[Any] = []
-        node, in_list, copyable = value, False, False
+        node = value
+        in_list = False
+        copyable = False
         while not node._moot_is_root:
             copyable = copyable or id(node) in self._copyable
             above = node._parent
@@ -404,7 +408,8 @@ class VariableDecoder:
         self._shared.append(record)
         for path, packed in elsewhere:
             *above, slot = map(self._of, path)
-            part, holder = self._of(packed), _below(record, above)
+            part = self._of(packed)
+            holder = _below(record, above)
             # If the object was removed from the state or an upgrade changed its type, the record keeps the copy from its JSON.
             if not isinstance(part, Gone) and not isinstance(holder, Gone):
                 with suppress(TypeError, AttributeError, LookupError):
@@ -446,7 +451,8 @@ def _moment(_: VariableDecoder, text: str, zone: list[Any] | None) -> datetime:
     moment = datetime.fromisoformat(text)
     if zone is None:
         return moment
-    offset, name = zone[0] * _MICROSECOND, zone[1]
+    offset = zone[0] * _MICROSECOND
+    name = zone[1]
     plain = timezone(offset)
     return moment.replace(tzinfo=plain if plain.tzname(None) == name else timezone(offset, name))
 

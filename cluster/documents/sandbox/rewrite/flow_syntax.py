@@ -49,7 +49,10 @@ class Step(ast.stmt):
 
     def __init__(self, number: int, name: str, target: str, value: ast.expr, *, named: bool) -> None:
         super().__init__(value=value)  # type: ignore[call-arg]
-        self.number, self.name, self.target, self.named = number, name, target, named
+        self.number = number
+        self.name = name
+        self.target = target
+        self.named = named
         self.text = ast.unparse(value)
         self.kept: tuple[str, ...] = ()
         self.unsure: tuple[str, ...] = ()
@@ -167,7 +170,8 @@ class FlowSyntax:
                 return [*before, node]
             case ast.If():
                 before, node.test = self._hoist_await(node.test, "")
-                node.body, node.orelse = self._block(node.body), self._block(node.orelse)
+                node.body = self._block(node.body)
+                node.orelse = self._block(node.orelse)
                 return [*before, node]
             case ast.While():
                 return [self._while(node)]
@@ -208,7 +212,8 @@ class FlowSyntax:
     def _step(self, wait: ast.Await, target: str, label: str) -> Step:
         named = self.said_name(wait.value)
         label = label or _callee_name(wait.value)
-        name, count = label, 1
+        name = label
+        count = 1
         while not named and name in self._named:
             count += 1
             name = f"{label}-{count}"
@@ -229,9 +234,11 @@ class FlowSyntax:
                 )
             before, test = self._hoist_await(node.test, "")
             leave = ast.copy_location(ast.If(ast.UnaryOp(ast.Not(), test), [ast.Break()], []), node)
-            node.test, node.body = ast.Constant(True), [*before, leave, *self._block(node.body)]
+            node.test = ast.Constant(True)
+            node.body = [*before, leave, *self._block(node.body)]
             return node
-        node.body, node.orelse = self._block(node.body), self._block(node.orelse)
+        node.body = self._block(node.body)
+        node.orelse = self._block(node.orelse)
         return node
 
     def _for(self, node: ast.For) -> list[ast.stmt]:
@@ -278,7 +285,8 @@ class FlowSyntax:
                 body.insert(0, assign(handler.name, load(f"{caught}e")))
             handler.body, cases = _move_branch(chosen, body, caught, cases, handler)
 
-        node.orelse, node.finalbody = self._block(node.orelse), self._block(node.finalbody)
+        node.orelse = self._block(node.orelse)
+        node.finalbody = self._block(node.finalbody)
         return ast.copy_location(Choice(caught, node, cases), node) if cases else node
 
     def _match(self, node: ast.Match) -> list[ast.stmt]:
@@ -288,7 +296,8 @@ class FlowSyntax:
         for each in node.cases:
             if each.guard is not None and _waits(each.guard):
                 self._refuse(each.guard, "await is not allowed in a case guard", "await before it, and keep the result")
-            waits, body = any(_waits(part) for part in each.body), self._block(each.body)
+            waits = any(_waits(part) for part in each.body)
+            body = self._block(each.body)
             each.body, cases = _move_branch([], body, variable, cases, each.body[0]) if waits else (body, cases)
         return [*before, ast.copy_location(Choice(variable, node, cases), node) if cases else node]
 
@@ -357,7 +366,8 @@ class _AwaitReplacer(ast.NodeTransformer):
     """A transformer that replaces one await with a variable."""
 
     def __init__(self, wait: ast.Await, name: str) -> None:
-        self._wait, self._name = wait, name
+        self._wait = wait
+        self._name = name
 
     def visit_Await(self, node: ast.Await) -> ast.AST:
         return ast.copy_location(load(self._name), node) if node is self._wait else node
@@ -372,7 +382,8 @@ class _Calls(ast.NodeTransformer):
     """
 
     def __init__(self, flow: FlowSyntax, name: str = "") -> None:
-        self._flow, self._name = flow, name
+        self._flow = flow
+        self._name = name
         self._sends = bool(name)
 
     def visit_Lambda(self, node: ast.Lambda) -> ast.AST:
@@ -402,7 +413,8 @@ class _Calls(ast.NodeTransformer):
     def _feeding(self, name: str, node: ast.stmt) -> ast.AST:
         """Visit a statement that stores its result in the variable `name`."""
         before = self._name, self._sends
-        self._name, self._sends = name, name in self._flow.awaited
+        self._name = name
+        self._sends = name in self._flow.awaited
         self.generic_visit(node)
         self._name, self._sends = before
         return node

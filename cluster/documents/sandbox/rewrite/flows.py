@@ -145,7 +145,9 @@ class _Flow:
         self._refuse = refuse
 
     def _is_possible(self) -> bool:
-        function, name, refuse = self._function, self._function.name, self._refuse
+        function = self._function
+        name = self._function.name
+        refuse = self._refuse
         if len([*function.args.posonlyargs, *function.args.args]) < 2:
             refuse(function, "a flow must take (self, ctx: Command, ...)", "add the parameter")
             return False
@@ -171,7 +173,8 @@ class _Flow:
         if not self._is_possible():
             return []
 
-        function, name = self._function, self._function.name
+        function = self._function
+        name = self._function.name
         owner, ctx, *given = [each.arg for each in parameters_of(function)]
         syntax = FlowSyntax(function, self._flows, self._refuse)
         documented = ast.get_docstring(function, clean=False) is not None
@@ -279,7 +282,8 @@ class _ResumeRewriter:
                 return [ast.copy_location(assign(node.variable, ast.Constant(0)), node), *first, *node.cases]
             case ast.If() | ast.While():
                 node.test = self._test(node.test, node.body, node.orelse)
-                node.body, node.orelse = self.block(node.body), self.block(node.orelse)
+                node.body = self.block(node.body)
+                node.orelse = self.block(node.orelse)
             case ast.Try():
                 node.body = self.block(node.body, passing=bool(self._steps(node.orelse)))
                 node.orelse = self.block(node.orelse)

@@ -86,7 +86,8 @@ class CopiedVariable:
 
 def _copy_with(value: Any, of_part: Callable[[Any], Any]) -> Any:
     """Return a copy whose children are `of_part(part)`."""
-    copying, made = _copying(value, {}, {}), None
+    copying = _copying(value, {}, {})
+    made = None
     while True:
         try:
             part = copying.send(made)
@@ -205,7 +206,8 @@ def fields(class_or_instance: Any) -> tuple[dataclasses.Field[Any], ...]:
         # a mutable default would be shared by all documents
         own = options.default is not ABSENT and options.default.__class__.__hash__ is not None
         field: Any = dataclasses.field(default=options.default if own else dataclasses.MISSING)
-        field.name, field.type = name, annotation
+        field.name = name
+        field.type = annotation
         found.append(field)
     charge_items(len(found))
     return tuple(found)

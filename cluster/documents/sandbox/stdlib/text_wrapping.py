@@ -64,7 +64,9 @@ def dedent(text: str) -> str:
     lines = [line if line.strip(" \t") else "" for line in guarded_method(text, "split")("\n")]
     charge(len(lines))
     margins = [line[: len(line) - len(line.lstrip(" \t"))] for line in lines if line] or [""]
-    first, last = min(margins), max(margins)  # their common prefix is common to all
+    # Their common prefix is common to all.
+    first = min(margins)
+    last = max(margins)
     margin = next((index for index, letter in enumerate(first) if letter != last[index]), len(first))
     return "\n".join([line[margin:] for line in lines])
 

@@ -29,9 +29,11 @@ def _arctangent(digits: Context, tangent: Decimal) -> Decimal:
         tangent = digits.divide(tangent, digits.add(1, root))
     square = digits.multiply(tangent, tangent)
     found = power = tangent
-    before, number = Decimal(-1), 1
+    before = Decimal(-1)
+    number = 1
     while found != before:
-        before, number = found, number + 2
+        before = found
+        number = number + 2
         power = digits.minus(digits.multiply(power, square))
         found = digits.add(found, digits.divide(power, number))
     return digits.multiply(found, 2**_HALVINGS)
@@ -46,13 +48,15 @@ def _sine(digits: Context, angle: Decimal, quarters: int = 0) -> Decimal:
     whole = _WIDE.to_integral_value(_WIDE.divide(angle, _QUARTER))
     rest = digits.plus(_WIDE.subtract(angle, _WIDE.multiply(whole, _QUARTER)))
     quarters += int(whole)
-    square, number = digits.multiply(rest, rest), 1 - quarters % 2
+    square = digits.multiply(rest, rest)
+    number = 1 - quarters % 2
     found = term = rest if number else Decimal(1)  # after an odd number of quarter turns it is a cosine
     before = Decimal(2)
     while found != before:
         before = found
         term = digits.divide(digits.multiply(term, square), -(number + 1) * (number + 2))
-        found, number = digits.add(found, term), number + 2
+        found = digits.add(found, term)
+        number = number + 2
     return digits.minus(found) if quarters & 2 else found
 
 
@@ -83,7 +87,8 @@ def _function(native: Callable[[float], float], compute: Callable[[Context, Deci
 
 def _atan2(y: Any, x: Any, /) -> float:
     charge(FUNCTION_STEPS)
-    up, right = real(y), real(x)
+    up = real(y)
+    right = real(x)
     if not (up and right and math.isfinite(up) and math.isfinite(right)):
         return math.atan2(up, right)
     return nearest(lambda digits: _angle_of(digits, Decimal(up), Decimal(right)))

@@ -58,7 +58,8 @@ class Alignment:
             hunk = rest if self.is_text and len(hunks) == TEXT_HUNKS_MAX else self._up_to_anchor(rest)
             hunks.append(hunk)
             equal = self._equal(hunk.old_stop, hunk.stop, min(old_end - hunk.old_stop, end - hunk.stop))
-            old_at, at = hunk.old_stop + equal, hunk.stop + equal
+            old_at = hunk.old_stop + equal
+            at = hunk.stop + equal
         return hunks
 
     def _up_to_anchor(self, rest: Hunk) -> Hunk:
@@ -83,7 +84,8 @@ class Alignment:
 
     def _equal(self, old_at: int, at: int, most: int, *, backward: bool = False) -> int:
         """Count the equal elements from these positions. Compares blocks, because a per-element loop would stall the node."""
-        count, size = 0, 1
+        count = 0
+        size = 1
         while count < most:
             offset = -count - 1 if backward else count
             if self.runs and (known := self._count_known_equal(old_at + offset, at + offset, backward=backward)):
@@ -92,9 +94,11 @@ class Alignment:
             size = min(size, most - count)
             offset = -count - size if backward else count
             if self.old(old_at + offset, old_at + offset + size) == self.new(at + offset, at + offset + size):
-                count, size = count + size, 2 * size
+                count = count + size
+                size = 2 * size
             else:
-                most, size = count + size - 1, size // 2
+                most = count + size - 1
+                size = size // 2
         return min(count, most)
 
     def _count_known_equal(self, old_at: int, at: int, *, backward: bool) -> int:

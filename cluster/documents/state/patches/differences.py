@@ -106,7 +106,8 @@ def array_patch(
     inner: returns the patch from an old element to a new one.
     """
     patch: Patch = []
-    changed, changed_max = 0, max(ELEMENTS_CHANGED_MAX, length // 2)
+    changed = 0
+    changed_max = max(ELEMENTS_CHANGED_MAX, length // 2)
 
     for old_start, old_stop, start, stop in hunks:
         paired = min(old_stop - old_start, stop - start)
@@ -150,9 +151,11 @@ class ObjectChange:
 
     def patch(self, path: Path, written: Iterable[Any]) -> Patch:
         """Return the patch of the object. `written` must include every member whose value changed."""
-        name, keys = self.name, self.keys
+        name = self.name
+        keys = self.keys
         known = {*self.before, *self.left}
-        removed, added = known.difference(self.after), self._behind_kept()
+        removed = known.difference(self.after)
+        added = self._behind_kept()
         moved = known.intersection(added)
 
         lists_order = MEMBERS_PER_MOVE * len(moved) > len(keys)
@@ -179,7 +182,8 @@ class ObjectChange:
 
     def _behind_kept(self) -> Sequence[Any]:
         """Return the members that follow the longest prefix whose members existed before in the same relative order."""
-        ranks, last = {key: rank for rank, key in enumerate(self.before)}, -1
+        ranks = {key: rank for rank, key in enumerate(self.before)}
+        last = -1
         for index, key in enumerate(self.after):
             if ranks.get(key, -1) <= last:
                 return self.after[index:]

@@ -69,7 +69,9 @@ def _apply(holder: Any, steps: list[str], operation: dict[str, Any], owned: dict
         raise TypeError("the path points inside a scalar value")
 
     if name == "splice":
-        text, at, delete = parent[last], operation["at"], operation["delete"]
+        text = parent[last]
+        at = operation["at"]
+        delete = operation["delete"]
         if not isinstance(text, str) or not 0 <= at <= at + delete <= len(text):
             raise IndexError("the splice is out of range for the text")
         parent[last] = text[:at] + operation["insert"] + text[at + delete :]

@@ -38,7 +38,8 @@ class PieceTable:
         deleted = []
         while count:
             block, index, offset = self._find(at)
-            origin, length = self._origins[block][index], self._lengths[block][index]
+            origin = self._origins[block][index]
+            length = self._lengths[block][index]
             taken = min(count, length - offset)
             if origin == NEW:
                 deleted.append((NEW, taken))
@@ -53,7 +54,8 @@ class PieceTable:
         """Insert new elements."""
         block, index, offset = self._find(max(at - 1, 0))  # use the piece that ends here, so appends add no pieces
         offset += at > 0
-        origin, length = self._origins[block][index], self._lengths[block][index]
+        origin = self._origins[block][index]
+        length = self._lengths[block][index]
         if origin == NEW:
             self._lengths[block][index] += count
             self._sums[block] += count
@@ -79,7 +81,8 @@ class PieceTable:
         return block, index, at - starts[index]
 
     def _replace(self, block: int, index: int, pieces: list[tuple[int, int]]) -> None:
-        origins, lengths = self._origins[block], self._lengths[block]
+        origins = self._origins[block]
+        lengths = self._lengths[block]
         origins[index : index + 1] = [origin for origin, length in pieces if length]
         lengths[index : index + 1] = [length for _, length in pieces if length]
         self._sums[block] = sum(lengths)

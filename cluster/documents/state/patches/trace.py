@@ -144,7 +144,8 @@ class Trace:
             return []
 
         if isinstance(kind, RecordType):
-            parts, values = self.parts, value.__dict__
+            parts = self.parts
+            values = value.__dict__
             return [
                 operation
                 for name in sorted(parts)
@@ -161,7 +162,9 @@ class Trace:
         return self.parts[name].patch(path, kind.row, row, edits=edits) if name in self.parts else []
 
     def _patch_keyed(self, path: Path, kind: DictType | TableType, value: Any, edits: bool) -> Patch:
-        items, item, name = value._items, part_type(kind, ""), _key_type(kind).step_of
+        items = value._items
+        item = part_type(kind, "")
+        name = _key_type(kind).step_of
         key_of = kind.key_of if isinstance(kind, TableType) else kind.key.from_wire_key
         parts = {key_of(step): part for step, part in self.parts.items()}
         left = {key_of(step): sequence for step, sequence in self.removed.items()}
@@ -247,7 +250,8 @@ class Trace:
 
         item = part_type(kind, "")
         if isinstance(kind, DictType | TableType):
-            (items, order), name = later, _key_type(kind).step_of
+            (items, order) = later
+            name = _key_type(kind).step_of
             entries = {name(key): part for key, part in items.items()}
             names = [step for step in entries if step not in self.parts or self.parts[step].old is not _ABSENT]
             if self.removed:
@@ -271,7 +275,8 @@ _UNTOUCHED: Final = Trace()
 
 def _texts(splices: list[Write], now: Slice, length: int) -> Alignment:
     """Return the alignment of a text before and after these splices."""
-    pieces, lost = PieceTable(), {}
+    pieces = PieceTable()
+    lost = {}
     for _, _, _, (at, delete, insert), (deleted, _) in splices:
         offset = 0
         for origin, count in pieces.delete(at, delete):
@@ -318,7 +323,8 @@ def _without(runs: list[Run], origins: list[int]) -> list[Run]:
     """Split the runs to exclude the elements at `origins`, which must be sorted."""
     found = []
     for origin, at, length in runs:
-        start, stop = origin, origin + length
+        start = origin
+        stop = origin + length
         for written in [*origins[bisect_right(origins, start - 1) : bisect_right(origins, stop - 1)], stop]:
             if written > start:
                 found.append((start, at + start - origin, written - start))
@@ -339,9 +345,11 @@ def _original_reader(runs: list[Run], now: Slice, lost: dict[int, int], read: Ca
         index = bisect_right(pieces, start, key=itemgetter(0)) - 1
         while start < stop:
             origin, at, length = pieces[index]
-            begin, end = start - origin, min(stop - origin, length)
+            begin = start - origin
+            end = min(stop - origin, length)
             found.append(read(origin, begin, end) if at == NEW else now(at + begin, at + end))
-            start, index = origin + end, index + 1
+            start = origin + end
+            index = index + 1
         return found
 
     return slices

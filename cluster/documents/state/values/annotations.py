@@ -137,7 +137,8 @@ def _of(annotation: Any, owner: type, sent: bool = False) -> StateType:
 
 
 def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
-    origin, args = typing.get_origin(resolved), typing.get_args(resolved)
+    origin = typing.get_origin(resolved)
+    args = typing.get_args(resolved)
     if origin is typing.Literal:
         return _one(LiteralType, args, cache_key=tuple((type(value), value) for value in args))
     if origin in (list, List, abc.Sequence, abc.MutableSequence):

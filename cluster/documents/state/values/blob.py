@@ -245,7 +245,8 @@ class BlobType(StateType):
         """Return a blob without its bytes. The caller must `provide` them before they are read."""
         if type(plain) is not dict or plain.keys() != {"hash", "size", "media_type"}:
             raise expected("a blob", plain)
-        hash, size = plain["hash"], plain["size"]
+        hash = plain["hash"]
+        size = plain["size"]
         if type(hash) is not str or not is_blob_hash(hash) or type(size) is not int or not 0 <= size <= FILE_BYTES_MAX:
             raise ValueError("expected a blob with a valid hash and size")
         media_type = check_media_type(plain["media_type"])
@@ -328,7 +329,8 @@ _AS_SENT: Final = re.compile(
 @contextmanager
 def naming_uploads() -> Iterator[None]:
     """Accept references to uploaded files within the block. Use it only for payloads in which the leader verifies them."""
-    before, METER.uploads = METER.uploads, True
+    before = METER.uploads
+    METER.uploads = True
     try:
         yield
     finally:

@@ -130,7 +130,8 @@ class Keyed(Node):
             self._order.pop(key, None)
 
     def _delete(self, key: Any, journal: Journal | None) -> None:
-        value, is_only_here = self._items[key], False
+        value = self._items[key]
+        is_only_here = False
         if isinstance(value, Node):
             is_only_here = journal is not None and not journal.shared and value._parent is self and value._slot is key
             if not is_only_here:
@@ -276,7 +277,9 @@ class Dict(Keyed, MutableMapping[K, V]):
     def put(self, key: K, value: V) -> V:
         """Set a value and return the stored one: for records the live row. An existing key keeps its place."""
         journal = self._writing()
-        key_type, value_type, items = self._type.key, self._type.value, self._items
+        key_type = self._type.key
+        value_type = self._type.value
+        items = self._items
         admitted = self._moot_admitted(key_type, key)
         present = admitted in items
         old = items[admitted] if present else None
@@ -293,9 +296,11 @@ class Dict(Keyed, MutableMapping[K, V]):
             place(new, self, admitted, journal)
 
         if journal is not None:
-            step, plain = key_type.step_of(admitted), new if value_type.plain_is_value else value_type.to_plain(new)
+            step = key_type.step_of(admitted)
+            plain = new if value_type.plain_is_value else value_type.to_plain(new)
             if present:
-                added, removed = value_type.size(new), value_type.size(old)
+                added = value_type.size(new)
+                removed = value_type.size(old)
                 log(
                     journal,
                     self,
@@ -472,7 +477,8 @@ class DictType(StateType):
         return Dict(self, {})
 
     def to_plain(self, value: Any) -> dict[Any, Any]:
-        key_plain, value_plain = self.key.to_plain, self.value.to_plain
+        key_plain = self.key.to_plain
+        value_plain = self.value.to_plain
         return {key_plain(key): value_plain(item) for key, item in paced(value._items.items())}
 
     def from_plain(self, plain: Any) -> Dict[Any, Any]:
@@ -482,14 +488,16 @@ class DictType(StateType):
         return Dict(self, dict(zip(paced(keys), self.value.from_plains(list(plain.values())), strict=True)))
 
     def plain_to_json(self, plain: Any) -> dict[str, Any]:
-        wire_key, value_json = self.key.wire_key, self.value.plain_to_json
+        wire_key = self.key.wire_key
+        value_json = self.value.plain_to_json
         return {wire_key(key): value_json(item) for key, item in paced(plain.items())}
 
     def from_json(self, value: Any, depth: int = 0) -> Dict[Any, Any]:
         check_depth(depth)
         if type(value) is not dict:
             raise expected(f"an object ({self.name})", value)
-        from_key, from_value = self.key.from_wire_key, self.value.from_json
+        from_key = self.key.from_wire_key
+        from_value = self.value.from_json
         items = {from_key(key): from_value(item, depth + 1) for key, item in paced(value.items())}
         if len(items) != len(value):  # for example, "1.0" and "1.00"
             raise ValueError("the dictionary has a duplicate key")

@@ -174,13 +174,15 @@ def _fill(found: FrozenType, name: str, field_type: StateType, default: Any) -> 
 def _check_class(cls: type) -> None:
     if issubclass(cls, msgspec.Struct):
         config: Any = cls.__struct_config__
-        frozen, compared = bool(config.frozen), bool(config.eq)
+        frozen = bool(config.frozen)
+        compared = bool(config.eq)
         odd = [name for name, usual in _STRUCT_OPTIONS.items() if getattr(config, name, usual) != usual]
         if odd:
             raise TypeError(f"{cls.__name__} has the option {odd[0]}, which changes its wire format: remove the option")
     else:
         options = cls.__dataclass_params__  # type: ignore[attr-defined]
-        frozen, compared = bool(options.frozen), bool(options.eq)
+        frozen = bool(options.frozen)
+        compared = bool(options.eq)
 
     if not frozen:
         raise TypeError(f"{cls.__name__} is mutable: declare it frozen=True, or derive it from Record")

@@ -178,14 +178,16 @@ class List(Node, MutableSequence[T]):
 
     def insert(self, index: SupportsIndex, value: T) -> T:  # type: ignore[override]
         """Insert before `index`, clamped as list.insert does. Returns the stored element."""
-        at, size = index.__index__(), len(self._items)
+        at = index.__index__()
+        size = len(self._items)
         at = max(at + size, 0) if at < 0 else min(at, size)
         return self._splice(at, at, [value])[0]  # type: ignore[no-any-return]
 
     def append(self, value: T) -> T:  # type: ignore[override]
         """Add at the end. Returns the stored element: for records the live row."""
         journal = self._writing()
-        item_type, items = self._type.item, self._items
+        item_type = self._type.item
+        items = self._items
         at = len(items)
         if item_type.leaf:
             new = item_type.admit(value)
@@ -243,14 +245,16 @@ class List(Node, MutableSequence[T]):
 
     def _position(self, index: SupportsIndex) -> int:
         self._check_live()
-        at, size = index.__index__(), len(self._items)
+        at = index.__index__()
+        size = len(self._items)
         if not -size <= at < size:
             raise IndexError("list index out of range")
         return at + size if at < 0 else at
 
     def _set(self, at: int, value: Any) -> None:
         journal = self._writing()
-        item_type, items = self._type.item, self._items
+        item_type = self._type.item
+        items = self._items
         old = items[at]
 
         if item_type.leaf:
@@ -265,7 +269,8 @@ class List(Node, MutableSequence[T]):
             place(new, self, at, journal)
 
         if journal is not None:
-            plain, was = item_type.to_plain(new), old if item_type.leaf else snapshot(old)
+            plain = item_type.to_plain(new)
+            was = old if item_type.leaf else snapshot(old)
             log(journal, self, item_type.size(new), item_type.size(old), REPLACE, (at,), item_type, plain, was)
             journal.undo.append((items.__setitem__, at, old))
         items[at] = new
@@ -273,7 +278,8 @@ class List(Node, MutableSequence[T]):
     def _moot_remove(self, at: int) -> None:
         """A fast path for `_splice(at, at + 1, [])`."""
         journal = self._writing()
-        item_type, items = self._type.item, self._items
+        item_type = self._type.item
+        items = self._items
         old = items[at]
         if moved := (len(items) - at) >> MOVE_SHIFT:
             if journal is None:
@@ -290,7 +296,8 @@ class List(Node, MutableSequence[T]):
     def _splice(self, start: int, stop: int, values: list[Any]) -> list[Any]:
         """Replace items[start:stop], and return handles to the stored elements."""
         journal = self._writing()
-        item_type, items = self._type.item, self._items
+        item_type = self._type.item
+        items = self._items
         if journal is None:
             charge_visited(len(values) + stop - start + ((len(items) - start) >> MOVE_SHIFT))
         else:
@@ -309,7 +316,8 @@ class List(Node, MutableSequence[T]):
 
         if journal is not None:
             writes: list[Any] = []
-            at, stop = start, start + len(old)
+            at = start
+            stop = start + len(old)
             for plain in new if item_type.plain_is_value else map(item_type.to_plain, paced(new)):
                 if at < stop:
                     writes.append((REPLACE, (at,), item_type, plain, snapshot(items[at])))
@@ -338,7 +346,8 @@ class List(Node, MutableSequence[T]):
     def _assign(self, values: list[Any]) -> None:
         """Replace all elements, reusing those that are already in the list."""
         journal = self._writing()
-        item_type, old = self._type.item, self._items
+        item_type = self._type.item
+        old = self._items
         if journal is None:
             charge_visited(len(values) + len(old))
 

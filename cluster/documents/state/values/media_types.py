@@ -49,7 +49,8 @@ def normalize_media_type(media_type: str) -> str:
     if not media_type.strip(WHITESPACE):  # browsers report an unknown type as empty
         return DEFAULT_MEDIA_TYPE
 
-    essence, parameters = without_parameters(media_type), parameters_of(media_type)
+    essence = without_parameters(media_type)
+    parameters = parameters_of(media_type)
     stored = essence.lower()
     if not essence.isascii() or not is_storable(stored):
         raise ValueError(f"expected one media type, such as image/png, of at most {MEDIA_TYPE_CHARACTERS_MAX} characters")

@@ -170,7 +170,8 @@ class Record(Node):
     def _moot_parts(self) -> Collection[tuple[str, Node]]:
         record_type = type(self)._record_type
         assert record_type is not None
-        parts, values = record_type.parts, self.__dict__
+        parts = record_type.parts
+        values = self.__dict__
         return [(name, values[name]) for name in parts if values[name] is not None] if parts else ()
 
     def _moot_is_new(self) -> bool:
@@ -494,7 +495,8 @@ class RecordType(MembersType):
         return schema
 
     def size(self, value: Any) -> int:
-        values, size = value.__dict__, self.size_of_rest
+        values = value.__dict__
+        size = self.size_of_rest
         for name, field_type in self.sized:
             size += field_type.size(values[name])
         return size
@@ -579,7 +581,8 @@ class Event(Record):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         # An event is sent as constructed, so the author may later change its arguments to build the next event.
-        before, METER.sends = METER.sends, True
+        before = METER.sends
+        METER.sends = True
         try:
             super().__init__(*args, **kwargs)
         finally:

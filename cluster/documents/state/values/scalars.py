@@ -26,7 +26,8 @@ from cluster.documents.state.types import KeyType, Schema, StateType, Use, check
 from cluster.errors import InvalidName
 from cluster.ids import AGENT_BYTES_MAX, Principal
 
-INT_MIN, INT_MAX = -(2**63), 2**63 - 1
+INT_MIN = -(2**63)
+INT_MAX = 2**63 - 1
 JSON_INT_MAX = 2**53 - 1
 DECIMAL_DIGITS_MAX = 34
 DECIMAL_EXPONENT_MAX = 6144
@@ -93,7 +94,8 @@ class IntType(ScalarType, KeyType):
     """
 
     __slots__ = ()
-    python_type, example = int, 42
+    python_type = int
+    example = 42
     uses = Use.SUM | Use.RANK | Use.INDEX | Use.GROUP
     read_as: tuple[type, ...] = (decimal.Decimal,)
     upgrades_to = (decimal.Decimal,)
@@ -142,7 +144,8 @@ class FloatType(ScalarType):
     """The state type of finite 64-bit floats. It accepts integers up to a magnitude of 2**53, which convert exactly."""
 
     __slots__ = ()
-    python_type, example = float, 0.5
+    python_type = float
+    example = 0.5
     uses = Use.RANK | Use.INDEX
     plain_is_value = True
     plain_is_json = True
@@ -168,7 +171,8 @@ class BoolType(ScalarType):
     """The state type of `bool`."""
 
     __slots__ = ()
-    python_type, example = bool, True
+    python_type = bool
+    example = True
     uses = Use.INDEX | Use.GROUP
     plain_is_value = True
     plain_is_json = True
@@ -190,7 +194,8 @@ class StrType(ScalarType, KeyType):
     """The state type of `str`: Unicode text without lone surrogates."""
 
     __slots__ = ()
-    python_type, example = str, "text"
+    python_type = str
+    example = "text"
     uses = Use.RANK | Use.INDEX | Use.GROUP
     plain_is_value = True
     plain_is_json = True
@@ -230,7 +235,8 @@ class BytesType(ScalarType):
     """The state type of `bytes`. Its JSON form is padded base64."""
 
     __slots__ = ()
-    python_type, example = bytes, "+/8="
+    python_type = bytes
+    example = "+/8="
     plain_is_value = True
 
     def admit(self, value: Any, depth: int = 0) -> bytes:
@@ -287,7 +293,8 @@ class DecimalType(ScalarType, KeyType):
     """
 
     __slots__ = ()
-    python_type, example = decimal.Decimal, "12.50"
+    python_type = decimal.Decimal
+    example = "12.50"
     uses = Use.SUM | Use.RANK | Use.INDEX
     key_since = EXTENDED_FIELD_TYPES
     fixed_size = True
@@ -355,7 +362,8 @@ class UuidType(ScalarType, KeyType):
     """The state type of UUIDs. Its JSON form is a lower-case string."""
 
     __slots__ = ()
-    python_type, example = uuid.UUID, "0190a1b2-c3d4-8e5f-8a6b-7c8d9e0f1a2b"
+    python_type = uuid.UUID
+    example = "0190a1b2-c3d4-8e5f-8a6b-7c8d9e0f1a2b"
     uses = Use.GROUP
     key_since = EXTENDED_FIELD_TYPES
     read_as = upgrades_to = (str,)
@@ -418,7 +426,8 @@ class DatetimeType(ScalarType, KeyType):
     """
 
     __slots__ = ()
-    python_type, example = datetime, "2026-01-31T12:00:00.000Z"
+    python_type = datetime
+    example = "2026-01-31T12:00:00.000Z"
     uses = Use.RANK | Use.INDEX
     key_since = EXTENDED_FIELD_TYPES
     read_as = (str,)
@@ -471,7 +480,8 @@ class DatetimeType(ScalarType, KeyType):
         moment = datetime(*map(int, parts), int((fraction or "0").ljust(3, "0")) * 1000, tzinfo=UTC)  # type: ignore[misc,arg-type]
 
         if zone != "Z":
-            hours, minutes = int(zone[1:3]), int(zone[4:6])
+            hours = int(zone[1:3])
+            minutes = int(zone[4:6])
             if hours > 23 or minutes > 59:
                 raise ValueError("the UTC offset of the timestamp is out of range")
             offset = timedelta(hours=hours, minutes=minutes)
@@ -501,7 +511,8 @@ class DateType(ScalarType, KeyType):
     """The state type of calendar dates, written as 2030-01-31."""
 
     __slots__ = ()
-    python_type, example = date, "2030-01-31"
+    python_type = date
+    example = "2030-01-31"
     uses = Use.RANK | Use.INDEX | Use.GROUP
     since = EXTENDED_FIELD_TYPES
     read_as = upgrades_to = (str,)
@@ -548,7 +559,8 @@ class TimedeltaType(ScalarType, KeyType):
     """
 
     __slots__ = ()
-    python_type, example = timedelta, "PT90S"
+    python_type = timedelta
+    example = "PT90S"
     uses = Use.RANK | Use.INDEX
     key_since = EXTENDED_FIELD_TYPES
     read_as = (str,)
@@ -604,7 +616,8 @@ class PrincipalType(ScalarType, KeyType):
     """The state type of principals. A principal is stored and shown in JSON as `agent@authority`."""
 
     __slots__ = ()
-    python_type, example = Principal, "alice@acme"
+    python_type = Principal
+    example = "alice@acme"
     uses = Use.INDEX | Use.GROUP
     read_as = upgrades_to = (str,)
     plain_is_json = True
@@ -612,7 +625,8 @@ class PrincipalType(ScalarType, KeyType):
     def admit(self, value: Any, depth: int = 0) -> Principal:
         if type(value) is not Principal:
             raise expected("Principal", value)
-        agent, authority = value.agent, value.authority
+        agent = value.agent
+        authority = value.authority
         if type(agent) is not str or type(authority) is not str or "@" in authority:
             raise ValueError("the agent and authority of a principal must be strings, and the authority must not contain @")
         text = f"{agent}@{authority}"

@@ -82,7 +82,8 @@ def rebase(own: list[Splice], others: list[Splice]) -> tuple[list[list[tuple[int
     """
     carried = []
     for splice in own:
-        edit, inserted = edit_of(splice), splice[2]
+        edit = edit_of(splice)
+        inserted = splice[2]
         after: list[Splice] = []
         for other in others:
             moved = edit_of(other)

@@ -228,7 +228,8 @@ class Text(Node):
         if steps := (delete + inserted) >> CHARGE_SHIFT:
             journal.charge_for(steps)
 
-        retained, floor = self._retained, self._floor
+        retained = self._retained
+        floor = self._floor
         capacity = journal.splices_retained_max - len(retained)
         grown = inserted - delete + SPLICE_SIZE * (1 if capacity > 0 else capacity)
         deleted = self._moot_between(at, at + delete) if delete else ""
@@ -251,8 +252,13 @@ class Text(Node):
         return True
 
     def _moot_restore(self, chunks: list[str], length: int, retained: deque[Retained], floor: int) -> None:
-        self._chunks, self._length, self._retained, self._floor = chunks, length, retained, floor
-        self._joined, self._cursor, self._cursor_start = None, 0, 0
+        self._chunks = chunks
+        self._length = length
+        self._retained = retained
+        self._floor = floor
+        self._joined = None
+        self._cursor = 0
+        self._cursor_start = 0
 
     def _undo_write(self, at: int, inserted: int, deleted: str, evicted: list[Retained] | None, floor: int) -> None:
         self._replace(at, inserted, deleted)
@@ -265,7 +271,8 @@ class Text(Node):
 
     def _moot_between(self, start: int, stop: int) -> str:
         """Return a substring without joining the chunks. Costs no steps."""
-        index, offset = self._cursor, start - self._cursor_start
+        index = self._cursor
+        offset = start - self._cursor_start
         if not 0 <= offset <= len(self._chunks[index]):
             index, begin = self._seek(start)
             offset = start - begin
@@ -286,12 +293,14 @@ class Text(Node):
         self._length += len(insert) - delete
 
         chunks = self._chunks
-        first, offset = self._cursor, at - self._cursor_start
+        first = self._cursor
+        offset = at - self._cursor_start
         chunk = chunks[first]
         size = len(chunk)
         if not 0 <= offset <= size:
             first, start = self._seek(at)
-            chunk, offset = chunks[first], at - start
+            chunk = chunks[first]
+            offset = at - start
             size = len(chunk)
 
         stop = offset + delete
@@ -330,10 +339,12 @@ class Text(Node):
     def _seek(self, at: int) -> tuple[int, int]:
         """Return the index and start offset of the chunk that contains offset `at` or ends there."""
         chunks = self._chunks
-        index, start = self._cursor, self._cursor_start
+        index = self._cursor
+        start = self._cursor_start
         if at < start:
             if at < start - at:
-                index, start = 0, 0
+                index = 0
+                start = 0
             else:
                 while at < start:
                     index -= 1
@@ -341,7 +352,8 @@ class Text(Node):
         while at > start + len(chunks[index]):
             start += len(chunks[index])
             index += 1
-        self._cursor, self._cursor_start = index, start
+        self._cursor = index
+        self._cursor_start = start
         return index, start
 
     def _moot_is_new(self) -> bool:

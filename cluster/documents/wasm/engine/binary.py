@@ -11,10 +11,19 @@ from typing import Final
 CORE_MODULE: Final = b"\0asm\x01\0\0\0"
 COMPONENT: Final = b"\0asm\x0d\0\x01\0"
 """The magic number and version at the start of each kind of binary."""
-CUSTOM, TYPES, IMPORTS, GLOBALS, EXPORTS, CODE = 0, 1, 2, 6, 7, 10
-"""Section ids in a core module."""
-MODULE_IN_COMPONENT, COMPONENT_IN_COMPONENT = 1, 4
-"""Section ids in a component."""
+
+# Section ids in a core module.
+CUSTOM = 0
+TYPES = 1
+IMPORTS = 2
+GLOBALS = 6
+EXPORTS = 7
+CODE = 10
+
+
+# Section ids in a component.
+MODULE_IN_COMPONENT = 1
+COMPONENT_IN_COMPONENT = 4
 
 
 def sections(module: bytes) -> Iterator[tuple[int, bytes]]:

@@ -104,13 +104,17 @@ class Component:
         context = c.wasmtime_store_context(store)
         try:
             c.wasmtime_context_set_fuel(context, fuel)
-            answer, trap, limit = b"", "", ""
+            answer = b""
+            trap = ""
+            limit = ""
             try:
                 answer = self._answer(context, request)
                 if len(answer) > ANSWER_BYTES_MAX:
-                    answer, limit = b"", "answer"
+                    answer = b""
+                    limit = "answer"
             except Trapped as error:
-                trap, limit = "" if error.limit else str(error), error.limit
+                trap = "" if error.limit else str(error)
+                limit = error.limit
 
             left = ctypes.c_uint64(0)
             c.wasmtime_context_get_fuel(context, byref(left))
@@ -130,7 +134,8 @@ class Component:
         handle = c.wasmtime_component_func_t()
         c.wasmtime_component_instance_get_func(byref(instance), context, self._handle.ptr(), byref(handle))
 
-        given, answer = c.wasmtime_component_val_t(), c.wasmtime_component_val_t()
+        given = c.wasmtime_component_val_t()
+        answer = c.wasmtime_component_val_t()
         given.kind = c.WASMTIME_COMPONENT_STRING
         given.of.string.size = len(request)
         given.of.string.data = ctypes.cast(ctypes.c_char_p(request), ctypes.POINTER(ctypes.c_uint8))

@@ -53,7 +53,8 @@ _FUEL: Final = _Scratch.fuel.offset
 
 def c_function(library: Any, name: str, result: Any, *given: Any) -> Any:
     found = getattr(library, f"wasmtime_{name}")
-    found.restype, found.argtypes = result, given
+    found.restype = result
+    found.argtypes = given
     return found
 
 
@@ -133,15 +134,19 @@ class Instance:
     def call(self, request: bytes, fuel: int) -> CallOutcome:
         """See Guest. `fuel` must exceed `begun`. If this raises, the instance is destroyed."""
         set_fuel(self.context, fuel - self.begun)
-        answer, trap, limit = b"", "", ""
+        answer = b""
+        trap = ""
+        limit = ""
         try:
             if self.address is None:
                 self._make()
             answer = self._answer(request)
             if len(answer) > ANSWER_BYTES_MAX:
-                answer, limit = b"", "answer"
+                answer = b""
+                limit = "answer"
         except Trapped as error:
-            trap, limit = "" if error.limit else str(error), error.limit
+            trap = "" if error.limit else str(error)
+            limit = error.limit
         except BaseException:
             # Free the store now: the traceback may keep this object alive, and the engine has few slots.
             self.memory.release()
@@ -189,9 +194,13 @@ class Instance:
 
         An oversized response is truncated to one byte over the limit.
         """
-        scratch, values, memory, size = self._room, self._values, self.memory, len(request)
+        scratch = self._room
+        values = self._values
+        memory = self.memory
+        size = len(request)
         values[0] = values[4] = 0
-        values[8], values[12] = 1, size
+        values[8] = 1
+        values[12] = size
         if (error := self._allocate()) or scratch.trap:
             self._fail(error)
 

@@ -86,7 +86,8 @@ class InstanceCache:
                     "a cached WebAssembly instance diverged from a fresh one: disabling instance reuse for this module",
                     log_event("wasm_instance_differs"),
                 )
-                self._globals, self._fits = None, False
+                self._globals = None
+                self._fits = False
                 return fresh
 
         if self._fits and (kept.pages.count == self._pages or self._has_room(kept.pages.count)):
@@ -147,11 +148,13 @@ class _ReusableInstance:
         self.begun = instance.begun
         self.calls = 0
         self.pages = DirtyPageTracker(instance.memory, instance.address or 0, instance.pages_max)
-        items, values = (c.wasmtime_extern_t * globals)(), (c.wasmtime_val_t * globals)()
+        items = (c.wasmtime_extern_t * globals)()
+        values = (c.wasmtime_val_t * globals)()
         self._room = items, values
         self._resets = []
         for index in range(globals):
-            item, value = ctypes.addressof(items[index]) + ITEM, ctypes.addressof(values[index])
+            item = ctypes.addressof(items[index]) + ITEM
+            value = ctypes.addressof(values[index])
             instance.export(f"{GLOBAL}{index}".encode(), item - ITEM)
             global_get(instance.context, item, value)
             self._resets.append(bind_global_set(instance.context, item, value))

@@ -91,7 +91,8 @@ class Call:
     def _draw(self) -> int:
         """xoshiro256** (Blackman and Vigna), seeded with the request's 32 random bytes. All guest libraries use it."""
         s = self._drawn
-        drawn, shifted = _turned(s[1] * 5 % _BITS, 7) * 9 % _BITS, (s[1] << 17) % _BITS
+        drawn = _turned(s[1] * 5 % _BITS, 7) * 9 % _BITS
+        shifted = (s[1] << 17) % _BITS
         s[2] ^= s[0]
         s[3] ^= s[1]
         s[1] ^= s[2]

@@ -26,8 +26,11 @@ _DISCARD: Final = 4
 _NO_HUGE_PAGES: Final = 15
 """Advice values for madvise(2)."""
 _THIS_THREAD: Final = 1
-_USAGE_FIELDS, _MINOR, _MAJOR = 18, 8, 9
-"""The number of 64-bit fields in the result of getrusage(2), and the indexes of the page fault counts."""
+
+# The number of 64-bit fields in the result of getrusage(2), and the indexes of the page fault counts.
+_USAGE_FIELDS = 18
+_MINOR = 8
+_MAJOR = 9
 
 
 class TooManyPages(Exception):
@@ -48,7 +51,9 @@ class DirtyPageTracker:
     _written: bytes
 
     def __init__(self, memory: memoryview, address: int, most: int = PAGES_MAX) -> None:
-        self._memory, self._address, self._most = memory, address, most
+        self._memory = memory
+        self._address = address
+        self._most = most
         _advise(address, len(memory), _NO_HUGE_PAGES)  # a write to a huge page would dirty 512 pages
         now = {page: self._content(page) for page in self._written_pages(self._look())}
         self._discard_all()
@@ -73,7 +78,8 @@ class DirtyPageTracker:
 
     def _look(self) -> bytes:
         """Return one byte per page, which is 1 if the page is dirty."""
-        count, first = len(self._memory) // PAGE, self._address // PAGE
+        count = len(self._memory) // PAGE
+        first = self._address // PAGE
         entries = os.pread(_pagemap(), count * _ENTRY_BYTES, first * _ENTRY_BYTES)
         return entries[_ENTRY_BYTES - 1 :: _ENTRY_BYTES].translate(_IS_WRITTEN)
 

@@ -38,8 +38,12 @@ _MEMORY_UNIT: Final = 64 * 1024
 _TEXT: Final = Struct("<II")
 """The address and length of a string."""
 _Arguments: Final = c_uint32 * 20
-_FIELD, _KEY, _ANSWER = 0, 8, 16
-"""The offsets of a read's arguments: two (address, length) strings and the result pointer. Each value takes four elements."""
+
+# The offsets of a read's arguments: two (address, length) strings and the result pointer. Each value takes four elements.
+_FIELD = 0
+_KEY = 8
+_ANSWER = 16
+
 _READ_TYPE: Final = wasmtime.FuncType([wasmtime.ValType.i32()] * 5, [])
 _READ_FAILED: Final = wasmtime.TrapCode.INTERRUPT.value
 """The trap code for a read that raised an exception (see `Reads.error`)."""
@@ -102,7 +106,9 @@ class ProgramInstance(Instance):
 
     def __init__(self, engine: int, module: int, reads: Reads, on_read: Any, left: InterpreterSnapshot | None = None) -> None:
         super().__init__(engine, module)
-        self._reads, self._on_read, self._left = reads, on_read, left
+        self._reads = reads
+        self._on_read = on_read
+        self._left = left
         self._import = c.wasmtime_extern_t()  # kind 0 is a function
         _func_new(self.context, _READ_TYPE.ptr(), on_read, None, None, addressof(self._import) + ITEM)
 
@@ -137,9 +143,11 @@ class ProgramInstance(Instance):
         if left < 0:
             raise Trapped("", "steps")
         set_fuel(self.context, left)
-        values, size = self._values, len(found)
+        values = self._values
+        size = len(found)
         values[0] = values[4] = 0
-        values[8], values[12] = 1, size
+        values[8] = 1
+        values[12] = size
         if (error := self._allocate()) or self._room.trap:
             self._fail(error)
         start = values[0]

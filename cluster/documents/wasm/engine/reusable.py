@@ -29,8 +29,10 @@ MARK: Final = "moot:reusable"
 GLOBAL: Final = "moot:global:"
 """The name prefix of the numbered exports of mutable globals."""
 
-_IS_MEMORY, _IS_GLOBAL = b"\x02", b"\x03"
-"""Export kinds."""
+# Export kinds.
+_IS_MEMORY = b"\x02"
+_IS_GLOBAL = b"\x03"
+
 _BRANCH_TABLE: Final = 0x0E
 
 _N: Final = rb"[\x80-\xff]*+[\x00-\x7f]"

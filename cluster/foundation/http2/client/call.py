@@ -170,7 +170,8 @@ class StreamCall(Call):
 
     def take(self, data: bytes) -> None:
         """See `Call.take`."""
-        self._heard_s, self.unanswered_bytes = self._link.connection.heard_ms / 1000, 0
+        self._heard_s = self._link.connection.heard_ms / 1000
+        self.unanswered_bytes = 0
         super().take(data)
 
     def write_nowait(self, message: Any) -> None:

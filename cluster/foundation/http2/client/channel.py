@@ -172,7 +172,8 @@ class Http2Channel:
 
     def _forget(self, link: ClientLink) -> None:
         if self._link is link:
-            self._link, self._was_established = None, link.connection.is_established
+            self._link = None
+            self._was_established = link.connection.is_established
         if link.connection.over:
             self._links.discard(link)
 

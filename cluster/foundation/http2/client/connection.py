@@ -159,7 +159,8 @@ class ClientConnection(Endpoint[ResponseHead]):
     def tick(self, now_ms: float, *, is_taking: bool = False) -> None:
         """Run the keepalive checks. A connection without open streams sends no pings."""
         if self._settled and not (self.streams or self.over):
-            self.heard_ms, self._pinged_ms = now_ms, None
+            self.heard_ms = now_ms
+            self._pinged_ms = None
         else:
             super().tick(now_ms, is_taking=is_taking)
 

@@ -143,7 +143,8 @@ class Request:
 
     def answer(self, status: int, headers: Iterable[tuple[bytes, bytes]], body: bytes) -> None:
         """Send the complete response."""
-        connection, stream = self._protocol.connection, self._stream
+        connection = self._protocol.connection
+        stream = self._stream
         connection.send_headers(stream, _header_block(status, headers))
         self._send_body(body)
         connection.finish(stream, None)
@@ -229,7 +230,8 @@ class Request:
         return {"type": "http.request", "body": data, "more_body": not ended}
 
     async def _send(self, message: Message) -> None:
-        connection, stream = self._protocol.connection, self._stream
+        connection = self._protocol.connection
+        stream = self._stream
         if message["type"] == "http.response.start":
             connection.send_headers(stream, _header_block(message["status"], message.get("headers", ())))
             self._protocol.wants_to_write()

@@ -277,7 +277,8 @@ class Call:
     # -- internal ----------------------------------------------------------------------------------------------------
 
     def _message_bytes_max(self) -> int:
-        method, usual = self._route.method, self._protocol.server.message_bytes_max
+        method = self._route.method
+        usual = self._protocol.server.message_bytes_max
         return (
             max(usual, method.message_bytes_max)
             if isinstance(method, UnaryRequestMethod) and self._route.has_account
@@ -290,7 +291,8 @@ class Call:
         begins: whether a new message has started, which restarts the timeout.
         """
         protocol = self._protocol
-        incomplete, server = protocol.incomplete, protocol.server
+        incomplete = protocol.incomplete
+        server = protocol.server
         is_full = bool(reader.size) and server.unfinished.is_full
         if self._is_stranger:
             if self._stream.head.path == server.introducing:

@@ -225,7 +225,8 @@ class Http2Protocol(Link):
         """Resume output, and resume reading if it was paused because of unsent output."""
         if self._backlog is not None and not self._backlog.transport.resume():
             return
-        was_clogged, self._paused_at = self._is_clogged, None
+        was_clogged = self._is_clogged
+        self._paused_at = None
         super().resume_writing()
         if was_clogged:
             self._read_on()
@@ -264,10 +265,12 @@ class Http2Protocol(Link):
         self._count()
 
     def _count(self) -> None:
-        open_now, held = len(self.connection.streams) - self._requests, self.connection.unread_bytes
+        open_now = len(self.connection.streams) - self._requests
+        held = self.connection.unread_bytes
         self.server.calls += open_now - self._counted
         self.server.unfinished.held_bytes += held - self._counted_bytes
-        self._counted, self._counted_bytes = open_now, held
+        self._counted = open_now
+        self._counted_bytes = held
 
     def _handle(self, events: list[Event]) -> None:
         for event in events:
@@ -324,7 +327,8 @@ class Http2Protocol(Link):
         is_paused = self._paused_at is not None
         backlog = self._backlog = Backlog(self.server.unfinished.untaken, self._transport, is_paused=is_paused)
         backlog.wakes.add(self.wants_to_write)
-        self._transport, self._line = backlog.transport, AdmissionQueue(backlog)
+        self._transport = backlog.transport
+        self._line = AdmissionQueue(backlog)
         return self._line
 
     def _refusal(self, stream: Stream[RequestHead], route: Route) -> CallFailed | None:
@@ -332,7 +336,8 @@ class Http2Protocol(Link):
 
         Unauthenticated clients have a quota, but always get one call.
         """
-        server, is_alone = self.server, len(self.connection.streams) == 1
+        server = self.server
+        is_alone = len(self.connection.streams) == 1
         if server.calls - self._counted + len(self.connection.streams) - self._requests > server.calls_max:
             if is_alone and stream.head.path == server.first:
                 return None

@@ -37,7 +37,8 @@ class ClientQuota:
 
         granted: replaces the limit per connection if it is higher. The other limits still apply.
         """
-        taken, address = self._taken, client[0]
+        taken = self._taken
+        address = client[0]
         if (
             taken[client] + amount > max(self._connection_max, granted)
             or taken[address] + amount > self._address_max

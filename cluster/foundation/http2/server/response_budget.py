@@ -129,7 +129,8 @@ class Backlog:
         self._expected = dict.fromkeys(self._expected, True)
         taken = taken_since(self.transport, 0)[0] or self.transport.passed_bytes  # TCP_INFO shows progress sooner
         if self._counted.keys() <= self._expected.keys() or taken - self._taken_bytes >= PROGRESS_BYTES:
-            self._taken_bytes, self.stalled = taken, 0
+            self._taken_bytes = taken
+            self.stalled = 0
         else:
             self.stalled += 1
         for wake in list(self.wakes):

@@ -118,7 +118,9 @@ class TlsListener:
 
     async def _open(self, accepted: socket.socket) -> None:
         """Detect whether a connection uses TLS, and pass it to the appropriate server."""
-        loop, server, timeout_s = self._server.loop, self._server, self._server.limits.handshake_ms / 1000
+        loop = self._server.loop
+        server = self._server
+        timeout_s = self._server.limits.handshake_ms / 1000
         try:
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             try:

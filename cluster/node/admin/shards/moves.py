@@ -49,7 +49,8 @@ async def move_replica_as_leader(context: AdminContext, request: MoveReplicaRequ
     core = context.core
     shard = find_shard(core.routing.map, request.shard_id).shard
     status = _status_as_leader(context, shard)
-    leaving, joining = NodeId(request.from_node), NodeId(request.to_node)
+    leaving = NodeId(request.from_node)
+    joining = NodeId(request.to_node)
     _check_known(context, status, leaving)
     _check_known(context, status, joining)
     check_move(status, leaving, joining)

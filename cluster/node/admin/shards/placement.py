@@ -104,7 +104,8 @@ async def freeze_placement(context: AdminContext, request: Row) -> Row:
     Raises UnknownShard, or OutcomeUnknown if the change may have been applied.
     """
     core = context.core
-    shard, frozen = request["shard_id"], request["frozen"]
+    shard = request["shard_id"]
+    frozen = request["frozen"]
     change: Row = {"frozen": frozen}
     async with context.freezing:
         if shard is not None:

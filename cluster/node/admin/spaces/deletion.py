@@ -17,7 +17,9 @@ from cluster.shard.system.program import DELETE_SPACE_CHANNEL
 
 async def delete_space(context: AdminContext, request: Row) -> Row:
     """AdminService.DeleteSpace. Repeating the call only reports the progress."""
-    name, metadata, changed = request["space"], context.core.metadata, False
+    name = request["space"]
+    metadata = context.core.metadata
+    changed = False
     check_space(name)
     if name in (SYSTEM_SPACE, ACCOUNTS):
         raise InvalidRequest(f"the built-in space {name} cannot be deleted")

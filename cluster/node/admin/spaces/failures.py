@@ -52,7 +52,8 @@ async def failing_spaces(context: AdminContext, *, sees_names: bool) -> list[Row
 async def list_failures(context: AdminContext, request: Row) -> Row:
     """AdminService.ListFailures. Raises ClusterError."""
     await _check_kept(context)
-    space, key = request["space"], request["key"]
+    space = request["space"]
+    key = request["key"]
     context.core.metadata.space(space)
     if key:
         check_key(key)
@@ -132,7 +133,8 @@ def _position(position: tuple[int, int]) -> dict[str, int]:
 
 async def resolve_failure(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.ResolveFailure. Raises ClusterError."""
-    document, position = document_to_change(request), request["position"]
+    document = document_to_change(request)
+    position = request["position"]
     if position is None:
         raise InvalidRequest("the request must specify the position of a failed command")
     await _check_kept(context)

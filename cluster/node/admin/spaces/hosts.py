@@ -41,7 +41,8 @@ def would_change(context: AdminContext, request: AssignHosts, bundle_format: int
     bundle_format: the format of the code that is deployed first, which may raise the log version.
     """
     metadata = context.core.metadata.current
-    current, wanted = set(hosts_of(request.space, metadata)), set(request.hosts)
+    current = set(hosts_of(request.space, metadata))
+    wanted = set(request.hosts)
     if wanted == current or (request.adds and wanted < current):
         return False
     try:

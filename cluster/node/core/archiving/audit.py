@@ -151,7 +151,8 @@ class Auditor:
 
     def with_log(self, archived: ArchiveProgress, newest: str) -> ArchiveProgress:
         """Return a shard's progress with the log object `newest` added to the objects to audit."""
-        logs, writer = archived.logs, newest.rstrip(digits)
+        logs = archived.logs
+        writer = newest.rstrip(digits)
         doubtful = [name for name in logs[1:] if name in self._logs or not name.startswith(writer)]
         dropped = archived.logs_dropped or len(doubtful) > LOGS_MAX - 2
         days = first_of_days([*archived.days, newest])
@@ -242,7 +243,8 @@ class Auditor:
             if isinstance(content, ArchiveDamaged):
                 audit.lost = True
             elif isinstance(content, Exception):
-                audit.failed, self.trouble = True, str(content)
+                audit.failed = True
+                self.trouble = str(content)
             elif not is_intact(content):
                 audit.lost = True
             audit.waiting -= 1

@@ -16,8 +16,9 @@ from cluster.ids import ShardId
 from cluster.node.core.clocks import Clocks
 from cluster.shard.replica import ShardReplica
 
-_IN_USE_MS, _WITHOUT_MS = -2.0, -1.0
-"""The due times of shards without a base, which sort before all real times."""
+# The due times of shards without a base, which sort before all real times.
+_IN_USE_MS = -2.0
+_WITHOUT_MS = -1.0
 
 
 class BaseQueue:
@@ -44,7 +45,8 @@ class BaseQueue:
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """Schedule a base for a shard led here, or move its due time forward, if necessary."""
-        hold, planned_ms = replica.archive, self._planned.get(replica.id)
+        hold = replica.archive
+        planned_ms = self._planned.get(replica.id)
         assert hold is not None, "archiving is on"
         if planned_ms is not None and hold.archived.base and replica.commands_run - hold.commands_based < self._commands:
             return  # the common case: already scheduled for a day after its last base

@@ -264,7 +264,8 @@ class BaseWriter:
 
     def _begin_next(self, now_ms: float, expired: Callable[[], bool]) -> None:
         while (replica := self._queue.take(self._context.replicas, now_ms, expired)) is not None:
-            raft, point = replica.raft, replica.applied
+            raft = replica.raft
+            point = replica.applied
             if replica.request_tracker.led_term != raft.term:
                 continue  # it is catching up, and is examined again afterwards
             if replica.cache.doubts.documents or replica.cache.parked or _may_offload_into_lost_pack(replica):
@@ -358,7 +359,9 @@ class BaseWriter:
         encode = partial(encode_records, self._cluster, self._context.metadata.semantics, *identity, base.records, base.rows)
         base.objects += 1
         base.on_its_way += 1
-        base.records, base.rows, base.size = [], [], 0
+        base.records = []
+        base.rows = []
+        base.size = 0
         self._uploads.add(Upload(base.name.records(identity[1]), encode), partial(self._on_part_stored, base))
 
     def _on_part_stored(self, base: Base, now_ms: float) -> None:

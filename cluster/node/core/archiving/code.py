@@ -61,8 +61,10 @@ class CodeShipper:
 
     def start_over(self) -> None:
         """Forget all uploads, because the store now contains a different archive."""
-        self._there, self._lost = {SYSTEM_CODE}, None
-        self._required, self._names = set(), set()
+        self._there = {SYSTEM_CODE}
+        self._lost = None
+        self._required = set()
+        self._names = set()
 
     def require(self, codes: Iterable[bytes]) -> None:
         """Include the bundles of a base in all audits, starting with the last one."""

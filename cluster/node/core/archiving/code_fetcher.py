@@ -41,7 +41,8 @@ class ArchivedCodeFetcher:
         missing = self._programs.missing
         if now_ms >= self.deadline_ms:
             self.deadline_ms = math.inf
-            self.overdue, self._requested = self._requested & missing, frozenset(missing)
+            self.overdue = self._requested & missing
+            self._requested = frozenset(missing)
             for code_hash in sorted(missing):
                 decode = partial(decode_code, cluster=self._cluster_id.hex(), code_hash=code_hash)
                 self._downloads.drop(code_name(code_hash))

@@ -37,7 +37,8 @@ class Downloads:
 
     def take(self) -> list[Download]:
         """Remove and return the requests to execute now."""
-        taken, self.outgoing = self.outgoing, []
+        taken = self.outgoing
+        self.outgoing = []
         return taken
 
     def deliver(self, download: Download, content: object, now_ms: float) -> None:

@@ -122,9 +122,11 @@ class ArchivedFileFetcher:
 
     def _ask(self, fetch: _Fetch, now_ms: float) -> None:
         """Request the next piece."""
-        name, cluster = piece_prefix(fetch.hash, fetch.piece), fetch.places[0]
+        name = piece_prefix(fetch.hash, fetch.piece)
+        cluster = fetch.places[0]
         owner = self._cluster_id.hex() if cluster is None else cluster
-        hash, piece = fetch.hash, fetch.piece
+        hash = fetch.hash
+        piece = fetch.piece
         fetch.until_ms = now_ms + PATIENCE_MS
         download = Download(name, lambda body: decode_piece(name, body, owner, hash, piece), cluster)
         self._downloads.add(download, partial(self._on_download, fetch))
@@ -168,7 +170,8 @@ class ArchivedFileFetcher:
         if fetch.number < part_count(fetch.size):
             self._ask(fetch, now_ms)
         elif fetch.sha.hexdigest() == fetch.hash:
-            self._fetch, self._due_ms = None, self._bucket.ready_at_ms(now_ms)
+            self._fetch = None
+            self._due_ms = self._bucket.ready_at_ms(now_ms)
             file = StoredFile(fetch.receipt, fetch.size, archived=fetch.archived)
             self._files.complete(fetch.hash, file, self._turn.batch)
         else:

@@ -162,7 +162,8 @@ class FileShipper:
 
     def retry_scans(self) -> None:
         """Repeat the scans that stopped at a corrupt reference, which may have been rewritten or deleted since."""
-        shards, self._unreadable = sorted(self._unreadable), set()
+        shards = sorted(self._unreadable)
+        self._unreadable = set()
         for replica in filter(None, map(self._find_serving, shards)):
             self.look_again(replica.id)
             self.look_at(replica)
@@ -205,7 +206,8 @@ class FileShipper:
 
     def _end_checks(self) -> None:
         """Mark the scanned shards as verified, so that audits sample their files. An absent file is queued when it arrives."""
-        checked, self._checking = self._checking, set()
+        checked = self._checking
+        self._checking = set()
         for shard in sorted(checked):
             replica = self._find_serving(shard)
             if replica is not None and self._terms.get(shard) == replica.raft.term:
@@ -235,13 +237,15 @@ class FileShipper:
         time_ms = self._context.clocks.time_of(replica, now_ms)
         day = day_of(max(0.0, time_ms - self._kept_ms))
         if has_pieces(shipment.file, [name for name in names if (piece := parse_file_name(name)) and piece.day >= day]):
-            shipment.name, shipment.named_ms = FileReuseHint(shipment.hash, day_of(time_ms)), now_ms
+            shipment.name = FileReuseHint(shipment.hash, day_of(time_ms))
+            shipment.named_ms = now_ms
             upload = upload_of(self._context.cluster_id.hex(), shipment.name)
             self._uploads.add(upload, partial(self._on_hint_stored, shipment))
 
     def _on_hint_stored(self, shipment: _Shipment, now_ms: float) -> None:
         """Handle an uploaded `FileReuseHint` hint. If the upload was slow, the pieces may have been deleted meanwhile."""
-        shipment.name, shipment.in_doubt = None, now_ms - shipment.named_ms >= LATE_MS
+        shipment.name = None
+        shipment.in_doubt = now_ms - shipment.named_ms >= LATE_MS
         if not shipment.in_doubt:
             self._shipment = None
             self._tell(shipment)
@@ -249,12 +253,14 @@ class FileShipper:
     def _hear(self) -> None:
         """Process the files that were referenced, or that this node stopped waiting for, since the last call."""
         if self._files.named_now:
-            named, self._files.named_now = self._files.named_now, {}
+            named = self._files.named_now
+            self._files.named_now = {}
             for hash, name in named:
                 for shard in self._shards_of(name):
                     self._on_reference(hash, shard)
         if self._files.settled:
-            settled, self._files.settled = self._files.settled, {}
+            settled = self._files.settled
+            self._files.settled = {}
             self._queue |= {(hash, shard): True for hash in settled for shard in sorted(self._absent.pop(hash, ()))}
 
     def _shards_of(self, name: Name) -> list[ShardId]:
@@ -262,8 +268,10 @@ class FileShipper:
         shard_map = self._context.routing.map
         if shard_map is not self._compared_map:
             scanned = filter(None, map(self._replicas.get, self._terms))
-            self._compared_map, self._unmapped = shard_map, [each.id for each in scanned if not _is_mapped(each, shard_map)]
-        mapped, others = shard_map.shard_of(*name), filter(None, map(self._replicas.get, self._unmapped))
+            self._compared_map = shard_map
+            self._unmapped = [each.id for each in scanned if not _is_mapped(each, shard_map)]
+        mapped = shard_map.shard_of(*name)
+        others = filter(None, map(self._replicas.get, self._unmapped))
         return [mapped, *[each.id for each in others if each.id != mapped and each.cache.owns(*name)]]
 
     def _on_reference(self, hash: str, shard: ShardId) -> None:
@@ -327,7 +335,8 @@ class FileShipper:
         """Dequeue a file, and return its shipment if this node still has to ship it."""
         hash, shard = next(iter(self._queue))
         withdrawn = self._queue.pop((hash, shard))
-        replica, file = self._find_serving(shard), self._find(hash)
+        replica = self._find_serving(shard)
+        file = self._find(hash)
         if replica is None:
             return None
         if file is None and replica.stored.names_file(hash):  # it was corrupt, and is being fetched again
@@ -361,16 +370,20 @@ class FileShipper:
         if replica is None:
             self._shipment = None  # the leader of the shard ships it
             return
-        number, parts = shipment.done // PIECE_PARTS, shipment.parts
+        number = shipment.done // PIECE_PARTS
+        parts = shipment.parts
         day = day_of(self._context.clocks.time_of(replica, now_ms))  # a piece dated too early would expire too soon
-        shipment.name, shipment.named_ms = FileName(shipment.hash, number, day), now_ms
-        cluster, piece = self._context.cluster_id.hex(), Piece(shipment.file.size, parts)
+        shipment.name = FileName(shipment.hash, number, day)
+        shipment.named_ms = now_ms
+        cluster = self._context.cluster_id.hex()
+        piece = Piece(shipment.file.size, parts)
         encode = partial(encode_piece, cluster, shipment.hash, number, piece)
         self._bucket.charge(sum(map(len, parts)), now_ms)
         self._uploads.add(Upload(str(shipment.name), encode), partial(self._on_piece_stored, shipment))
 
     def _on_piece_stored(self, shipment: _Shipment, now_ms: float) -> None:
-        shipment.name, self._due_ms = None, self._bucket.ready_at_ms(now_ms)
+        shipment.name = None
+        self._due_ms = self._bucket.ready_at_ms(now_ms)
         if now_ms - shipment.named_ms >= LATE_MS:
             return
         shipment.done += len(shipment.parts)
@@ -396,7 +409,8 @@ def has_pieces(file: StoredFile, names: list[str]) -> bool:
 
 def _is_mapped(replica: ShardReplica, shard_map: ShardMap) -> bool:
     """Whether the shard map assigns a replica's whole hash range to its shard."""
-    mapped, (start, end) = shard_map.get(replica.id), replica.cache.interval
+    mapped = shard_map.get(replica.id)
+    (start, end) = replica.cache.interval
     return mapped is not None and mapped.start <= start and end <= mapped.end
 
 

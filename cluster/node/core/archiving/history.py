@@ -68,7 +68,8 @@ class HistoryShipper:
         first = history.first(document)
         assert first is not None, "there is a value"
         if self._document != document or self._until < first.first:
-            self._document, self._until = document, first.first
+            self._document = document
+            self._until = first.first
         while self._until < boundary.first and not self.waits and not self._uploads.ended:
             self._ship(history, document, boundary)
         return self._until >= boundary.first
@@ -77,7 +78,8 @@ class HistoryShipper:
         """Upload the next object's worth of rows, or skip them if they lead up to a gap."""
         values = history.between(document, self._until, boundary.first, OBJECT_BYTES)
         rows = [value for value in values if value.epoch == values[0].epoch]
-        (epoch, index), behind = rows[-1].last, (boundary.epoch, boundary.first_index + 1)
+        (epoch, index) = rows[-1].last
+        behind = (boundary.epoch, boundary.first_index + 1)
         following = history.between(document, (epoch, index + 1), behind, 0)[0]
         until = following.first
 
@@ -88,7 +90,8 @@ class HistoryShipper:
             return
 
         self._number += 1
-        day, writer = day_of(row_time_ms(rows[-1].body)), (self._node, self._boot, self._number)
+        day = day_of(row_time_ms(rows[-1].body))
+        writer = (self._node, self._boot, self._number)
         cluster = self._cluster_id.hex()
         name = str(HistoryName(hash_of(cluster, document), rows[0].first, until, day, *writer))
         content = [(row.first_index, row.count, row.body) for row in rows]
@@ -97,7 +100,8 @@ class HistoryShipper:
         self._uploads.add(Upload(name, encode), partial(self._on_stored, until))
 
     def _on_stored(self, until: HistoryPosition, now_ms: float) -> None:
-        self.waits, self._until = False, until
+        self.waits = False
+        self._until = until
         self.on_arrived(now_ms)
 
 

@@ -170,9 +170,11 @@ class LogShipper:
             self.deadline_ms = math.inf
             self._began_ms = now_ms
             self.busy = True
-            self._due, self.behind = self.behind, {}
+            self._due = self.behind
+            self.behind = {}
             if now_ms >= self._called_ms + ROLL_CALL_MS or wall_ms // DAY_MS != self._called_day:
-                self._called_ms, self._called_day = now_ms, wall_ms // DAY_MS
+                self._called_ms = now_ms
+                self._called_day = wall_ms // DAY_MS
                 self._to_call = [shard for shard in self._replicas if shard not in self._due]
 
         while self.busy:
@@ -236,13 +238,18 @@ class LogShipper:
         replica = self._replicas.get(shard)
         if replica is None or replica.archive is None or not replica.serves:
             return
-        raft, through, last = replica.raft, replica.archive.archived.through, replica.settled
+        raft = replica.raft
+        through = replica.archive.archived.through
+        last = replica.settled
         if through < last and first_to_ship(through, raft.snapshot.index, raft.configuration) == last + 1:
             self._pieces.append((part_of(shard, raft.configuration.lineage, LogIndex(last + 1), last), []))
 
     def _ship(self, now_ms: float, wall_ms: int) -> None:
         next_ms = now_ms if self._bytes >= self._object_bytes else self._began_ms + self._every_ms
-        pieces, self._pieces, self._bytes, self.busy = self._pieces, [], 0, False
+        pieces = self._pieces
+        self._pieces = []
+        self._bytes = 0
+        self.busy = False
         self._due, self.behind = {}, {**self._due, **self.behind}
         if not pieces:
             self.deadline_ms = self._called_ms + ROLL_CALL_MS
@@ -260,7 +267,9 @@ class LogShipper:
             self._finish_upload, LogObject(name, [part for part, _ in pieces], self._healed, self._began_ms), next_ms
         )
 
-        codes, self._codes, self._healed = self._codes, set(), {}
+        codes = self._codes
+        self._codes = set()
+        self._healed = {}
         self._hand_out(
             _DeferredUpload(Upload(name, encode), partial(self._note, notes, stored), codes, now_ms + CODE_PATIENCE_MS), now_ms
         )
@@ -270,10 +279,12 @@ class LogShipper:
         if now_ms >= held.until_ms:
             self.overdue |= held.codes
         if self._ship_code(held.codes) or self._ship_code(held.codes - self.overdue):
-            self._held, self.deadline_ms = None, math.inf
+            self._held = None
+            self.deadline_ms = math.inf
             self._uploads.add(held.upload, held.stored)
         else:
-            self._held, self.deadline_ms = held, now_ms + LOOK_FOR_CODE_MS
+            self._held = held
+            self.deadline_ms = now_ms + LOOK_FOR_CODE_MS
 
     def _note(self, notes: list[Upload], stored: Callable[[float], None], now_ms: float) -> None:
         """Upload an object's erasure markers and isolation hints. The object counts as archived only after all of them."""
@@ -287,7 +298,8 @@ class LogShipper:
         replica = self._replicas.get(shard)
         if replica is None or replica.archive is None or not replica.serves:
             return
-        archived, lineage = replica.archive.archived, replica.raft.configuration.lineage
+        archived = replica.archive.archived
+        lineage = replica.raft.configuration.lineage
         if archived.through and archived.line == lineage.timeline:
             self._pieces.append((part_of(shard, lineage, LogIndex(archived.through + 1), archived.through), []))
 
@@ -304,7 +316,8 @@ def _with_cessions(replica: ShardReplica, runs: list[Run]) -> list[Run]:
 
     Without these splits, the new timeline would seem to own the ranges that its survivor ceded. Raises StorageDamaged.
     """
-    raft, last = replica.raft, runs[-1].last_index
+    raft = replica.raft
+    last = runs[-1].last_index
     fork = raft.configuration.lineage.until(last).fork
     if fork < runs[0].first_index:
         return runs

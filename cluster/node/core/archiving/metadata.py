@@ -29,7 +29,8 @@ class MetadataWatermark:
             self._version = metadata.version
             needed = (_ranges(metadata), self._metadata.codes, metadata.recoveries, metadata.isolated)
             if needed != self._needed:
-                self._needed, self._index = needed, system.applied
+                self._needed = needed
+                self._index = system.applied
 
     def are_archived(self, system: ShardReplica) -> bool:
         """Whether the archived log of the system shard, which this node leads, has a shard map and all needed metadata."""

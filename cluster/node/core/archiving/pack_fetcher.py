@@ -68,7 +68,9 @@ class PackFetcher:
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """Start loading the cold documents that operations on this shard are waiting for."""
-        names, replica.cache.wanted, cold_storage = replica.cache.wanted, {}, replica.leader_tasks.find(ColdStorageQueue)
+        names = replica.cache.wanted
+        replica.cache.wanted = {}
+        cold_storage = replica.leader_tasks.find(ColdStorageQueue)
         if not replica.serves or not replica.health.may_propose:
             self._fail(replica, list(names), _not_served())
             return

@@ -133,7 +133,8 @@ class Packer:
     def start_over(self, now_ms: float) -> None:
         """Abandon the current scan, because the store may have lost the pack that was just read back."""
         if self._search is not None:
-            self._search, self._due_ms = None, now_ms
+            self._search = None
+            self._due_ms = now_ms
 
     def _lacks(self, replica: ShardReplica) -> bool:
         """Whether any node of a shard has not reported this archive's id, and so may be unable to read a pack."""
@@ -225,7 +226,8 @@ class Packer:
     def _is_cold(self, search: _Search, name: bytes, body: bytes, now_ms: float) -> bool:
         if not self._bytes_min <= len(body) <= RECORD_BYTES_MAX:
             return False
-        head, document = decode_head(body), document_of(name)
+        head = decode_head(body)
+        document = document_of(name)
         if head.format != RECORD_FORMAT or not head.alive or head.frozen or head.applied_through > search.cut:
             return False
         used = is_used(search.replica, (document.space, document.key), now_ms - self._cold_ms)
@@ -236,10 +238,14 @@ class Packer:
     def _pack(self, search: _Search, now_ms: float) -> None:
         """Upload the collected checkpoints as a pack. The scan pauses until the upload is done."""
         self._number += 1
-        pack, at_ms = Pack(search.found, search.rows), self._context.clocks.time_of(search.replica, now_ms)
+        pack = Pack(search.found, search.rows)
+        at_ms = self._context.clocks.time_of(search.replica, now_ms)
         name = pack_name(at_ms, self._context.node, self._boot, self._number, pack.digest)
-        search.found, search.rows, search.size = [], [], 0
-        search.pack, search.packed_ms = name, now_ms
+        search.found = []
+        search.rows = []
+        search.size = 0
+        search.pack = name
+        search.packed_ms = now_ms
         upload = Upload(name, partial(encode_pack, self._cluster, self._context.metadata.semantics, name, pack))
         self._uploads.add(upload, lambda now_ms: self._read_back(search, name, pack))
 
@@ -267,11 +273,13 @@ class Packer:
         """If the pack was read back intact, propose to offload those of its documents that are still idle."""
         if self._search is not search:
             return  # it timed out
-        search.pack, self._due_ms = "", now_ms
+        search.pack = ""
+        self._due_ms = now_ms
         if there != pack or not search.stands or self._lacks(search.replica):
             self._search = None
             return
-        commands, cluster = [], self._context.cluster_id
+        commands = []
+        cluster = self._context.cluster_id
         rows = {stored: (epoch, first_index) for stored, epoch, first_index, _, _ in pack.rows}
         for stored, body in pack.records:
             if self._is_cold(search, stored, body, now_ms):

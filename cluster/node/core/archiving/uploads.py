@@ -70,7 +70,8 @@ class Uploads:
 
     def take(self) -> list[Upload]:
         """Remove and return the uploads to execute now."""
-        taken, self.outgoing = self.outgoing, []
+        taken = self.outgoing
+        self.outgoing = []
         if self.ended:
             return []
         if self._paused:
@@ -80,7 +81,8 @@ class Uploads:
 
     def on_stored(self, name: str, now_ms: float) -> None:
         """Handle a successful upload."""
-        self.trouble, self._failures = "", 0
+        self.trouble = ""
+        self._failures = 0
         waiting = self._waiting.pop(name, None)
         if waiting is not None and name in self._in_doubt:
             self.add(*waiting)

@@ -121,7 +121,8 @@ class Aggregates:
 
     def tick(self, now_ms: float) -> None:
         """Admit new queries, merge partial results, and start every round that can start."""
-        queries, self._asked = self._asked, []
+        queries = self._asked
+        self._asked = []
         for number, query in queries:
             try:
                 self._admit(number, query, now_ms)
@@ -132,7 +133,8 @@ class Aggregates:
             number, reply = self._arrived.popleft()
             if number in self._rounds:
                 merged_bytes += self._merge(number, reply, now_ms)
-        questions, self._next = self._next, []
+        questions = self._next
+        self._next = []
         for question in questions:
             self._begin(question, self._waiting.pop(question), now_ms)
 
@@ -243,7 +245,9 @@ class Aggregates:
             asked.missing += 1
             part = Operation(asked.missing, Kind.QUERY, space, "", who)
             part.aggregate = name + PUBLIC if public else name
-            part.page, part.code_hash, part.shard_end = wanted, code_hash, shard.end
+            part.page = wanted
+            part.code_hash = code_hash
+            part.shard_end = shard.end
             self._streams.submit_to(number, shard.shard, part, now_ms)
 
     def _keep(self, number: int, events: list[Reply | Delta], _: float) -> None:

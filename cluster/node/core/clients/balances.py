@@ -57,7 +57,8 @@ class Balances:
         """Send a request for every lease that needs renewal or is due for a retry."""
         if not self.busy and now_ms < self.deadline_ms:
             return
-        wanting, self._usage.wanting = self._usage.wanting, {}
+        wanting = self._usage.wanting
+        self._usage.wanting = {}
         if now_ms >= self.deadline_ms:
             wanting |= dict.fromkeys([space for space, at_ms in self._again.items() if at_ms <= now_ms])
             self._again = {space: at_ms for space, at_ms in self._again.items() if at_ms > now_ms}

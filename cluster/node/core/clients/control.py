@@ -29,7 +29,8 @@ class ControlCalls:
 
     def take(self) -> list[tuple[StreamKey, Operation]]:
         """Remove and return all queued requests. The caller must respond to each."""
-        taken, self._waiting = self._waiting, []
+        taken = self._waiting
+        self._waiting = []
         return taken
 
     def take_requests(self, stream: StreamKey, operations: list[Operation]) -> list[Operation]:

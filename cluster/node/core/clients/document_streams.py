@@ -84,10 +84,12 @@ class DocumentStreams:
             )
             self._owners[stream.number] = (shard, type(leader_task))
 
-        operations, leader_task.operations = leader_task.operations, []
+        operations = leader_task.operations
+        leader_task.operations = []
         if self.partition is not None:
             operations, leader_task.operations = self.partition.leaving(stream.number, operations)
-        grants, leader_task.grants = leader_task.grants, []
+        grants = leader_task.grants
+        leader_task.grants = []
         for watch, credit_bytes in grants:
             self._streams.grant(stream.number, watch, credit_bytes)
 
@@ -106,7 +108,8 @@ class DocumentStreams:
         owner = self._owners.get(number)
         if owner is None:
             return
-        (shard, kind), replica = owner, self._replicas.get(owner[0])
+        (shard, kind) = owner
+        replica = self._replicas.get(owner[0])
         leader_task = None if replica is None else replica.leader_tasks.find(kind)
         if replica is None or leader_task is None or leader_task is not self._open[shard][kind].leader_task:
             self._end(shard, kind)

@@ -11,7 +11,8 @@ from collections.abc import Callable, Mapping
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import NodeId, ShardId
 
-REMOTE_OPERATION_TIMEOUT_MS, LOOK_EVERY_MS = 10_000.0, 250.0
+REMOTE_OPERATION_TIMEOUT_MS = 10_000.0
+LOOK_EVERY_MS = 250.0
 STANDING_TIMEOUT_MS = 60_000.0
 """The timeout for long-polling live queries. They are then resent, in case the leader has lost one."""
 NO_SHARD = ShardId(-1)

@@ -64,7 +64,8 @@ class Listing:
 
 def check_may_list(metadata: MetadataCache, programs: ProgramCache, gates: StatelessGates, space: str, caller: str) -> None:
     """Raise PermissionDenied unless `caller` may list all keys of a space. Also raises UnknownSpace or CodeMissing."""
-    access, who = metadata.current.access, Principal.parse(caller)
+    access = metadata.current.access
+    who = Principal.parse(caller)
     if not access.secure or access.allows(who, Role.OWNER, space):
         return
     if not gates.admits(programs.get(metadata.space(space).code_hash).lists_to, space, caller):

@@ -198,7 +198,8 @@ class LiveQueries:
 
     def tick(self, now_ms: float) -> None:
         """Process client operations and due timers, and advance a bounded number of queries."""
-        wanted, self._wanted = self._wanted, []
+        wanted = self._wanted
+        self._wanted = []
         self._opening.clear()
         for number, operation in wanted:
             self._want(number, operation, now_ms)
@@ -294,7 +295,8 @@ class LiveQueries:
         if operation.kind == Kind.ARGUMENTS:
             if old is None:
                 raise InvalidArguments(f"no watch {watch} is open")
-            operation.aggregate, operation.principal = old.question.name, old.watchers[asker].principal
+            operation.aggregate = old.question.name
+            operation.principal = old.watchers[asker].principal
 
         operation.page = normalize_query(operation.page or b"{}") if "." in operation.aggregate else b""
         question = self._aggregates.authorize(operation)
@@ -317,9 +319,11 @@ class LiveQueries:
         answer_by_ms = now_ms + REMOTE_OPERATION_TIMEOUT_MS
         watcher = _Watcher(asker, operation.principal, operation.credit, operation.version, code_hash, answer_by_ms)
         if before is not None and operation.kind == Kind.ARGUMENTS:
-            watcher.credit, watcher.answered = before.credit, before.answered
+            watcher.credit = before.credit
+            watcher.answered = before.answered
         elif before is not None and old is live and operation.index >= 0 and operation.epoch == before.at:
-            watcher.state, watcher.at = before.state, before.at
+            watcher.state = before.state
+            watcher.at = before.at
 
         if old is not live:
             self._leave(asker)
@@ -337,7 +341,8 @@ class LiveQueries:
         self._stirred[live] = None
 
     def _request_permit(self, live: _SharedQuery, watcher: _Watcher, now_ms: float) -> None:
-        question, listener = live.question, partial(self._on_decision, live, watcher)
+        question = live.question
+        listener = partial(self._on_decision, live, watcher)
         assert question.scope is not None, "only a scoped index needs permits"
         try:
             watcher.permit = self._permits.request(question.space, question.scope, watcher.principal, listener, now_ms)
@@ -403,7 +408,8 @@ class LiveQueries:
         answer = aggregate.total(live.question.hides_count) if page is None else page
         if not live.parts.fits(self._routing.map, code_hash):
             if code_hash != live.code_hash:  # the new gate may deny access, and results may have a different shape
-                live.code_hash, live.answer = code_hash, None
+                live.code_hash = code_hash
+                live.answer = None
             live.parts.reshape(self._routing.map, code_hash, now_ms)
         while live.arrived and self._bytes_left > 0 and not live.parts.unmerged:
             reply = live.arrived.pop(0)
@@ -419,7 +425,8 @@ class LiveQueries:
             return  # all viewers were rejected, and the query's stream is closed
 
         if live.next and not live.coming:
-            live.coming, live.next = live.next, []
+            live.coming = live.next
+            live.next = []
             live.parts.begin_round(now_ms)
         live.parts.ask(now_ms)
         if live.late or live.arrived or live.parts.unmerged:
@@ -435,7 +442,8 @@ class LiveQueries:
     def _rejoin(self, live: _SharedQuery, watcher: _Watcher, now_ms: float) -> None:
         """Move a viewer to the query that the latest code gives it."""
         again = Operation(0, Kind.ARGUMENTS, live.question.space, "", watcher.principal)
-        again.page, again.version = live.question.page, watcher.version
+        again.page = live.question.page
+        again.version = watcher.version
         try:
             self._join(watcher.asker, again, now_ms)
         except ClusterError as error:
@@ -455,7 +463,8 @@ class LiveQueries:
             if not failure.retryable or (not watcher.answered and now_ms >= watcher.answer_by_ms):
                 self._refuse(watcher, failure)
         # outages can last hours
-        live.coming, live.next = list(filter(live.has, live.coming)), list(filter(live.has, live.next))
+        live.coming = list(filter(live.has, live.coming))
+        live.next = list(filter(live.has, live.next))
         if live.watchers:
             self._wake(live, now_ms + PACE_MS)
 
@@ -482,7 +491,10 @@ class LiveQueries:
             differs = bool(patch) or live.ahead  # a result that was sent early may have been reverted since
             if live.answer is None or (differs and shows):
                 live.patch = b"" if live.answer is None else _encode(patch)
-                live.answer, live.about, live.view, live.ahead = answer, about, b"", False
+                live.answer = answer
+                live.about = about
+                live.view = b""
+                live.ahead = False
                 live.state += 1
                 live.at += 1
                 self._position(live, now_ms)
@@ -502,7 +514,8 @@ class LiveQueries:
                 if not early:
                     live.late.append(watcher)
                 elif self._admits(live, aggregate, watcher, now_ms):
-                    watcher.state, live.ahead = -live.state, True
+                    watcher.state = -live.state
+                    live.ahead = True
                     self._tell(live, watcher, self._position(live, now_ms), early)
                     self._open(live, watcher)
             live.coming = []

@@ -112,7 +112,9 @@ class PartialResults:
     def reshape(self, shards: ShardMap, code_hash: bytes, now_ms: float) -> None:
         """Adapt to a new shard map or new code, keeping the partial results that remain valid."""
         before = self._shards if code_hash == self._code_hash else {}
-        self._map, self._code_hash, self._shards = shards, code_hash, {}
+        self._map = shards
+        self._code_hash = code_hash
+        self._shards = {}
         self.unmerged = []
         for shard in shards.shards:
             known = before.get(shard.shard)
@@ -126,7 +128,8 @@ class PartialResults:
     def begin_round(self, now_ms: float) -> None:
         """Schedule a request for the current partial result of every shard."""
         for shard in self._shards.values():
-            shard.awaited, shard.ask_ms = True, now_ms
+            shard.awaited = True
+            shard.ask_ms = now_ms
 
     def ask(self, now_ms: float) -> None:
         """Send the requests that are due."""
@@ -138,17 +141,18 @@ class PartialResults:
                 del self._asked[shard.asked]
             space, aggregate, page, who, *_ = self._question
             self._last_id += 1
-            shard.asked, shard.ask_ms = self._last_id, math.inf
+            shard.asked = self._last_id
+            shard.ask_ms = math.inf
             self._asked[shard.asked] = shard
             question = Operation(shard.asked, Kind.QUERY, space, "", who)
-            question.aggregate, question.page, question.code_hash, question.shard_end = (
-                aggregate,
-                page,
-                self._code_hash,
-                shard.end,
-            )
+            question.aggregate = aggregate
+            question.page = page
+            question.code_hash = self._code_hash
+            question.shard_end = shard.end
             if not shard.awaited:
-                question.waits, question.known, question.known_term = 1, shard.mark, shard.term
+                question.waits = 1
+                question.known = shard.mark
+                question.known_term = shard.term
             self._streams.submit_to(self._number, name, question, now_ms)
 
     def take(self, reply: Reply, answer: LiveResult, now_ms: float, next_ms: float) -> Failure | None:
@@ -172,9 +176,12 @@ class PartialResults:
             part = _decode_part(reply.payload)
             shard.read = [(len(piece), answer.read(piece)) for piece in pieces_of(answer, bytes(part.merged))]
             shard.mark = mark
-            shard.complete, shard.left_out = part.upgraded, part.left_out
+            shard.complete = part.upgraded
+            shard.left_out = part.left_out
             self.changed = True
-        shard.term, shard.awaited, shard.ask_ms = reply.epoch, False, max(now_ms, next_ms)
+        shard.term = reply.epoch
+        shard.awaited = False
+        shard.ask_ms = max(now_ms, next_ms)
         return None
 
     def merge(self, empty: LiveResult, bytes_max: int) -> int:

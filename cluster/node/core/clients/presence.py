@@ -86,7 +86,8 @@ class PresenceForwarder:
             watch.presented_ms = now_ms
             wanted = watch.operation
             present = Operation(0, Kind.PRESENT.value, wanted.space, wanted.key, wanted.principal)
-            present.watch, present.shown = key[1], wanted.presence.encode()
+            present.watch = key[1]
+            present.shown = wanted.presence.encode()
             self._forward(watch.node, watch.shard, key[0], [present])
 
     def drop(self, number: int, watch: int) -> None:

@@ -196,7 +196,8 @@ class Routes:
 
     def commits(self, replica: ShardReplica) -> bool:
         """Return whether the reachable voters of a shard that have free disk space form a quorum."""
-        now, node_of = replica.raft.configuration, replica.members.node_of
+        now = replica.raft.configuration
+        node_of = replica.members.node_of
         able = frozenset(self._reachable | {self._node}).difference(self.full_nodes)
         return has_quorum(able, list(map(node_of, now.voters)), list(map(node_of, now.outgoing)))
 

@@ -126,11 +126,13 @@ class TallyCoalescer:
             return
         self._now_ms = now_ms
         self._stirred = False
-        added, self._arrived = self._arrived, []
+        added = self._arrived
+        self._arrived = []
         for number, operation in added:
             self._merge(number, operation)
         if self._ready:
-            ready, self._ready = self._ready, {}
+            ready = self._ready
+            self._ready = {}
             self._step(Submitted([self._intent(tally_key) for tally_key in ready]))
         elif self._machine is not None:
             self._step(TimerFired())
@@ -156,7 +158,8 @@ class TallyCoalescer:
             self._streams.reply(number, Reply(operation.id, failure=failure_of(error)))
             return
 
-        tally_key, who = (operation.space, operation.key, operation.channel, operation.pin), operation.principal
+        tally_key = (operation.space, operation.key, operation.channel, operation.pin)
+        who = operation.principal
         sums = self._sums.get(tally_key)
         if sums is None:
             sums = self._sums[tally_key] = deque([_Sum()])
@@ -231,7 +234,8 @@ class TallyCoalescer:
         for frame in effects.frames:
             self._session = frame.session or self._session
             for operation in frame.operations:
-                operation.principal, operation.session = ADDERS, self._session
+                operation.principal = ADDERS
+                operation.session = self._session
             self._streams.submit(self._number, frame.operations, self._now_ms)
 
         for happened in effects.happened:

@@ -227,7 +227,8 @@ class UnreachableLeaders:
 
     def _build_redirects(self, leader: str, ranks: list[list[NodeId]]) -> list[Failure]:
         """Build one redirect error for each of the best gateways, to spread clients across them."""
-        best, rest = sorted(ranks[0]), [node for rank in ranks[1:] for node in sorted(rank)]
+        best = sorted(ranks[0])
+        rest = [node for rank in ranks[1:] for node in sorted(rank)]
         where = "cannot reach the leader of this document's shard" if leader else "cannot reach a majority of the cluster"
         if is_router(self._node):  # its clients must not be sent to members
             message = f"router {self._node} {where}: reconnect to another router"

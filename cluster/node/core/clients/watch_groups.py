@@ -89,7 +89,8 @@ class WatchMultiplexer:
 
     def leave(self, key: Key, watch: Watch) -> None:
         """Remove a watch from its group, if it has one."""
-        group, watch.watch_group = watch.watch_group, None
+        group = watch.watch_group
+        watch.watch_group = None
         if group is None:
             return
         del group.members[key]
@@ -119,7 +120,9 @@ class WatchMultiplexer:
         if group is None or key not in group.late:
             return []
 
-        held, version, number = (watch.epoch, watch.index), watch.version, group.name.number
+        held = (watch.epoch, watch.index)
+        version = watch.version
+        number = group.name.number
         lacking = [
             Delta(
                 key[1],

@@ -115,7 +115,8 @@ class Watch:
     def _ask_by(self, arguments: bytes, version: int) -> None:
         self.requests, self.outdated_requests = 0, self.outdated_requests + self.requests
         self.operation = copy(self.operation)  # the original may still be in flight
-        self.operation.arguments, self.operation.version = arguments, version
+        self.operation.arguments = arguments
+        self.operation.version = version
 
     def ending(self) -> Operation:
         """Return the operation that ends the watch on any node where it may be open."""

@@ -58,7 +58,8 @@ class AnalysedLoader:
 
     def take_wanted(self) -> dict[bytes, bytes]:
         """Return the bundles that need analysis, by hash. Each is returned only once."""
-        wanted, self._wanted = self._wanted, {}
+        wanted = self._wanted
+        self._wanted = {}
         self._coming.update(wanted)
         return wanted
 

@@ -161,7 +161,8 @@ class BundleFetch:
 
     def find_lost(self, peers: list[NodeId]) -> list[bytes]:
         """Return the bundles that are missing or corrupt here, except those that the prefetch may still get from `peers`."""
-        lost, verified_bytes = [], 0
+        lost = []
+        verified_bytes = 0
         for code_hash in sorted(self._programs.missing.union(self._wanted)):
             search = self._wanted.get(code_hash)
             if search is not None and not search.lacking.issuperset(peers):

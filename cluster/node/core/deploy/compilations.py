@@ -73,7 +73,8 @@ class CompilationExchange:
         if is_router(self._node):
             return  # no leader waits for a router, which compiles code only when a query needs it
 
-        codes, spaces = self._metadata.codes, self._metadata.current.spaces
+        codes = self._metadata.codes
+        spaces = self._metadata.current.spaces
         deployments = _deployments(spaces)
         if deployments != self._deployments:
             # A rollback or a second space can deploy known code, which still needs compiling if the node has restarted.
@@ -81,7 +82,8 @@ class CompilationExchange:
             new = (codes - self._known) | (given - self._compilations.own)
             self._new = sorted(new.union(self._new))  # deferred: the bundle is written with this turn's batch
             self._compilations.arriving |= new
-            self._known, self._deployments = codes, deployments
+            self._known = codes
+            self._deployments = deployments
             self._unanalysed &= codes
             self._askers = {code: nodes for code, nodes in self._askers.items() if code in codes}
         self.touch_watched()
@@ -109,7 +111,8 @@ class CompilationExchange:
 
     def notify_new_neighbors(self) -> None:
         """Report all compiled code to new neighbors, so that moving a replica does not delay upgrades."""
-        before, self._neighbors = self._neighbors, self._pacer.neighbors() & self._connected
+        before = self._neighbors
+        self._neighbors = self._pacer.neighbors() & self._connected
         for peer in sorted(self._neighbors - before):
             for code_hash in sorted(self._compilations.own):
                 self._turn.send_now(peer, self._report(code_hash))

@@ -45,7 +45,8 @@ class ForgottenCode:
         """Start a read if one is due."""
         if not self.busy and now_ms < self.deadline_ms:
             return
-        self._asked, self.deadline_ms = set(self._unlisted.doubted), math.inf
+        self._asked = set(self._unlisted.doubted)
+        self.deadline_ms = math.inf
         self._stream = self._stream or self._streams.open(self._handle_reply)
         self._last_id += 1
         read = Operation(self._last_id, Kind.READ.value, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR))
@@ -54,7 +55,8 @@ class ForgottenCode:
     def _handle_reply(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
         (reply,) = events
         assert isinstance(reply, Reply), "this stream has no watches"
-        asked, self._asked = self._asked, set()
+        asked = self._asked
+        self._asked = set()
         known = self._metadata.current
         is_current = reply.failure is None and msgspec.json.decode(reply.payload)["version"] <= known.version
         if is_current and not known.awaits_recovery(self._barred):  # which may have lost the deployment

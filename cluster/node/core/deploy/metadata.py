@@ -82,7 +82,8 @@ class MetadataSync:
             self.fenced = why_stopped(self._node, recovery)
             return False
 
-        peers, before = list(self._peers), self._metadata.current
+        peers = list(self._peers)
+        before = self._metadata.current
         if not self._metadata.absorb(metadata):
             return False
 

@@ -141,7 +141,9 @@ class DivergenceReports:
         found = divergence.row_at(replica, live.id, live.epoch, index) if index else None
         if found is not None:
             row, row_offset = found
-            log_index, offset, channel = row.log_index, row.offsets[row_offset], row.commands[row_offset].channel
+            log_index = row.log_index
+            offset = row.offsets[row_offset]
+            channel = row.commands[row_offset].channel
             code, answer = divergence.outcome_at(replica, live.id, live.epoch, index)
             mismatches = [
                 what for what, other in (("code", code != against.code), ("answer", answer != against.answer)) if other

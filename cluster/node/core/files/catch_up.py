@@ -77,7 +77,8 @@ class FileCatchUpTracker:
             self.note_build(node, item.shard, now_ms)
             if replica.health.no_room or not all(space in replica.cache.indexer.progress for space in item.building):
                 return
-        files, asked = self._files, self._liveness.reachable(self._connected).intersection(self._peers) | {node}
+        files = self._files
+        asked = self._liveness.reachable(self._connected).intersection(self._peers) | {node}
         may_come = [hash for hash in files.awaited_files() if not asked.issubset(files.lacked_by.get(hash, ()))]
         if not missing_from(replica, files, may_come).files:
             healthy_at = replica.applied if replica.health.may_lead and not replica.cache.indexer.is_building else LogIndex(0)

@@ -281,7 +281,8 @@ class FileFetcher:
 
     def on_request(self, node: NodeId, item: PartRequest, now_ms: float) -> None:
         """Send a chunk to a peer. If the local copy is corrupt, it is fetched again, and the peer tries another node."""
-        files, reply = self._files, PartReply(item.hash, item.number, 0, b"")
+        files = self._files
+        reply = PartReply(item.hash, item.number, 0, b"")
         try:
             file = files.store.find(item.hash)
             if file is not None and item.number < part_count(file.size):

@@ -96,7 +96,8 @@ class FileReconciler:
 
         if now_ms >= self._look_ms and not self._looks:
             self._look_ms = now_ms + LOOK_MS
-            doubted, self._doubted = self._doubted, self._files.doubtful
+            doubted = self._doubted
+            self._doubted = self._files.doubtful
             self._files.doubtful = {}
             self._looks += [self._look_at_doubted(doubted), self._look_at_promises(self._clocks.wall_ms(now_ms))]
         if now_ms >= self._all_ms:
@@ -108,7 +109,8 @@ class FileReconciler:
             self._looks.append(self._erase_orphans())
 
         if self._files.size_lost and not self._files.unread:
-            self._files.size_lost, self._files.unread = False, dict.fromkeys(self._replicas)
+            self._files.size_lost = False
+            self._files.unread = dict.fromkeys(self._replicas)
         while self._files.unread:  # this must finish before anything is deleted
             self._read_names()
             if expired():
@@ -123,7 +125,8 @@ class FileReconciler:
                     return
             self._looks.popleft()
 
-        late, self._late = self._late, {}
+        late = self._late
+        self._late = {}
         for replica, hold in late.items():
             if replica.leads:
                 replica.proposer.propose_time(now_ms, self._clocks.time_of(replica, now_ms), self._turn)

@@ -397,7 +397,8 @@ class NodeLiveness:
         self.full_round_ms = now_ms
         # If every node announced new metadata to all others, each change would cost a quadratic number of messages.
         announced = (self.decided if SYSTEM_SHARD in self._led else self._announced[0], self.lacks_code)
-        unchanged, self._announced = announced == self._announced, announced
+        unchanged = announced == self._announced
+        self._announced = announced
         unneeded = pacer.unneeded_peers() if pacer is not None else set()
         beats = []
         for node in peers:

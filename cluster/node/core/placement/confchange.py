@@ -47,7 +47,9 @@ DONE_BY_HAND_MS = 2_000.0
 def status_of(replica: ShardReplica) -> ConfigurationStatus:
     """Return the latest configuration that a replica knows. On a leader, it includes the lag of each member."""
     raft = replica.raft
-    now, matches, last = raft.configuration, raft.progress, raft.last_index
+    now = raft.configuration
+    matches = raft.progress
+    last = raft.last_index
     members = []
     for member, node in now.places:
         match = matches.get(member, LogIndex(0))

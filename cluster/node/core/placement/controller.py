@@ -164,7 +164,8 @@ class ControllerRunner:
             view, plan = yield from self._make_plan(nodes, now_ms)
             if not self._lead(now_ms) or view.term != self._term:
                 return
-            self.view, self.plan = view, plan
+            self.view = view
+            self.plan = plan
             self.move_times.note(plan, now_ms)
 
         self._send_orders(self.plan, now_ms)
@@ -196,7 +197,8 @@ class ControllerRunner:
 
     def _make_plan(self, nodes: Mapping[NodeId, NodeView], now_ms: float) -> Generator[None, None, tuple[ClusterView, Plan]]:
         """Compute a plan from the current reports. Reports that arrive in the meantime apply to the next plan."""
-        shard_map, reported = self._routing.map, self._shards.copy()
+        shard_map = self._routing.map
+        reported = self._shards.copy()
         shards: dict[ShardId, ShardReport | None] = {}
         view = ClusterView(
             term=self._term,

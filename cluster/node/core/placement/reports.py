@@ -120,7 +120,8 @@ class PlacementReporter:
         unconfirmed = self._confirmed < sent and now_ms - sent_ms >= RESEND_MS
         if news or unconfirmed or now_ms - sent_ms >= IDLE_REPORT_MS:
             base = self._confirmed
-            led, lost = [], []
+            led = []
+            lost = []
             # Recheck each shard as it is reported. If a transient state were sent without updating its digest, the end of that
             # state would not count as a change, and the controller would keep it.
             for shard in list(self._pending if base else self._known):

@@ -104,7 +104,8 @@ class Aborts:
 
     def on_query(self, node: NodeId, item: AbortQuery, now_ms: float) -> None:
         """Reply with the local replica's progress on a command, after promising not to run it if the leader asks for that."""
-        query, turn = item.command, self._context.turn
+        query = item.command
+        turn = self._context.turn
         replica = self._context.replicas.get(query.shard)
         if replica is None or replica.replica != query.receiver or replica.health.failed:  # its promise would not be durable
             return
@@ -146,9 +147,12 @@ class Aborts:
             replica.isolations.promise(Promise(query.index, query.term, query.offset, cause), self._context.turn.batch)
 
     def _ask(self, replica: ShardReplica, inquiry: Inquiry, now_ms: float) -> None:
-        context, term = self._context, replica.raft.term if replica.leads else 0
+        context = self._context
+        term = replica.raft.term if replica.leads else 0
         if term != inquiry.term:  # a different leader may have released a replica from its promise
-            inquiry.term, inquiry.since_ms, inquiry.replies = term, now_ms, {}
+            inquiry.term = term
+            inquiry.since_ms = now_ms
+            inquiry.replies = {}
         elif now_ms - inquiry.asked_ms < ASK_AGAIN_MS:
             return
         inquiry.asked_ms = now_ms
@@ -159,7 +163,9 @@ class Aborts:
                 context.turn.send_when_durable(node, AbortQuery(query, inquiry.parked.cause))
 
     def _decide(self, replica: ShardReplica, inquiry: Inquiry, now_ms: float) -> None:
-        raft, parked, turn = replica.raft, inquiry.parked, self._context.turn
+        raft = replica.raft
+        parked = inquiry.parked
+        turn = self._context.turn
         if replica.isolations.has(*parked.command):
             return
         # Once a leader has committed an entry of its own term, no abort from an earlier leader can still commit.
@@ -175,9 +181,12 @@ class Aborts:
 
     def _abort(self, replica: ShardReplica, inquiry: Inquiry, now_ms: float) -> None:
         """Propose the abort if it is safe and no further reply is likely."""
-        parked, query, context = inquiry.parked, inquiry.query, self._context
+        parked = inquiry.parked
+        query = inquiry.query
+        context = self._context
         assert parked.live is not None, "the document stands before the command"
-        lacking, members = _without_promise(replica, inquiry), members_since(replica, query.index)
+        lacking = _without_promise(replica, inquiry)
+        members = members_since(replica, query.index)
         if inquiry.forced is not None:
             entry = isolating_entry(replica, parked.live, query, inquiry.forced, unsafe=True)
         else:
@@ -202,9 +211,11 @@ def _leaders_since(replica: ShardReplica, query: HaltQuery) -> set[ReplicaId]:
 
     Returns all members if this replica does not know the leader of one of those terms.
     """
-    raft, recent = replica.raft, replica.recent_leaders
+    raft = replica.raft
+    recent = replica.recent_leaders
     seen = dict(zip(recent[::2], map(ReplicaId, recent[1::2]), strict=True))
-    leaders, index = set(), query.index
+    leaders = set()
+    index = query.index
     while index <= raft.last_index:
         term = raft.term_of(index)
         if term not in seen:

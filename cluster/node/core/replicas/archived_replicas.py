@@ -142,12 +142,16 @@ class ArchivedReplicas:
         Raises StaleConfiguration, and abandons the base, if the staged entries do not match `base` or the replica has newer
         data than `continuation`.
         """
-        replica, turn, held = self._receiving(order, now_ms), self._context.turn, self._held
-        record, staged = held.records[order.shard], self._staged.pop(order.shard)
+        replica = self._receiving(order, now_ms)
+        turn = self._context.turn
+        held = self._held
+        record = held.records[order.shard]
+        staged = self._staged.pop(order.shard)
         self._survivors.check_covered([continuation])
         lost = ReplicaId(max(record.highest, highest_of(replica.raft.configuration), order.replica) + 1)
         replica_nodes = ((replica.replica, replica.node), (lost, min(self._context.barred)))
-        forks, timelines = base.lineage.forks, base.lineage.timelines
+        forks = base.lineage.forks
+        timelines = base.lineage.timelines
         configuration = Configuration(
             (lost,), (replica.replica,), (), lost, replica_nodes, forks, timelines, base.index, loaded=True
         )
@@ -181,7 +185,8 @@ class ArchivedReplicas:
             return pieces[-1][0]
         # After the split, the ancestor's indexes denote other entries than the shard's own.
         splits = [index for entry, index in salvage.splits if entry.split.at <= order.start]
-        last, through = min([salvage.last_index, *splits]), min([continuation.extent.index, *splits])
+        last = min([salvage.last_index, *splits])
+        through = min([continuation.extent.index, *splits])
         try:
             term, runs = salvage.read_unapplied(last)
         except StorageDamaged as error:
@@ -258,11 +263,15 @@ class ArchivedReplicas:
 
 def _following(base: BasePoint, staged: _Staged, configuration: Configuration) -> list[Run]:
     """Return the staged entries in their stored form. Raises StaleConfiguration unless they exactly follow the base."""
-    runs, index, term = [], base.index, base.term
+    runs = []
+    index = base.index
+    term = base.term
     for run in staged.runs:
         if run.first_index != index + 1 or run.term < term:
             raise StaleConfiguration(f"the staged entries do not follow entry {index}", index=index)
-        stored, index, term = run, run.last_index, run.term
+        stored = run
+        index = run.last_index
+        term = run.term
         if run.first_index in staged.timelines:
             configuration, stored = _fork_timeline(configuration, run, staged.timelines[run.first_index])
         runs.append(stored)

@@ -77,7 +77,8 @@ class Custody:
 
     def retire(self, shard: ShardId, term: Term, why: str) -> None:
         """Turn a running or lost replica that was removed by `term` into a retired copy. Its data does not change."""
-        record, replica = self._held.records[shard], self._context.replicas.get(shard)
+        record = self._held.records[shard]
+        replica = self._context.replicas.get(shard)
         retired = retired_record(record, replica, term, why)
         if replica is not None:
             retired = replace(retired, labels=labels_of(replica))
@@ -111,7 +112,8 @@ class Custody:
     def begin_round(self, now_ms: float) -> None:
         """Destroy the copies that the last round has covered or expired, and ask about the others. Called by housekeeping."""
         passed_ms = 0 if self._round_ms is None else int(min(now_ms - self._round_ms, ROUND_MS_MAX))
-        self._round_ms, self._healthy = now_ms, set()
+        self._round_ms = now_ms
+        self._healthy = set()
 
         remaining: list[Label] = []
         for storage_id, record in self._aside.retired_copies():

@@ -57,7 +57,8 @@ class ReplicaFailures:
         The caller must have set `ReadyBuilder.complete` before it called the replica. Only a replica's first exception is
         reported, because later ones are its consequences.
         """
-        reporter, turn = self._containment.admit(error), self._turn
+        reporter = self._containment.admit(error)
+        turn = self._turn
         with self._containment.node_wide:  # a half-stopped replica might still acknowledge something
             if not replica.health.failed:
                 cause = f"an error in Moot: {type(error).__name__}"  # the error's text may quote a document
@@ -73,7 +74,9 @@ class ReplicaFailures:
     def _stop(self, replica: ShardReplica) -> None:
         turn = self._turn
         replica.resting = False
-        replica.interval_changed, replica.child = False, None  # the split's writes were just dropped
+        # The split's writes were just dropped.
+        replica.interval_changed = False
+        replica.child = None
         replica.snapshots_wanted = []
         replica.split_staging = replica.cache.on_change = None
         self._forget(replica)

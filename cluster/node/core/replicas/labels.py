@@ -44,7 +44,8 @@ def has_entries(replica: ShardReplica, label: Label) -> bool:
     A child continues the indexes, terms and lineage of its parent, so it can answer for the parent's log. The reverse is not
     true: after a split, the same index denotes different entries in the two logs.
     """
-    raft, lineage = replica.raft, replica.raft.configuration.lineage
+    raft = replica.raft
+    lineage = replica.raft.configuration.lineage
     has_range = label.log_start <= replica.shard.start <= label.start and label.end <= replica.cache.interval[1]
     if not has_range or not lineage.includes(label.line, label.index):
         return False
@@ -63,7 +64,9 @@ def labels_of(replica: ShardReplica) -> tuple[Label, ...]:
     if is_empty(replica):
         return ()
 
-    raft, stored, start = replica.raft, replica.stored, replica.shard.start
+    raft = replica.raft
+    stored = replica.stored
+    start = replica.shard.start
     lineage = raft.configuration.lineage
     whole = Label(
         start,
@@ -86,7 +89,8 @@ def labels_of_stopped(shard: Shard, salvage: Salvage | Unsalvageable) -> tuple[L
     if isinstance(salvage, Unsalvageable):
         label = Label(shard.start, shard.end, shard.start, salvage.timeline, salvage.saved, UNKNOWN, LogIndex(0), NO_GAP, False)
         return (label,) if salvage.saved else ()
-    index, lineage = max(salvage.last_index, salvage.saved, salvage.damaged_through), salvage.configuration.lineage
+    index = max(salvage.last_index, salvage.saved, salvage.damaged_through)
+    lineage = salvage.configuration.lineage
     term = salvage.last_term if index == salvage.last_index == salvage.log.last_index else UNKNOWN
     whole = Label(
         shard.start, shard.end, shard.start, lineage.timeline, index, term, salvage.applied, salvage.history_gap, True

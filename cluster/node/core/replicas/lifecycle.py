@@ -197,7 +197,8 @@ class ReplicaLifecycle:
     def vacate(self, shard: ShardId) -> Vacancy:
         """Start to set aside a stopped copy whose place a split needs."""
         if shard in self._held.lost and self._lost_logs.has_data(shard):
-            salvage, known = self._lost_logs.salvage(shard), self._routing.map.get(shard)
+            salvage = self._lost_logs.salvage(shard)
+            known = self._routing.map.get(shard)
             if isinstance(salvage, Salvage) and salvage.configuration.voters:
                 return Vacancy.TAKEN
             placements = () if known is None or len(known.replicas) == 1 else known.replicas
@@ -363,7 +364,8 @@ class ReplicaLifecycle:
 
     def map_changed(self) -> None:
         """Find the local replicas that the shard map does not list. Only the changed shards are examined."""
-        before, self._map = self._map, self._routing.map
+        before = self._map
+        self._map = self._routing.map
         for known in self._map.other_than(before):
             replica = self._replicas.get(known.shard)
             if replica is None:

@@ -116,7 +116,8 @@ class LostLogs:
         It would win every election, and its vote would rule out a recovery. Any voter that returns can take its place in the
         majority.
         """
-        raft, now = leader.raft, leader.raft.configuration
+        raft = leader.raft
+        now = leader.raft.configuration
         voters = set(voters_of(now)) - {leader.replica}
         reachable = [
             each
@@ -183,7 +184,8 @@ class LostLogs:
         """
         while self.unexamined:
             shard, _ = self.unexamined.popitem()
-            salvage, record = self.salvage(shard), self._held.records[shard]
+            salvage = self.salvage(shard)
+            record = self._held.records[shard]
             if isinstance(salvage, Salvage) and salvage.is_lossless and _is_only_voter(record.lost, salvage.configuration):
                 if is_ending(shard, salvage.configuration.lineage.timeline):
                     continue  # a read error was transient, but another node may already lead the recovered shard
@@ -195,7 +197,8 @@ class LostLogs:
     def needs_recovery(self, shard: ShardId) -> bool:
         """Whether a lost replica was the only voter of its shard, so that no leader will replace it."""
         record = self._held.lost[shard]
-        replica, salvage = self._replicas.get(shard), self._salvages.get(shard)
+        replica = self._replicas.get(shard)
+        salvage = self._salvages.get(shard)
         if replica is not None:  # an interrupted recovery may have revived it
             return _is_only_voter(record.lost, replica.raft.configuration)
         if isinstance(salvage, Unsalvageable) and shard in self._held.storage_ids:  # a recovery may use a retired copy

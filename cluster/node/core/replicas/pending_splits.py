@@ -40,7 +40,8 @@ def _readable(raft: Raft, first: LogIndex) -> Iterator[Run]:
         try:
             runs = raft.entries(first, first if is_damaged else raft.last_index, READ_BYTES)
         except StorageDamaged:
-            first, is_damaged = LogIndex(first + 1) if is_damaged else first, True
+            first = LogIndex(first + 1) if is_damaged else first
+            is_damaged = True
         else:
             yield from runs
             first = LogIndex(runs[-1].last_index + 1)

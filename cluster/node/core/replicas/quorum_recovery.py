@@ -145,7 +145,8 @@ class QuorumRecovery:
         registered = {each.node: each for each in decided.nodes}
         removed = {node for node, known in registered.items() if not known.belongs}
 
-        best, others = self._survivors.survey(), self._survivors.other_copies()
+        best = self._survivors.survey()
+        others = self._survivors.other_copies()
         self._reported = _damage_in((*best, *others))
         return Survey(
             self._node,
@@ -177,7 +178,8 @@ class QuorumRecovery:
         return frozenset(node for node in nodes if node in self._connected and node not in self._liveness.silent)
 
     def _ceilings(self) -> Ceilings:
-        records, rafts = self._held.records.values(), [replica.raft for replica in self._replicas.values()]
+        records = self._held.records.values()
+        rafts = [replica.raft for replica in self._replicas.values()]
         ids = [self._routing.map.state.next_replica - 1, *[each.highest for each in records]]
         ids += [highest_of(raft.configuration) for raft in rafts]
         terms = [each.term for each in records] + [raft.term for raft in rafts]
@@ -263,7 +265,8 @@ class QuorumRecovery:
             if node in self._barred or node in vacated or self._lost_logs.has_lost(node, shard, each, now_ms)
         ]
         gone += [each for each, node in now.places if node == self._node and each != own]
-        there, nodes = frozenset(node for each, node in now.places if each not in gone), dict(now.places)
+        there = frozenset(node for each, node in now.places if each not in gone)
+        nodes = dict(now.places)
         voters, outgoing = ([nodes[each] for each in half] for half in (now.voters, now.outgoing))
         is_alone = voters == [self._node] and not outgoing
         # `vacated` is only the planner's claim, so this node must also know of a loss itself.
@@ -461,7 +464,8 @@ class QuorumRecovery:
         """
         raft = replica.raft
         log = replica.log
-        first, index = LogIndex(raft.last_index + 1), LogIndex(replica.stored.newest_entry + 1)
+        first = LogIndex(raft.last_index + 1)
+        index = LogIndex(replica.stored.newest_entry + 1)
         configuration = single_survivor(raft.configuration, order.replica, self._node, index, order.timeline)
         configuration = msgspec.structs.replace(configuration, inherited=_inherited_index(replica))
         replica.checkpoint(self._turn)  # so that an applied entry is not needed if it turns out to be corrupt

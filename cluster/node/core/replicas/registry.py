@@ -199,7 +199,8 @@ class ReplicaRegistry:
 
     def remove_empty(self, shard: ShardId, term: Term) -> None:
         """Stop and erase a replica that has no entries. Only its id and a term of at least `term` are kept."""
-        record, replica = self.records[shard], self._replicas[shard]
+        record = self.records[shard]
+        replica = self._replicas[shard]
         assert is_empty(replica), "a replica with data is retired instead"
         floor = max(record.term, term, replica.raft.term)
         self.stop(shard)
@@ -296,6 +297,7 @@ def halted_at(replica: ShardReplica) -> LogIndex:
 
 def is_unsettled(replica: ShardReplica) -> bool:
     """Whether a replica's checkpoints are untrustworthy, or it has not yet applied the entries that a recovery gave it."""
-    health, configuration = replica.health, replica.raft.configuration
+    health = replica.health
+    configuration = replica.raft.configuration
     awaits_entries = configuration.loaded or max(replica.applied, replica.raft.snapshot.index) < configuration.lineage.fork
     return bool(health.failed or health.damaged) or awaits_entries

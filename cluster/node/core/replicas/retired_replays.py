@@ -59,7 +59,8 @@ class RetiredReplays:
         if status is ReplayStatus.RUNNING:
             return status
 
-        replay, progress.replay = progress.replay, None
+        replay = progress.replay
+        progress.replay = None
         progress.stalls += 1
         if status is ReplayStatus.STALLED and progress.stalls < STALLS_MAX:
             return status

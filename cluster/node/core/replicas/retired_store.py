@@ -160,7 +160,8 @@ class CopyRelocator:
 
         The replica's own record and data do not change, so a restart discards the partial copy and opens the replica.
         """
-        shard, raft = replica.id, replica.raft
+        shard = replica.id
+        raft = replica.raft
         record = replace(retired_record(self._held.records[shard], replica, raft.term, why), labels=labels)
         self.cancel(shard)
         replica.checkpoint(self._turn)
@@ -207,14 +208,16 @@ class CopyRelocator:
             try:
                 self._step(shard)
             except StorageDamaged as error:  # what is readable stays aside, and no recovery continues from it
-                storage_id, returns = self._moving[shard].place, self.is_returning(shard)
+                storage_id = self._moving[shard].place
+                returns = self.is_returning(shard)
                 self._rest(shard)
                 if returns:  # otherwise the copy has been marked as damaged
                     self.found_unreadable(storage_id, error.message)
 
     def _is_outdated(self, shard: ShardId) -> bool:
         """Whether the original was revived, or has restarted with its node, during the copy."""
-        aside, record = self._held.aside[self._moving[shard].place], self._held.records[shard]
+        aside = self._held.aside[self._moving[shard].place]
+        record = self._held.records[shard]
         is_stopped = shard in self._held.suspended or (not record.replica and record.lost == aside.reserve.lost)
         return aside.phase is Phase.LEAVING and not is_stopped
 
@@ -229,7 +232,8 @@ class CopyRelocator:
         if not self._held.is_written(shard):
             return
 
-        move, returns = self._moving[shard], self.is_returning(shard)
+        move = self._moving[shard]
+        returns = self.is_returning(shard)
         source, target = (move.place, shard) if returns else (shard, move.place)
         if move.slices is None:
             erase_stored(target, self._turn.batch)  # the remains of an interrupted attempt

@@ -64,7 +64,8 @@ class SplitCleanupGuard:
         return self._is_safe(replica, waiting)
 
     def _is_safe(self, replica: ShardReplica, waiting: _PendingDrop) -> bool:
-        labels, is_full = waiting.labels, self._aside.lacks_room or waiting.rounds < 0
+        labels = waiting.labels
+        is_full = self._aside.lacks_room or waiting.rounds < 0
         return self._aside.has_copy(replica, labels) or self._custody.is_covered(labels, is_blocking=is_full)
 
     def end_round(self) -> None:

@@ -195,7 +195,8 @@ class Survivors:
         return sorted(found, key=lambda pair: () if pair[1].is_corrupt else pair[1].newness, reverse=True)
 
     def _in_place(self, shard: ShardId) -> SurvivingReplica | None:
-        record, replica = self._held.records.get(shard), self._replicas.get(shard)
+        record = self._held.records.get(shard)
+        replica = self._replicas.get(shard)
         if record is None:
             return None
 
@@ -235,7 +236,8 @@ class Survivors:
             return found
 
         record = self._held.records[storage_id] if storage_id == found.shard else self._held.aside[storage_id].reserve
-        shard, read = record.shard, partial(salvage.records.get, salvage.records.generation)
+        shard = record.shard
+        read = partial(salvage.records.get, salvage.records.generation)
         lineage = salvage.configuration.lineage
         splits = tuple([logged_split(entry, index, lineage) for entry, index in salvage.splits if entry.split.at > shard.start])
         return dataclasses.replace(found, splits=splits, outvoted=tuple(self._find_outvoted(shard, read, refused)))
@@ -254,9 +256,12 @@ class Survivors:
 
 def surviving(replica: ShardReplica) -> SurvivingReplica:
     """Describe a running replica, so that the planner can choose the newest survivor."""
-    raft, health = replica.raft, replica.health
-    now, is_sound = raft.configuration, not (health.damaged or health.diverged)
-    halted, lacking = halted_at(replica), replica.stored.lacking
+    raft = replica.raft
+    health = replica.health
+    now = raft.configuration
+    is_sound = not (health.damaged or health.diverged)
+    halted = halted_at(replica)
+    lacking = replica.stored.lacking
     return dataclasses.replace(
         _describe_configuration(replica.id, now, raft.term, raft.term_of(raft.last_index), raft.last_index),
         commit_index=raft.commit_index,
@@ -295,7 +300,8 @@ def _describe_configuration(
 ) -> SurvivingReplica:
     nodes = dict(now.places)
     voters, outgoing = (tuple([nodes[voter] for voter in half]) for half in (now.voters, now.outgoing))
-    highest, lineage = highest_of(now), now.lineage
+    highest = highest_of(now)
+    lineage = now.lineage
     found = SurvivingReplica(shard, term, last_term, last_index, LogIndex(0), voters, outgoing, highest, "", lineage.fork, 0)
     return dataclasses.replace(found, timeline=lineage.timeline, loaded=now.loaded)
 
@@ -315,7 +321,8 @@ def _has_reached(read: ReadRecord, document: DocumentId, epoch: int) -> bool:
 def _overruled_commands(replica: ShardReplica) -> Iterator[DocumentEntry]:
     """Yield the commands that a replica has run even though its log has a locally uncommitted isolation of them."""
     for each in replica.isolations.logged:
-        isolation, name = each.isolation, (each.isolation.space, each.isolation.key)
+        isolation = each.isolation
+        name = (each.isolation.space, each.isolation.key)
         has_passed = isolation.index <= replica.applied and name not in replica.cache.parked
         if isolation.epoch and has_passed and each.index > replica.raft.commit_index:
             yield DocumentEntry(str(DocumentId(*name)), isolation.index)

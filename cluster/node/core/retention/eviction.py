@@ -58,15 +58,19 @@ class Evictor:
         budget.used_bytes = sum(sizes.values())
         if budget.used_bytes <= budget.bytes_max:
             return []
-        shards, share = sorted(sizes, key=sizes.__getitem__), budget.target_bytes / len(sizes)
+        shards = sorted(sizes, key=sizes.__getitem__)
+        share = budget.target_bytes / len(sizes)
         return [(shard, 0.0) for shard in shards] + [(shard, share) for shard in shards if sizes[shard] > share]
 
     def _evict(self, now_ms: float) -> bool:
         """Work through the steps of the pass. Return False if the time slice expired first."""
-        context, steps, expired = self._context, self._steps, self._context.slice()
+        context = self._context
+        steps = self._steps
+        expired = self._context.slice()
         while steps:
             shard, kept_bytes = steps[-1]
-            replica, done = context.replicas.get(shard), True
+            replica = context.replicas.get(shard)
+            done = True
             if replica is not None and not (replica.health.failed or replica.health.damaged):
                 with context.work_for(replica):
                     watched = replica.fanout.documents

@@ -65,13 +65,15 @@ class HistoryRetention:
         if now_ms < self.deadline_ms:
             return
         if not self._settings.cuts_history and not self._packs:
-            self._shards, self.deadline_ms = [], now_ms + EVERY_MS
+            self._shards = []
+            self.deadline_ms = now_ms + EVERY_MS
             return
         if self._peers and not self._clocks.known:  # only the local clock is known, and it may be wrong
             self.deadline_ms = now_ms + ALONE_MS
             return
 
-        expired, wall_ms = self._slice(SLICE_MS), now_ms + self._clocks.earliest_ms
+        expired = self._slice(SLICE_MS)
+        wall_ms = now_ms + self._clocks.earliest_ms
         self._shards = self._shards or list(self._replicas)
         self.deadline_ms = now_ms + PAUSE_MS
         while self._shards:

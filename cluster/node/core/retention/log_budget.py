@@ -90,7 +90,8 @@ class LogBudget:
         expired = context.slice()
         while self._floors:
             shard, floor = next(iter(self._floors.items()))
-            replica, done = context.replicas.get(shard), True
+            replica = context.replicas.get(shard)
+            done = True
             if replica is not None:
                 with context.work_for(replica):
                     done = replica.shrink_log(floor, now_ms, context.turn)
@@ -112,7 +113,8 @@ def _spare_followers(replica: ShardReplica, wanted: LogIndex) -> LogIndex:
 
 def fair_limit(sizes: Iterable[int], total: int) -> int:
     """Return the largest limit, at most `total`, that keeps the sum of these sizes within `total` (max-min fairness)."""
-    ascending, left = sorted(sizes), total
+    ascending = sorted(sizes)
+    left = total
     for index, size in enumerate(ascending):
         share = left // (len(ascending) - index)
         if size > share:

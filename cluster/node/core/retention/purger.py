@@ -62,9 +62,11 @@ class Purger:
 
     def tick(self, now_ms: float) -> None:
         """Start the jobs that are due, and advance the running ones for one time slice."""
-        self._now_ms, context = now_ms, self._context
+        self._now_ms = now_ms
+        context = self._context
         if self._deleted is not context.metadata.deleted:
-            self._deleted, self._checked = context.metadata.deleted, {}
+            self._deleted = context.metadata.deleted
+            self._checked = {}
             for replica in context.replicas.values():
                 self.look_at(replica)
 
@@ -73,7 +75,8 @@ class Purger:
             wall_ms = now_ms + context.clocks.earliest_ms  # one fast clock must not shorten the retention
             for replica in context.replicas.values():
                 if replica.request_tracker.led_term is not None:
-                    proposer, time_ms = self._proposer(replica), replica.time_at(now_ms, wall_ms)
+                    proposer = self._proposer(replica)
+                    time_ms = replica.time_at(now_ms, wall_ms)
                     erased = proposer.purge_erased(max(0, int(time_ms - self._kept_ms)))
                     self._start(replica, "tombstones", chain(erased, proposer.purge_ended(time_ms, self._kept_ms)))
 
@@ -99,7 +102,8 @@ class Purger:
         return Sweeper(replica, self._context.turn, lambda: self._now_ms, self.scrub)
 
     def _proposer(self, replica: ShardReplica) -> Proposer:
-        turn, clocks = self._context.turn, self._context.clocks
+        turn = self._context.turn
+        clocks = self._context.clocks
         return Proposer(replica, turn, lambda: self._now_ms, lambda: clocks.stamp(replica, clocks.read_ms(self._now_ms)))
 
     def _start(self, replica: ShardReplica, kind: _Kind, job: Job) -> None:
@@ -107,7 +111,8 @@ class Purger:
         self.deadline_ms = min(self.deadline_ms, self._now_ms)
 
     def _advance(self, now_ms: float) -> None:
-        context, expired = self._context, self._context.slice(SLICE_MS)
+        context = self._context
+        expired = self._context.slice(SLICE_MS)
         for name in [name for name, running in self._running.items() if running.due_ms <= now_ms]:
             running = self._running.pop(name)  # reinserting it at the end makes the jobs take turns
             replica = running.replica

@@ -197,9 +197,11 @@ class HistoryPuller:
             self._handle_refusal(search, now_ms)
             return
         if copy is not None:
-            copy.after, copy.is_done = chunk.through, chunk.ended
+            copy.after = chunk.through
+            copy.is_done = chunk.ended
             if not copy.is_done:  # moves wait while rows arrive
-                search.pause_ms, replica.stored.asked_in_vain = self._partial_pause_ms, False
+                search.pause_ms = self._partial_pause_ms
+                replica.stored.asked_in_vain = False
             self._continue_copy(search, copy, now_ms, turn)
             return
         self._hope(search)
@@ -247,7 +249,8 @@ class HistoryPuller:
             self._pull(search, now_ms, turn)
             return
 
-        stored, kept_since_ms = replica.stored, replica.time_at(now_ms, 0.0) - self._keep_ms()
+        stored = replica.stored
+        kept_since_ms = replica.time_at(now_ms, 0.0) - self._keep_ms()
         if now_ms < stored.inherits_until_ms:
             self._hope(search)
         if search.pause_ms == PAUSE_MAX_MS and stored.lacks_only_older(kept_since_ms) and not stored.ahead_of_log:
@@ -272,7 +275,8 @@ class HistoryPuller:
         if node is not None:
             head = (replica.id, replica.replica, peer)
             after = (search.copy or lacking).after
-            partial, changed = search.copy is not None, replica.stored.changed
+            partial = search.copy is not None
+            changed = replica.stored.changed
             documents = None if partial or changed is None else changed.list_after(after)
             turn.send_after_sync(node, HistoryPull(*head, lacking.first, lacking.last, after, partial, documents))
 

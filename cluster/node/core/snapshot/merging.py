@@ -54,7 +54,8 @@ def merge_newer(replica: ShardReplica, partial: PartialSnapshot, records: list[P
 
 def _read_own(replica: ShardReplica, after: bytes, last: bytes | None) -> tuple[list[Piece], bytes]:
     """Return the replica's first checkpoints in (after, last], and the name of the final one if more may follow."""
-    stored, generation = replica.stored, replica.cache.generation
+    stored = replica.stored
+    generation = replica.cache.generation
     own = stored.read(generation, after, READ_BYTES)
     if own and (last is None or own[-1][0] < last) and stored.read(generation, own[-1][0], 1):
         return own, own[-1][0]

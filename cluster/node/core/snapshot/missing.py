@@ -33,7 +33,8 @@ def missing_from(
     awaited: the files that count, by default `files.awaited_files()`.
     lookups_max: if more files are awaited, a reference to any file counts, to bound the number of reads.
     """
-    stored, awaited = replica.stored, files.awaited_files() if awaited is None else awaited
+    stored = replica.stored
+    awaited = files.awaited_files() if awaited is None else awaited
     is_receiving = stored.partial is not None
     is_known = replica.id not in files.unread and len(awaited) <= lookups_max
     try:

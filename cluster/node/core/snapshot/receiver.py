@@ -266,7 +266,8 @@ class SnapshotReceiver:
 
 def _must_apply_first(incoming: _Incoming, meta: SnapshotMeta) -> bool:
     """Return whether a snapshot would delete committed entries that the replica can still turn into history rows."""
-    replica, health = incoming.replica, incoming.replica.health
+    replica = incoming.replica
+    health = incoming.replica.health
     if health.damaged or health.halted or incoming.stalls >= STALLS_MAX or not replica.raft.needs_snapshot(meta):
         return False
     return replica.applied < replica.raft.committed_by(meta) or bool(replica.catching_up)
@@ -274,7 +275,8 @@ def _must_apply_first(incoming: _Incoming, meta: SnapshotMeta) -> bool:
 
 def _whole_until(replica: ShardReplica, end: SnapshotEnd | None) -> int:
     """Return where a replica's range ends after its snapshot. Any of the senders may have applied a split."""
-    partial, own = replica.stored.partial, replica.cache.interval[1]
+    partial = replica.stored.partial
+    own = replica.cache.interval[1]
     assert partial is not None, "a partial snapshot must exist"
     return min(own, partial.interval_end or own, own if end is None else end.end)
 

@@ -111,7 +111,8 @@ class RetiredHistory:
         lacking = replica.stored.lacking
         assert lacking is not None, "only missing history is requested"
         source.pull = RetiredHistoryPull(replica.id, label, lacking.first, lacking.last, after)
-        request, raft = source.pull, replica.raft
+        request = source.pull
+        raft = replica.raft
         is_same_log = replica.shard.start == label.log_start  # a child's later terms say nothing about its parent's log
         if is_same_log and after == lacking.after and label.history_through < min(lacking.last, label.index):
             request = replace(request, committed=raft.snapshot_at(raft.commit_index))
@@ -128,7 +129,8 @@ class RetiredHistory:
         if replica is None or source is None or source.pull != pull or replica is not self._context.replicas.get(item.shard):
             return
 
-        stored, turn = replica.stored, self._context.turn
+        stored = replica.stored
+        turn = self._context.turn
         lacking = stored.lacking
         if lacking is None or (lacking.first, lacking.last) != (pull.first, pull.last) or not _may_write(replica):
             return
@@ -141,11 +143,13 @@ class RetiredHistory:
             self._pull(replica, node, pull.label, source, item.through)
             return
 
-        source.pull, source.is_drained = None, True
+        source.pull = None
+        source.is_drained = True
         if _has_all_hashes(replica, pull.label) and not stored.ahead_of_log:
             through = pull.label.history_through
             gaps = [gap for gap in (pull.label.history_gap, (through, pull.last)) if gap[0] < gap[1]] or [NO_GAP]
-            first, last = min(gap[0] for gap in gaps), max(gap[1] for gap in gaps)
+            first = min(gap[0] for gap in gaps)
+            last = max(gap[1] for gap in gaps)
             stored.lack_only(LogIndex(first), LogIndex(last), turn)
         self._context.schedule.moved[replica.id] = None
 

@@ -38,7 +38,8 @@ class RetiredReplay:
     def __init__(
         self, around: Dependencies, shard: Shard, storage_id: ShardId, salvage: Salvage, committed: SnapshotMeta
     ) -> None:
-        records, history = salvage.records, HistoryStore(around.engine, storage_id)
+        records = salvage.records
+        history = HistoryStore(around.engine, storage_id)
         self._log = salvage.log
         self._isolations = Isolations(records, salvage.log)
 
@@ -64,7 +65,8 @@ class RetiredReplay:
     def apply_next(self, now_ms: float, turn: ReadyBuilder) -> None:
         """Apply one entry. Raises ApplyHalted, CodeMissing or StorageDamaged, after which this replay cannot continue."""
         index = LogIndex(self.applied + 1)
-        term, payload = self._log.term(index), self._log.runs(index, index, 0)[0].payloads[0]
+        term = self._log.term(index)
+        payload = self._log.runs(index, index, 0)[0].payloads[0]
 
         if is_reserved([payload]):
             self._cache.pass_recoveries(decode(payload).lineage)

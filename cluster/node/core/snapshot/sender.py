@@ -173,7 +173,8 @@ class SnapshotSender:
         """Return the replicas with a transfer that has failed since the last call."""
         if not self._failed:
             return []
-        failed, self._failed = self._failed, {}
+        failed = self._failed
+        self._failed = {}
         return list(failed.values())
 
     def taken_ms(self, now_ms: float) -> float:
@@ -463,7 +464,8 @@ class SnapshotSender:
         except StorageDamaged:
             return HistoryChunk(*head, [], b"", False, True, pull.last, gap=None if pull.partial else gap)
         self._bucket.charge(read_bytes, now_ms)
-        end, omitted = replica.cache.interval[1], gap if pull.partial else None
+        end = replica.cache.interval[1]
+        omitted = gap if pull.partial else None
         return HistoryChunk(*head, rows, through, not through, False, pull.last, end, gap=omitted)
 
     def _end(self, key: ReplicaKey, now_ms: float, turn: ReadyBuilder, *, failed: bool, notify_peer: bool = False) -> None:

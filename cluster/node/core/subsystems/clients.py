@@ -20,7 +20,9 @@ class ClientSide:
 
     def __init__(self, context: CoreContext, config: CoreConfig) -> None:
         self._context = context
-        traces, chains, timeout_ms = context.traces, context.chains, config.election_timeout_ms
+        traces = context.traces
+        chains = context.chains
+        timeout_ms = config.election_timeout_ms
         self.unquiescer = Unquiescer(context)
         self.routes = Routes(context, traces, chains, self.unquiescer.hasten, timeout_ms, context.now_ms)
         self.streams = Streams(context, self.routes)

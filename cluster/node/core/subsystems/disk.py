@@ -39,7 +39,8 @@ class DiskPressure:
         With 0, only replicas that clients are using apply entries. The others can defer those writes, because the entries are
         in the log.
         """
-        before, self._inbox.entries_bytes = self._inbox.entries_bytes, size
+        before = self._inbox.entries_bytes
+        self._inbox.entries_bytes = size
         if size and not before:
             self._context.look_at_all(now_ms)
 

@@ -194,7 +194,8 @@ class PeerNetwork:
 
     def on_disconnected(self, node: NodeId, refused: bool, now_ms: float) -> None:
         """Handle a broken connection. `refused` means that reconnecting was refused, so the peer's process has exited."""
-        context, replica_set = self._context, self._replica_set
+        context = self._context
+        replica_set = self._replica_set
         self._schedule.parts_called = True
         context.now_ms = now_ms
         if is_router(node):

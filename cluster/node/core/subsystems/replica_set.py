@@ -145,7 +145,8 @@ class ReplicaSet:
     def save_in_slices(self, shard: ShardId | None) -> Iterator[int]:
         """Like `save_records`, but yield the number saved after each time slice, so that the caller can let a turn run."""
         context = self._context
-        saved, expired = 0, context.slice()
+        saved = 0
+        expired = context.slice()
         for each in [each for each in context.replicas if shard in (None, each)]:
             for name in list(context.replicas[each].cache.unsaved) if each in context.replicas else ():
                 replica = context.replicas.get(each)  # a turn may have removed or replaced it
@@ -157,7 +158,8 @@ class ReplicaSet:
                     saved += 1
                 if expired():
                     yield saved
-                    saved, expired = 0, context.slice()
+                    saved = 0
+                    expired = context.slice()
 
         yield saved + self.save_records(shard)  # the documents that have changed meanwhile
 

@@ -70,7 +70,8 @@ class HeartbeatRounds:
 
     def beat(self, now_ms: float) -> None:
         """Send one heartbeat round and perform the periodic work that is tied to it."""
-        context, replica_set = self._context, self._replica_set
+        context = self._context
+        replica_set = self._replica_set
         self._heartbeats.due_ms = now_ms + self._config.heartbeat_ms
         self._heartbeats.greeting_due = False
         self._disk.check_stall(now_ms)

@@ -65,7 +65,8 @@ def carrying(run: Run, isolations: Iterable[Isolation]) -> Run:
     """Return `run` with each isolation attached to the entry of its command. Raises StorageDamaged."""
     for isolation in isolations:
         if run.first_index <= isolation.index <= run.last_index:
-            payloads, offset = list(run.payloads), isolation.index - run.first_index
+            payloads = list(run.payloads)
+            offset = isolation.index - run.first_index
             payloads[offset] = with_isolations(payloads[offset], isolation)
             run = replace(run, payloads=payloads)
     return run

@@ -269,7 +269,8 @@ class Catalog:
 
     def sources(self) -> tuple[dict[ShardId, RestoreSource], dict[ShardId, str]]:
         """Return the restore source of each restorable shard, and the reason why each other shard has none."""
-        found, missing = {}, {}
+        found = {}
+        missing = {}
         for shard in map(ShardId, self.shards):
             try:
                 found[shard] = source_of(self.timelines, self.divisions, shard, self.cuts, self.at_ms)
@@ -324,7 +325,8 @@ class Catalog:
         found = []
         for segment in source.entries:
             for each in self.abandoned.get(segment.shard, ()) if segment.shard != shard else ():
-                index, kept = each.isolation.index, lineage_at(self.timelines, self.divisions, each.shard, self.cuts)
+                index = each.isolation.index
+                kept = lineage_at(self.timelines, self.divisions, each.shard, self.cuts)
                 if segment.first <= index <= segment.last and kept is not None and kept.includes(each.timeline, each.until):
                     logged_in = self.timelines[segment.shard, segment.timeline].lineage.until(index).timeline
                     if kept.includes(logged_in, index):
@@ -333,7 +335,8 @@ class Catalog:
 
     def cuts_to_end(self, shard: ShardId, lineage: Lineage, end: LogIndex) -> dict[tuple[ShardId, int], LogIndex]:
         """Return the cuts that end a shard at index `end` of `lineage`, unless it already ends earlier."""
-        cuts, first = {}, lineage.until(end).timeline
+        cuts = {}
+        first = lineage.until(end).timeline
         for number, timeline in self.timelines.of(shard).items():
             if number >= first:
                 abandoned = number not in (0, *lineage.numbers)
@@ -361,7 +364,8 @@ class Catalog:
 
     def without_cut_splits(self, children: Iterable[ShardId]) -> Catalog:
         """Return a catalog that disregards these children's splits after the cuts. No restore source contains them."""
-        divisions, disregarded = dict(self.divisions), dict(self.disregarded)
+        divisions = dict(self.divisions)
+        disregarded = dict(self.disregarded)
         for child in sorted(children):  # a parent sorts before its children
             disregarded.setdefault(child, divisions[child])
             divisions[child] = [
@@ -618,7 +622,8 @@ def _has_base_beyond_log(timeline: LogLineage, at_ms: float) -> bool:
 def _read_bases(archive: Archive, contents: _Contents) -> Catalog:
     """Add the complete bases to `contents`, and return their catalog. A base without an `end` object was never finished."""
     stored: dict[BaseName, set[str]] = {}
-    invalid, errors = [], {}
+    invalid = []
+    errors = {}
     for name in archive.names(BASES):
         base = parse_base_name(name)
         if base is None:
@@ -710,7 +715,8 @@ def _note_divisions(contents: _Contents, part: LogPart, run: Run) -> None:
             entry = decode_split(payload)
             if entry.split.shard != part.shard:
                 continue  # inherited: this shard was restored from the log of the shard that split
-            at, interval = LogIndex(run.first_index + offset), (entry.split.at, entry.end)
+            at = LogIndex(run.first_index + offset)
+            interval = (entry.split.at, entry.end)
             born = entry.configuration.lineage if entry.configuration.voters else None
             found = ArchivedSplit(part.shard, part.lineage, at, interval, entry.split, born)
             known = contents.divisions.setdefault(entry.split.child, [])
@@ -726,7 +732,8 @@ def _discard_disputed(archive: Archive, contents: _Contents) -> dict[str, str]:
     problems: dict[str, str] = {}
     for timeline in contents.timelines.values():
         for one, other in timeline.doubles():
-            first, last = other.first, min(one.last, other.last)
+            first = other.first
+            last = min(one.last, other.last)
             with suppress(ObjectGone):
                 pairs = zip_longest(_each(archive, one, first, last), _each(archive, other, first, last), fillvalue=(0, b""))
                 if not all(left[0] == right[0] and is_same_entry(left[1], right[1]) for left, right in pairs):
@@ -748,7 +755,8 @@ def _settle_reshipped(archive: Archive, contents: _Contents) -> None:
         first = first_to_adopt(
             timelines, contents.divisions, shard, copy, partial(_is_of_ancestor, archive, timelines, shard, copy)
         )
-        earlier, adopted = copy.lineage.until(copy.logged), [] if first is None else entries_after(copy.segments, first - 1)
+        earlier = copy.lineage.until(copy.logged)
+        adopted = [] if first is None else entries_after(copy.segments, first - 1)
         if stranded:
             _forget_entries(contents, shard, timeline)
         _adopt(archive, contents, earlier, adopted)
@@ -798,7 +806,9 @@ def _is_of_ancestor(archive: Archive, timelines: LogLineages, shard: ShardId, ti
 def _forget_entries(contents: _Contents, shard: ShardId, timeline: LogLineage) -> None:
     """Undo `_note_log` for a timeline. Its isolations remain, because each is recorded under the timeline of its entry."""
     key = shard, timeline.lineage.timeline
-    timeline.stranded, timeline.segments, timeline.terms = timeline.stranded + timeline.segments, [], {}
+    timeline.stranded = timeline.stranded + timeline.segments
+    timeline.segments = []
+    timeline.terms = {}
     timeline.newest_ms = max([each.end.now_ms for each in timeline.bases], default=0)
     if not timeline.bases:
         contents.timelines.remove(*key)

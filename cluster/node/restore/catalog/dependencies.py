@@ -248,7 +248,8 @@ class _ReferenceCollector:
                     if known is None or entry.now_ms < known.since_ms:
                         self.code[command.code_hash] = MissingBundle(self._problem(command.code_hash), since_ms=entry.now_ms)
                 if command.kind == CommandKind.SHELVE:
-                    order, document = offload_order(command), DocumentId(command.space, command.key)
+                    order = offload_order(command)
+                    document = DocumentId(command.space, command.key)
                     if order.cluster.hex() == self._cluster and load.keeps(document):
                         self._offloaded.append((Stub(load.shard, document, order.chain, order.pack), index))
                 elif command.kind == CommandKind.UNSHELVE:

@@ -105,7 +105,8 @@ def read_packed(cluster: str, document: DocumentId, pack: str, objects: ObjectRe
     row = next((StoredCommands(*row[1:]) for row in rows if row[0] == name), None)
     if row is None:
         raise ArchiveDamaged(f"{pack} does not contain the last command of {document}", object=pack)
-    engine, batch = MemoryEngine(), Batch()
+    engine = MemoryEngine()
+    batch = Batch()
     history = HistoryStore(engine, ShardId(0))
     history.append(batch, document, row.epoch, row.first_index, row.count, encode_restored_row(row, dict(records)[name]))
     engine.write(batch)

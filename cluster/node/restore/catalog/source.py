@@ -89,7 +89,8 @@ class LogSegment(NamedTuple):
             is_of_timeline = part.shard == self.shard and part.lineage.includes(self.timeline, self.first)
             if is_of_timeline and part.first <= self.first and self.last <= part.last:
                 for run in runs:
-                    begin, end = max(0, self.first - run.first_index), self.last - run.first_index + 1
+                    begin = max(0, self.first - run.first_index)
+                    end = self.last - run.first_index + 1
                     if begin < min(end, len(run.payloads)):
                         found.append(Run(LogIndex(run.first_index + begin), run.term, run.payloads[begin:end]))
                 return found
@@ -528,7 +529,8 @@ def _walk_back(
 
     At a gap, yields the bases of earlier timelines that end within the entries so far, and then raises ArchiveDamaged.
     """
-    owner, history = shard, lineage
+    owner = shard
+    history = lineage
     walked: list[LogSegment] = []
     passed: set[Base] = set()
     while True:
@@ -546,7 +548,9 @@ def _walk_back(
         # A child that a recovery loaded from its parent's restore source ships entries from before the split again.
         division = next((each for each in origins(divisions, owner, lineage) if each.at >= until), None)
         if division is not None:
-            owner, lineage, interval = division.shard, division.lineage, interval or division.interval
+            owner = division.shard
+            lineage = division.lineage
+            interval = interval or division.interval
         elif is_inherited(lineage, until) and not _may_differ(timeline, timelines.get((owner, lineage.parent.timeline)), until):
             lineage = lineage.parent
         else:
@@ -559,7 +563,8 @@ def _is_shared(timelines: LogLineages, history: Lineage, entries: Iterable[LogSe
 
     A survivor's log can start before the oldest archived entry and base of the earlier timeline.
     """
-    name, index = base.name, base.end.through
+    name = base.name
+    index = base.end.through
     term = timelines[name.shard, name.timeline].term_of(index)
     again = [
         each
@@ -588,7 +593,8 @@ def may_overwrite(timeline: LogLineage, earlier: LogLineage) -> bool:
     """Whether a timeline may have a survivor's uncommitted entries in place of an earlier timeline's committed ones."""
     logged = max([last for _, last in earlier.terms.values()], default=0)
     index = LogIndex(min([logged, *[first - 1 for first in earlier.adopted.values()]]))
-    term, own = earlier.term_of(index), timeline.term_of(index)
+    term = earlier.term_of(index)
+    own = timeline.term_of(index)
     if term is None or term == own:
         return False
     return own is not None or not timeline.terms or _may_differ(timeline, earlier, index)
@@ -637,7 +643,8 @@ def origins(divisions: ArchivedSplits, shard: ShardId, lineage: Lineage) -> list
 
 def has_happened(timelines: LogLineages, divisions: ArchivedSplits, division: ArchivedSplit, cuts: Cuts) -> bool:
     """Whether a split is part of its shard's history at the cuts. A recovery may have lost it."""
-    shard, at = division.shard, division.at
+    shard = division.shard
+    at = division.at
     lineage = lineage_at(timelines, divisions, shard, cuts)
     if lineage is None or not lineage.includes(division.timeline, at) or cuts.get((shard, lineage.timeline), INDEX_MAX) < at:
         return False
@@ -672,7 +679,8 @@ def _is_split_off_later(divisions: ArchivedSplits, shard: ShardId, lineage: Line
         kept = next((each for each in copies if each.at <= cuts.get((each.shard, each.timeline), INDEX_MAX)), None)
         if kept is None:
             return True
-        shard, lineage = kept.shard, kept.lineage
+        shard = kept.shard
+        lineage = kept.lineage
     return False
 
 

@@ -68,7 +68,8 @@ def _beyond(
         )
 
     for name in sorted(catalog.problems):
-        base, log = parse_base_name(name), parse_log_name(name)
+        base = parse_base_name(name)
+        log = parse_log_name(name)
         if (base and _is_later(base, shard, kept, known)) or (
             log and not is_superseded(log, is_gap=name in catalog.after_gaps)
         ):
@@ -104,7 +105,8 @@ def hidden_from_restore(
                 yield name
 
     for shard in [each for each in catalog.mapped if each not in catalog.before_gaps]:
-        source, timelines = sources[shard], catalog.timelines.of(shard)
+        source = sources[shard]
+        timelines = catalog.timelines.of(shard)
         newest = [timeline for number, timeline in timelines.items() if number >= source.lineage.timeline]
         names = list(after(shard, newest, (source.lineage.timeline, source.last)))
         # A timeline that began after the target time does not show where the previous one ended.
@@ -165,7 +167,8 @@ def _may_precede(catalog: Catalog, name: str, timelines: Mapping[int, LogLineage
     """Whether an object may have entries from before these timelines began."""
     if (base := parse_base_name(name)) is not None:
         return base.timeline < min(timelines)
-    log, forked = parse_log_name(name), _logs_from_forks(timelines.values())
+    log = parse_log_name(name)
+    forked = _logs_from_forks(timelines.values())
     return log is not None and not any(each != log and _supersedes(catalog, log, each) for each in forked)
 
 

@@ -87,7 +87,8 @@ def end_salvaged(layout: Layout, why: str) -> RestorePoint:
 def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> tuple[Catalog, RestorePoint]:
     """Return a catalog whose cuts are lowered until they are consistent, and that point. Raises ArchiveDamaged."""
     latest = arrange(catalog, ())
-    trails, unusable = _trails(catalog, latest), list(_unusable(archive, catalog, latest, metadata))
+    trails = _trails(catalog, latest)
+    unusable = list(_unusable(archive, catalog, latest, metadata))
     try:
         catalog, layout, reasons = _narrow_to_cut(archive, catalog, arrange, latest, recorded_forks(metadata.recoveries))
     except ArchiveDamaged as error:
@@ -141,7 +142,8 @@ def _narrow_to_cut(
                 catalog.cuts_to_end(layout.histories[shard].shard, layout.sources[shard].lineage, end)
                 for shard, end in lowered.items()
             ]
-            before, catalog = catalog.cuts, catalog.with_cuts(*cuts)
+            before = catalog.cuts
+            catalog = catalog.with_cuts(*cuts)
             if catalog.cuts == before:
                 raise SourceMissing.of(min(lowered), f"shard {min(lowered)} cannot be restored to an earlier entry")
 
@@ -243,11 +245,13 @@ def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: Clus
 
 def _count_commands(archive: Archive, entries: Iterable[LogSegment]) -> tuple[int, int]:
     """Return the number of commands in these entries and the time of the first, which is 0 if there are none."""
-    commands, since_ms = 0, 0
+    commands = 0
+    since_ms = 0
     for segment in entries:
         for _, payload in commands_of(archive, segment):
             entry = decode_entry(payload)
-            commands, since_ms = commands + len(entry.commands), since_ms or entry.now_ms
+            commands = commands + len(entry.commands)
+            since_ms = since_ms or entry.now_ms
     return commands, since_ms
 
 

@@ -29,12 +29,15 @@ def stale_ends(archive: Archive, catalog: Catalog, layout: Layout, archived_map:
 
     Nothing is read for a range that a base or split of its source's timeline covers.
     """
-    proven, ranges = ProvenRanges(catalog), ArchivedRanges(catalog, {})
+    proven = ProvenRanges(catalog)
+    ranges = ArchivedRanges(catalog, {})
     starts = _known_starts(catalog, archived_map)
-    boundaries, placed = sorted({start for _, start in starts}), {SYSTEM_SHARD, *[shard for shard, _ in starts]}
+    boundaries = sorted({start for _, start in starts})
+    placed = {SYSTEM_SHARD, *[shard for shard, _ in starts]}
     unplaced_timelines = {timeline for shard, timeline in (*catalog.timelines, *catalog.base_timelines) if shard not in placed}
     for shard in layout.shards:
-        source, history = layout.sources[shard.shard], layout.histories[shard.shard]
+        source = layout.sources[shard.shard]
+        history = layout.histories[shard.shard]
         hashes = [shard.start, *boundaries[bisect_right(boundaries, shard.start) : bisect_left(boundaries, shard.end)]]
         # Such a child has kept its timeline, or was recovered together with the source or after it.
         if any(timeline >= source.lineage.until(source.point - 1).timeline for timeline in unplaced_timelines):

@@ -72,7 +72,8 @@ def newest_cut(logs: Iterable[Log], read: ReadCauses) -> Cut:
         for log in frontier.logs:
             index = _first_orphan(log.entries, log.floor, frontier.ends[log.shard], frontier, read)
             if index is not None:
-                frontier.ends[log.shard], moved = LogIndex(index - 1), True
+                frontier.ends[log.shard] = LogIndex(index - 1)
+                moved = True
     forced = {log.shard: _first_orphan(log.entries, 0, log.floor, frontier, read) for log in frontier.logs}
     return Cut(frontier.ends, {shard: index for shard, index in forced.items() if index is not None})
 

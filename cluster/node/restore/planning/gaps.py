@@ -74,7 +74,8 @@ def _end_only_needed(catalog: Catalog, system: SystemDocument, ended: list[tuple
         with suppress(ArchiveDamaged):
             if all(each.archived is not None for each in choose_sources(trial, system, trial.sources()[0])[0]):
                 needed.remove(timeline)
-    catalog, shards = catalog.without_timelines(needed), {shard for shard, _ in needed}
+    catalog = catalog.without_timelines(needed)
+    shards = {shard for shard, _ in needed}
     newest = catalog.sources()[0]
     return catalog.with_early_ends({shard: each.time_ms for shard, each in newest.items() if shard in shards and each.last})
 
@@ -104,11 +105,13 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: 
     cuts = None
     children: dict[ShardId, tuple[ShardId, RestoreSource]] = {}
     while cuts != catalog.cuts:
-        cuts, newest = catalog.cuts, catalog.sources()[0]
+        cuts = catalog.cuts
+        newest = catalog.sources()[0]
         # If a split lies in a gap, only a base reveals the child. That base may precede a gap too.
         gapped = [shard for shard in map(ShardId, catalog.shards) if shard not in newest and shard not in catalog.divisions]
         based = based_before_gaps(catalog, gapped)
-        starts, ranges = starts_of(catalog, system.metadata, based | newest), ArchivedRanges(catalog, system.ranges)
+        starts = starts_of(catalog, system.metadata, based | newest)
+        ranges = ArchivedRanges(catalog, system.ranges)
         sources = {
             history: source
             for shard in map(ShardId, catalog.shards)

@@ -54,7 +54,8 @@ def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: boo
     sources, missing = catalog.sources()
     sources |= based_before_gaps(catalog, missing) if before_gaps else {}
     starts = starts_of(catalog, system.metadata, sources, rivals=True)
-    ranges, ends = ArchivedRanges(catalog, system.ranges), dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
+    ranges = ArchivedRanges(catalog, system.ranges)
+    ends = dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
 
     latest = []
     youngest = {start: sources.get(shard) for shard, start in sorted(starts.items())}
@@ -80,12 +81,16 @@ def with_newest(
     assert decided is not None, "the layout is derived from it"
     mapped = {each.start: each.shard for each in decided.shards} | {each.history.start: each.history.shard for each in newest}
     unused = map(ShardId, count(max([*catalog.shards, *mapped.values(), *layout.histories]) + 1))
-    shards, sources, histories = layout.shards, dict(layout.sources), dict(layout.histories)
+    shards = layout.shards
+    sources = dict(layout.sources)
+    histories = dict(layout.histories)
 
     def divide(index: int, at: int) -> None:
-        owner, child = shards[index], mapped[at] if at in mapped and mapped[at] not in histories else next(unused)
+        owner = shards[index]
+        child = mapped[at] if at in mapped and mapped[at] not in histories else next(unused)
         shards[index : index + 1] = replace(owner, end=at), replace(owner, shard=child, start=at)
-        sources[child], histories[child] = sources[owner.shard], histories[owner.shard]
+        sources[child] = sources[owner.shard]
+        histories[child] = histories[owner.shard]
 
     for history, source, end, _ in newest:
         index = bisect_right(shards, history.start, key=lambda each: each.start) - 1
@@ -98,7 +103,8 @@ def with_newest(
                 else:
                     if end < owner.end:
                         divide(index, end)
-                    sources[owner.shard], histories[owner.shard] = source, history
+                    sources[owner.shard] = source
+                    histories[owner.shard] = history
             index += 1
     for start, end in pairwise(sorted({*mapped, *[each.end for each in newest], *[each.end for each in shards]})):
         index = bisect_right(shards, start, key=lambda each: each.start) - 1

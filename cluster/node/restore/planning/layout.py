@@ -109,7 +109,8 @@ def choose_sources(
         earlier = [
             history for each in living for history, _ in ranges.histories(each.shard, None, earlier=True, reshipped=False)
         ]
-        usable, known = Overlaps(living), Overlaps(earlier)
+        usable = Overlaps(living)
+        known = Overlaps(earlier)
         orders = [dataclasses.replace(each, archived=usable.nearest_source(each)) for each in orders]
         orders = [
             each if known.nearest_source(each) is each.archived else dataclasses.replace(each, archived=None) for each in orders
@@ -152,7 +153,8 @@ def skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocume
     if not catalog.highest_timeline:
         return catalog
     layout = arrange(catalog, system)
-    ranges, overlaps = ArchivedRanges(catalog, system.ranges), Overlaps(layout.histories.values())
+    ranges = ArchivedRanges(catalog, system.ranges)
+    overlaps = Overlaps(layout.histories.values())
 
     def shows_takeover(history: ArchivedHistory, older: RestoreSource) -> bool:
         wider = ranges.history(history.shard, older)
@@ -160,7 +162,8 @@ def skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocume
         return any(each.start >= history.end and has_taken_over(archive, older, each) for each in within)
 
     for shard, history in layout.histories.items():
-        source, timeline = layout.sources[shard], catalog.timelines.get((history.shard, history.timeline))
+        source = layout.sources[shard]
+        timeline = catalog.timelines.get((history.shard, history.timeline))
         if timeline is None or not source.lineage.parent.forks:
             continue
         if timeline.segments:
@@ -202,7 +205,8 @@ def starts_of(
                 if owners[at] == max(owners[at], child, key=lambda each: (each in sources, each)):
                     continue
                 del starts[owners[at]]
-            starts[child], owners[at] = at, child
+            starts[child] = at
+            owners[at] = child
             continue
 
         base = sources[child].base if child in sources else None
@@ -214,7 +218,8 @@ def starts_of(
             parent = owners[max(start for start in owners if start < base.end.start)]
             may_live = rivals and _may_have_survived(metadata, sources[child], sources.get(parent))
             if may_live or not _may_be_abandoned(catalog, metadata, sources[child], parent):
-                starts[child], owners[base.end.start] = base.end.start, child
+                starts[child] = base.end.start
+                owners[base.end.start] = child
     return starts
 
 

@@ -98,7 +98,8 @@ class SystemDocument:
 
     def note(self, archive: Archive, before: MapState | None) -> None:
         """Record the bundles and shards that the last applied entry added. `before` is the shard map before that entry."""
-        instance, after = self.live.instance, self.metadata.shard_map
+        instance = self.live.instance
+        after = self.metadata.shard_map
         if isinstance(instance, SystemInstance) and instance.new_bundles:
             for code_hash, bundle in instance.new_bundles:
                 whole = bundle if isinstance(bundle, bytes) else b"".join([self._part(archive, each) for each in bundle])
@@ -118,7 +119,9 @@ class SystemDocument:
 
 def replay_metadata(archive: Archive, source: RestoreSource) -> SystemDocument:
     """Replay the system shard. Raises ArchiveDamaged if it is unreadable or ends before the cluster had a shard map."""
-    engine, loader, turn = MemoryEngine(), BundleLoader(), ReadyBuilder()
+    engine = MemoryEngine()
+    loader = BundleLoader()
+    turn = ReadyBuilder()
     records = CheckpointStore(engine, SYSTEM_SHARD)
     if source.base is not None:
         for _, pieces in sound(archive.records(source.base)):
@@ -127,7 +130,8 @@ def replay_metadata(archive: Archive, source: RestoreSource) -> SystemDocument:
     engine.write(turn.take().batch)
 
     bundles = BundleStore(engine)
-    programs, usage = ProgramCache(bundles, loader, {SYSTEM_CODE: SystemProgram(loader, bundles)}), Usage()
+    programs = ProgramCache(bundles, loader, {SYSTEM_CODE: SystemProgram(loader, bundles)})
+    usage = Usage()
     metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations)
     shared = ApplierDependencies(
         metadata, programs, usage, RecentWork(), Scheduler(), Traces(NodeId("")), _NoopMarker(), b"", {}

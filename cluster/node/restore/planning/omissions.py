@@ -65,7 +65,10 @@ def early_ends(archive: Archive, catalog: Catalog, ending: RestorePoint, metadat
     later base, which does not show when its commands ran. If the consistent cut undoes such a shard, the shard that takes over
     its range is included too.
     """
-    latest, layout, ends = ending.latest, ending.layout, dict(catalog.before_gaps)  # so far, the times are upper bounds
+    # So far, the times are upper bounds.
+    latest = ending.latest
+    layout = ending.layout
+    ends = dict(catalog.before_gaps)
 
     def lower(shard: ShardId, end_ms: int) -> None:
         ends[shard] = min(end_ms, ends.get(shard, end_ms))
@@ -163,7 +166,8 @@ class _Audit:
 
         Each comes with the time of the last command that it shares with the base.
         """
-        branches, catalog = _branches(base.end.lineage), self._catalog
+        branches = _branches(base.end.lineage)
+        catalog = self._catalog
         for hashes in self._ranges_of(base):
             # One recovery gives all its timelines the same number. Only the fork shows whether the base descends from this one.
             timelines = [
@@ -179,7 +183,8 @@ class _Audit:
 
     def _lacks_after(self, base: Base, hashes: _Range) -> int | None:
         """Return the last index that a source shares with a base, or None if it lacks no unlogged entry of that base."""
-        (name, end), source = base, hashes.source
+        (name, end) = base
+        source = hashes.source
         shared = _last_shared(source, end.lineage)
         if hashes.source_start < end.start:  # the logs part at a split, or at a recovery that loaded both shards from one log
             shared = min(shared, name.point - 1, *[fork for fork in source.lineage.forks if fork > source.point])

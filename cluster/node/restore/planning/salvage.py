@@ -57,18 +57,24 @@ def salvage(archive: Archive, catalog: Catalog, system: SystemDocument) -> tuple
     if chosen is None:
         return None
 
-    decided, newest = system.metadata.shard_map, catalog.sources()[0]
+    decided = system.metadata.shard_map
+    newest = catalog.sources()[0]
     assert decided is not None, "replay_metadata has found one"
     unused = map(ShardId, count(max([*catalog.shards, *system.ranges]) + 1))
     highest_timeline = max([each.history.timeline for each in chosen.values()])
-    shards, sources, histories, end_positions = [], {SYSTEM_SHARD: newest[SYSTEM_SHARD]}, {}, {}
+    shards = []
+    sources = {SYSTEM_SHARD: newest[SYSTEM_SHARD]}
+    histories = {}
+    end_positions = {}
     ends_ms = {}
 
     for start, end in pairwise([*chosen, HASH_SPACE]):
         each = chosen[start]
         shard = each.history.shard if each.history.start == start and each.history.shard not in sources else next(unused)
         shards.append(Shard(shard, start, end, 1, decided.shards[0].replicas))
-        sources[shard], histories[shard], end_positions[shard] = each.source, each.history, (each.timeline, each.last)
+        sources[shard] = each.source
+        histories[shard] = each.history
+        end_positions[shard] = (each.timeline, each.last)
         if shard not in newest or newest[shard].place != end_positions[shard] or each.timeline < highest_timeline:
             ends_ms[shard] = restored_ms_at(archive, each.source, each.last)
 

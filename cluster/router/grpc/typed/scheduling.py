@@ -41,7 +41,8 @@ class FairQueue(Generic[JobT]):
         """Remove a finished or canceled job. If it had its turn, its space and document go to the back."""
         documents = self._spaces[space]
         if job == self.first:
-            self._spaces[space], documents[key] = self._spaces.pop(space), documents.pop(key)
+            self._spaces[space] = self._spaces.pop(space)
+            documents[key] = documents.pop(key)
         self._bytes[space] -= documents[key].pop(job)
         if not documents[key]:
             del documents[key]

@@ -41,7 +41,8 @@ class Translator:
         """Encode the response to a unary call."""
         response = self.classes[rpc.response.name]()
         position = response.position
-        position.epoch, position.index = reply.epoch, reply.index
+        position.epoch = reply.epoch
+        position.index = reply.index
         value = msgspec.json.decode(reply.payload or b"null")
         if rpc.kind is Kind.READ:
             self.api.view.put(response, "view", value)
@@ -55,13 +56,15 @@ class Translator:
         patch: list[Any] = []
         for delta in deltas:
             if delta.reset:
-                before, patch = delta.body, []
+                before = delta.body
+                patch = []
             else:
                 patch += msgspec.json.decode(delta.body)
             for event in delta.emitted or ():
                 self.api.event.fill(response.events.add(), {event.name: msgspec.json.decode(event.payload)})
         view = apply_patch(msgspec.json.decode(before), patch)
-        response.position.epoch, response.position.index = deltas[-1].epoch, deltas[-1].index
+        response.position.epoch = deltas[-1].epoch
+        response.position.index = deltas[-1].index
         self.api.view.put(response, "view", view)
         return msgspec.json.encode(view), response.SerializeToString()
 

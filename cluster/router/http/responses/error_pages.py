@@ -81,13 +81,15 @@ def error_page(status: int, error: Mapping[str, Any]) -> bytes:
     """Render the page for an error. `error` is the object that programs get as JSON."""
     is_unnamed = status == 401 and not error["details"]
     title, explanation = _UNNAMED if is_unnamed else _TEXTS.get(status, _OTHERS)
-    details, message = error["details"], error["message"]
+    details = error["details"]
+    message = error["message"]
     more = _ASK_NAME if is_unnamed else ""
 
     if "name" in details and message:
         explanation = message  # the document's own refusal is written for end users
     if page := details.get(CREATE):
-        explanation, more = "There is no such document yet.", f'<p><a href="{escape(page)}">Create it</a></p>\n'
+        explanation = "There is no such document yet."
+        more = f'<p><a href="{escape(page)}">Create it</a></p>\n'
     if error_id := details.get("error_id"):
         message += f" ({error_id})"
 

@@ -165,10 +165,8 @@ def error_answer(failure: Failure, accept: str = "") -> HttpResponse:
     }
 
     if MEDIA_TYPE in accept:
-        body, headers = (
-            error_page(status, error),
-            [(b"content-type", b"text/html; charset=utf-8"), (b"content-security-policy", POLICY)],
-        )
+        body = error_page(status, error)
+        headers = [(b"content-type", b"text/html; charset=utf-8"), (b"content-security-policy", POLICY)]
     else:
         body = json.dumps({"error": {name: value for name, value in error.items() if value != ""}}).encode()
         headers = [(b"content-type", b"application/json")]

@@ -57,7 +57,8 @@ class WalLinks:
         """Whether a log may have been created, deleted or made obsolete since the last update. Raises OSError."""
         if self._directory.stat().st_mtime_ns != self._listed_ns:
             return True
-        oldest, inodes = self._oldest_needed(), self._inodes
+        oldest = self._oldest_needed()
+        inodes = self._inodes
         return not inodes or any(int(log.stem) < oldest or _inode(log) != inode for log, inode in inodes.items())
 
     @property
@@ -174,7 +175,8 @@ def _orphans(directory: Path) -> list[Path]:
 def _is_orphan(link: Path) -> bool:
     """Whether a link's log is missing, or was replaced with an empty file, as logrotate does."""
     try:
-        kept, log = link.stat(), link.with_suffix(LOG).stat()
+        kept = link.stat()
+        log = link.with_suffix(LOG).stat()
     except FileNotFoundError:
         return link.exists()
     return kept.st_size > 0 and log.st_size == 0

@@ -44,7 +44,10 @@ _BATCH = struct.Struct("<QI")
 _MARK = b"\0synced\0"
 _MARK_AT = _BATCH.size + 3
 """The offset of the first change's key in a payload."""
-_WHOLE, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
+_WHOLE = 1
+_FIRST = 2
+_MIDDLE = 3
+_LAST = 4
 _MASK_DELTA = 0xA282EAD8
 
 
@@ -87,7 +90,8 @@ def find_cuts(directory: Path, noted: int) -> list[Truncation]:
     `noted` is a change that is known to have been durable, or -1. Raises StorageDamaged with the file and the offset.
     """
     cuts: list[Truncation] = []
-    process, expected = b"", None
+    process = b""
+    expected = None
     for path in sorted(directory.glob("*.log"), key=by_age):
         data = path.read_bytes()
         first = _first_batch(data)
@@ -95,7 +99,8 @@ def find_cuts(directory: Path, noted: int) -> list[Truncation]:
             sequence, process = first
             if expected is None or (cuts and sequence <= expected):
                 # An earlier process recovered the previous log and continued from its end.
-                expected, cuts = sequence, []
+                expected = sequence
+                cuts = []
         synced = max(noted, _last_mark(data, process))
         if cuts:
             assert expected is not None
@@ -149,7 +154,11 @@ def walk_log(data: bytes, synced: int | None = None, start: int = 0) -> WalScan:
         unsynced tail.
     """
     walk = WalScan()
-    position, size, inside, head, checked = start, len(data), False, b"", False
+    position = start
+    size = len(data)
+    inside = False
+    head = b""
+    checked = False
 
     while position < size:
         left = BLOCK_BYTES - position % BLOCK_BYTES
@@ -194,7 +203,9 @@ def walk_log(data: bytes, synced: int | None = None, start: int = 0) -> WalScan:
 def encode_batch(position: int, sequence: int, count: int, changes: bytes) -> bytes:
     """Encode a batch as log records that start at offset `position`. `sequence` is the number of its first change."""
     payload = _BATCH.pack(sequence, count) + changes
-    records, at, began = bytearray(), 0, False
+    records = bytearray()
+    at = 0
+    began = False
     while at < len(payload):
         left = BLOCK_BYTES - (position + len(records)) % BLOCK_BYTES
         if left < _HEADER.size:
@@ -242,7 +253,8 @@ def _is_lost(data: bytes, broken: int) -> bool:
 
     That is the case if the file ends inside the record, or if a sector is all zeros from its own start or the record's.
     """
-    size, payload = len(data), broken + _HEADER.size
+    size = len(data)
+    payload = broken + _HEADER.size
     if payload > size:
         return True
     _, length, kind = _HEADER.unpack_from(data, broken)

@@ -96,7 +96,8 @@ class ArchiveIdentity:
         self._read(now_ms)
 
     def _begin(self) -> None:
-        self.id, self.deadline_ms = b"", math.inf
+        self.id = b""
+        self.deadline_ms = math.inf
         self._uploads.pause()
         self._uploads.add(self._introduction, self._read)
 
@@ -114,19 +115,22 @@ class ArchiveIdentity:
             self._uploads.on_failed(self._introduction.name, str(error), now_ms)
 
     def _read(self, now_ms: float) -> None:
-        self._reading, self.deadline_ms = True, now_ms + PATIENCE_MS
+        self._reading = True
+        self.deadline_ms = now_ms + PATIENCE_MS
         self._downloads.add(Download(IDENTITY, self._decode), self._on_response)
 
     def _decode(self, body: bytes) -> bytes:
         return self.locate(decode_identity(self._cluster, body))
 
     def _on_response(self, found: bytes | Exception, now_ms: float) -> None:
-        self._reading, self.trouble = False, ""
+        self._reading = False
+        self.trouble = ""
         if isinstance(found, Exception) and not isinstance(found, ObjectGone):
             remedy = (
                 "; delete it from the store, and the nodes will refill the archive" if isinstance(found, ArchiveDamaged) else ""
             )
-            self.trouble, self.deadline_ms = f"{found}{remedy}", now_ms + RETRY_MS
+            self.trouble = f"{found}{remedy}"
+            self.deadline_ms = now_ms + RETRY_MS
         elif self.id and found != self.id:
             self._begin()
         elif isinstance(found, ObjectGone):
@@ -135,6 +139,8 @@ class ArchiveIdentity:
         elif not self.id and not self._admits(found, now_ms):
             self.deadline_ms = now_ms + self._every_ms
         else:
-            is_new, self.id, self.deadline_ms = not self.id, found, now_ms + self._every_ms
+            is_new = not self.id
+            self.id = found
+            self.deadline_ms = now_ms + self._every_ms
             self._uploads.resume()
             self._confirmed(is_new, now_ms)

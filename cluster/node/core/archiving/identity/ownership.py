@@ -90,7 +90,11 @@ class OwnershipCheck:
     def admits(self, archive: bytes, now_ms: float) -> bool:
         """Whether the node may write to the archive with this id. The first call starts the survey."""
         if archive != self._archive:
-            self._archive, self._surveyed, self._open, self._log_ends, self._unknown = archive, False, {}, {}, {}
+            self._archive = archive
+            self._surveyed = False
+            self._open = {}
+            self._log_ends = {}
+            self._unknown = {}
             today = day_of(self._context.clocks.wall_ms(now_ms))
             survey = partial(take_survey, self._context.cluster_id.hex(), today)
             self._downloads.add(Download.query(f"{LOGS}{archive.hex()}", survey), partial(self._on_survey, archive))
@@ -109,7 +113,8 @@ class OwnershipCheck:
 
     def ends_before_log(self, replica: ShardReplica) -> bool:
         """Whether the archive has a shard, and the replica may have truncated entries that follow the archived ones."""
-        newest, cut = self._newest.get(replica.id), replica.raft.snapshot.index
+        newest = self._newest.get(replica.id)
+        cut = replica.raft.snapshot.index
         return newest is not None and cut > 0 and newest < (replica.raft.configuration.lineage.timeline, cut)
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
@@ -124,11 +129,13 @@ class OwnershipCheck:
         if archive != self._archive:
             return
         if isinstance(survey, Exception):
-            self._archive, self.trouble = b"", str(survey)
+            self._archive = b""
+            self.trouble = str(survey)
             self._ask_again(now_ms + RETRY_MS)
             return
 
-        self._surveyed, self.trouble = True, ""
+        self._surveyed = True
+        self.trouble = ""
         if self._is_of_earlier_cluster(survey):
             self._uploads.end(EARLIER_CLUSTER)
             return
@@ -156,7 +163,8 @@ class OwnershipCheck:
         if system is None or not system.serves or system.request_tracker.led_term != system.raft.term:
             return False
         # The shard map does not show this, because the recovered leader reports its configuration even before the record.
-        now, recoveries = system.raft.configuration, self._context.metadata.current.recoveries
+        now = system.raft.configuration
+        recoveries = self._context.metadata.current.recoveries
         return is_recorded(now.lineage.fork, now.highest, recorded_system_fork(recoveries), recorded_system_replica(recoveries))
 
     def _is_of_earlier_cluster(self, survey: Survey) -> bool:
@@ -189,7 +197,8 @@ class OwnershipCheck:
     def _is_open(self, replica: ShardReplica, sample: Sample) -> bool:
         """Whether a replica should have a sampled entry but does not."""
         assert replica.archive is not None, "archiving is on"
-        raft, archived = replica.raft, replica.archive.archived
+        raft = replica.raft
+        archived = replica.archive.archived
         lineage = raft.configuration.lineage
         if lineage != sample.lineage:
             return lineage.timeline < sample.lineage.timeline  # a later timeline abandoned the entry or has its own objects
@@ -208,7 +217,8 @@ class OwnershipCheck:
 
         That is so if it has applied a different entry at that index, or has committed an entry as leader since the survey.
         """
-        raft, applied = replica.raft, replica.applied
+        raft = replica.raft
+        applied = replica.applied
         if raft.configuration.lineage == sample.lineage and applied >= sample.entry:
             return True
         is_new = max(self._log_ends[replica.id], raft.snapshot.index - 1) < applied
