@@ -43,7 +43,7 @@ class PublicPages:
             return False
         served = [self._has_option(code_hash) for code_hash in known.served_codes]
         if None in served:
-            newest_first = (self._has_option(deployment.code_hash) for deployment in reversed(known.walked))
+            newest_first = (self._has_option(deployment.code_hash) for deployment in reversed(known.all_deployments))
             served.append(next((found for found in newest_first if found is not None), False))
         return any(served)
 

@@ -56,7 +56,7 @@ def has_account(identity: Identity, caller: Caller) -> bool:
     return not (isinstance(identity, TokenIdentity) and identity.is_anyone(caller.principal))
 
 
-def doubt_of(identity: Identity, peer: str, metadata: Metadata) -> UnauthenticatedCallFailed | None:
+def find_auth_error(identity: Identity, peer: str, metadata: Metadata) -> UnauthenticatedCallFailed | None:
     """Return the authentication error for these headers, or None if the caller has an account."""
     try:
         if isinstance(identity, TokenIdentity):
@@ -69,7 +69,7 @@ def doubt_of(identity: Identity, peer: str, metadata: Metadata) -> Unauthenticat
 
 
 @contextlib.asynccontextmanager
-async def while_proven(identity: Identity, call: Call) -> AsyncIterator[StreamToken | None]:
+async def while_token_valid(identity: Identity, call: Call) -> AsyncIterator[StreamToken | None]:
     """Serve a stream while its token is valid, and raise the cause once it is not. The client may renew the token.
 
     Yields None in a plain cluster, which has no tokens.
@@ -122,7 +122,7 @@ def conversation(name: str, request_type: type[Message], converse: Callable[[Cal
     return BidiStreamingMethod(handle, serialize, partial(decode_message, request_type))
 
 
-async def partner_of(identity: Identity, call: Call) -> Caller:
+async def authenticate_stream(identity: Identity, call: Call) -> Caller:
     """Like `caller_of`, for a bidirectional streaming call."""
     try:
         return caller_of(identity, call)

@@ -32,7 +32,7 @@ from cluster.router.auth.identity import InsecureHeader
 from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.auth.webhook_secrets import WebhookSecrets
 from cluster.router.backend import Backend
-from cluster.router.calls import Identity, doubt_of
+from cluster.router.calls import Identity, find_auth_error
 from cluster.router.http.connection import JOINED_BYTES_MAX, FastPathConnection
 from cluster.router.http.date import DateMiddleware
 from cluster.router.http.guard import App, Guard, GuardRules, Message, Site
@@ -123,7 +123,7 @@ class Connection(FastPathConnection):
         if self._backlog is not None or live is None or not isinstance(live.identity, TokenIdentity):
             return
         metadata = tuple([(name.decode("latin-1"), value.decode("latin-1")) for name, value in request_headers])
-        if not self.transport.is_closing() and doubt_of(live.identity, peer_name(self.client), metadata) is not None:
+        if not self.transport.is_closing() and find_auth_error(live.identity, peer_name(self.client), metadata) is not None:
             self._backlog = Backlog(live.unfinished.untaken, self.transport, is_paused=self.flow.write_paused)
             self.transport = self._backlog.transport
             if self.cycle is not None:

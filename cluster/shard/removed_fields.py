@@ -48,7 +48,7 @@ class FieldValueScan(SpaceScan):
         super().__init__(space.name, wanted, after)
         self._programs = programs
         # On its way to the new code, a document also passes the deployments whose plans excluded it.
-        self._timeline = replace(space, timeline=(*space.walked, Deployment(_NEW_CODE, space.version_max + 1, "", 0)))
+        self._timeline = replace(space, timeline=(*space.all_deployments, Deployment(_NEW_CODE, space.version_max + 1, "", 0)))
         self._served = space.served_codes
         self._followed: set[bytes] = set()
         self._upgrades: set[tuple[bytes, bytes]] = set()

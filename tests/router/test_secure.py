@@ -23,7 +23,7 @@ from cluster.foundation.session.identity import new_identity
 from cluster.router import Gateway
 from cluster.router.auth import audit
 from cluster.router.auth.stream_token import StreamToken
-from cluster.router.calls import while_proven
+from cluster.router.calls import while_token_valid
 from cluster.router.grpc.session import GrpcSession
 from cluster.router.port_state import PortState
 from cluster.v1 import admin_pb2
@@ -213,7 +213,7 @@ async def test_a_stream_that_is_slow_to_close_does_not_delay_closing_others() ->
     ending, ended = asyncio.Event(), asyncio.Event()
 
     async def serve() -> None:
-        async with while_proven(checking, Deaf("alice@staff")):
+        async with while_token_valid(checking, Deaf("alice@staff")):
             try:
                 await asyncio.Event().wait()
             finally:

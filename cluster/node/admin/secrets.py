@@ -85,7 +85,7 @@ def _recent(now: ClusterMetadata, since_ms: int) -> list[Row]:
     changes += [
         (deployed.deployed_ms, caller_of(deployed.deployed_by), f"deployed {space.name}", "")
         for space in now.spaces
-        for deployed in space.walked
+        for deployed in space.all_deployments
     ]
     recent = sorted(each for each in changes if each[0] >= since_ms)[-RECENT_MAX:]
     return [{"at_ms": at_ms, "by": by, "what": what, "reason": reason} for at_ms, by, what, reason in recent]

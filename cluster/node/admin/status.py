@@ -290,7 +290,7 @@ def _lost_code(core: NodeCore) -> list[Row]:
     """Return the code that this node cannot obtain, current code first."""
     rows: dict[bytes, Row] = {code: {"code_hash": code, "spaces": [], "current": False} for code in core.code.find_lost()}
     for space in core.metadata.current.spaces if rows else ():
-        for code in rows.keys() & {each.code_hash for each in space.walked}:
+        for code in rows.keys() & {each.code_hash for each in space.all_deployments}:
             rows[code]["spaces"].append(space.name)
             rows[code]["current"] |= code in space.served_codes
     return sorted(rows.values(), key=lambda row: not row["current"])[:LOST_CODE_SHOWN_MAX]

@@ -1,7 +1,7 @@
 """The protocol for background tasks: components of the node core that send, respond or retry on their own schedule.
 
 A new task implements this protocol and is registered in `cluster.node.core.subsystems.tasks`. Most turns run a few commands and
-skip all tasks. Tasks run when a deadline expires, with each heartbeat round, and after the wake-up flag `Schedule.parts_called`
+skip all tasks. Tasks run when a deadline expires, with each heartbeat round, and after the wake-up flag `Schedule.tasks_due`
 is set. Every event sets that flag except commands and Raft messages, so code that gives a task work on those paths must set it.
 """
 

@@ -117,7 +117,7 @@ class CoreContext:
 
     def look_at_all(self, now_ms: float) -> None:
         """Re-evaluate every replica after a node-wide change."""
-        self.schedule.parts_called = True
+        self.schedule.tasks_due = True
         for replica in self.replicas.values():
             replica.resting = False
             self.replica_changed(replica, now_ms)

@@ -68,7 +68,7 @@ class Heartbeats:
     def greet(self, now_ms: float) -> None:
         """Have the next turn send the leader list to the peers that lack it. A small cluster sends a full round."""
         if self._pacer.enabled:
-            self.greeting_due = self._schedule.parts_called = True
+            self.greeting_due = self._schedule.tasks_due = True
         else:
             self.due_ms = min(self.due_ms, now_ms)
 

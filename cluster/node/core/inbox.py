@@ -269,7 +269,7 @@ class Inbox:
                 continue
             handle, scope, identified, check = self.rows[type(item)]
             if type(item) not in _USUAL:
-                schedule.parts_called = True
+                schedule.tasks_due = True
             if identified and node not in self._identified and not routed:
                 continue
 
@@ -366,7 +366,7 @@ class Inbox:
         if isinstance(item, AppliedItem):
             self._divergences.on_applied(replica, item, now_ms, self._context.turn)
             if self._divergences.compares:
-                self._context.schedule.parts_called = True
+                self._context.schedule.tasks_due = True
             if replica.health.stalled and replica.give_way(item.sender, item.index, now_ms, self._context.turn):
                 self._context.replica_changed(replica, now_ms)
             return

@@ -81,7 +81,9 @@ def check_order(
         raise InvalidRequest(f"the index must be between 0 and {INDEX_MAX}")
     check_size(order.state)
     space = metadata.find_space(document.space)
-    code_hash = next((each.code_hash for each in (space.walked if space else ()) if each.code_hash.hex() == order.code), None)
+    code_hash = next(
+        (each.code_hash for each in (space.all_deployments if space else ()) if each.code_hash.hex() == order.code), None
+    )
     if code_hash is None or not RULES[metadata.semantics].imports:  # the requesting node verified both, so this one is lagging
         raise CodeMissing(f"this node does not know yet that the code of {document} is deployed")
     order = msgspec.structs.replace(order, state=adopt_state(programs.get(code_hash), document, order.state))

@@ -66,7 +66,7 @@ class MetadataCache:
     @property
     def codes(self) -> frozenset[bytes]:
         """The code hashes of all deployments of all spaces."""
-        return frozenset(deployment.code_hash for space in self._spaces.values() for deployment in space.walked)
+        return frozenset(deployment.code_hash for space in self._spaces.values() for deployment in space.all_deployments)
 
     def absorb(self, metadata: ClusterMetadata) -> bool:
         """Replace the cached metadata if `metadata` is newer. Return whether it was."""

@@ -87,10 +87,10 @@ def deploy(
         return space_of(request.space, deployment)
     if request.replaces is True:
         return replace(before.with_deployment(deployment), timeline=(deployment,))
-    newest = before.walked[-1]
+    newest = before.all_deployments[-1]
     if newest.code_hash == code_hash and not newest.withdrawn:
         return before if newest.plan == deployment.plan else before.with_deployment(deployment)
-    again = any(each.code_hash == code_hash and each.withdrawn for each in before.walked)
+    again = any(each.code_hash == code_hash and each.withdrawn for each in before.all_deployments)
     if not again and request.version < before.version_max + rises:
         raise version_stands(before, request.version)
     return before.with_deployment(deployment)

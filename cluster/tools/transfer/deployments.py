@@ -50,7 +50,7 @@ def _needed_suffix(timeline: list[Deployment], used: set[str]) -> list[Deploymen
     missing = set(used)
     for index, each in reversed(list(enumerate(timeline))):
         missing.discard(each.code)
-        if not missing and not each.withdrawn and plan_of(each).everybody:
+        if not missing and not each.withdrawn and plan_of(each).selects_all:
             return timeline[index:]
     return timeline
 

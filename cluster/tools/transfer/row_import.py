@@ -79,7 +79,7 @@ async def import_rows(admin: Admin, space: str, text: TextIO, options: RowOption
         if not each.withdrawn:
             bundle = (await insist(admin, "GetBundle", code_hash=bytes.fromhex(each.code))).bundle
             versions.append((plan_of(each), _Class(BundleLoader().load(bundle), options, sender)))
-            if plan_of(each).everybody:
+            if plan_of(each).selects_all:
                 break
 
     def class_of(key: str) -> _Class:

@@ -45,7 +45,9 @@ class Socket:
         self._paused = False
         self._number = -1
         stranger = CallFailed(StatusCode.UNAUTHENTICATED, "who?")
-        server = Http2Server(app=self._app, doubt=lambda _, given: None if ("authorization", "good") in given else stranger)
+        server = Http2Server(
+            app=self._app, find_auth_error=lambda _, given: None if ("authorization", "good") in given else stranger
+        )
         server.direct = self._direct
         if beside is not None:
             server.unfinished = beside.protocol.server.unfinished
@@ -220,7 +222,7 @@ async def test_requests_whose_bodies_end_together_are_not_answered_together() ->
 async def test_an_unverified_token_is_checked_again() -> None:
     socket, late = Socket(SHUT), literal(b"authorization", b"of a new key")
     await socket.ask(AT_A_TIME, more=late)
-    socket.protocol.server.doubt = lambda peer, given: None
+    socket.protocol.server.find_auth_error = lambda peer, given: None
     await socket.ask(20, more=late)
     assert socket.begun == AT_A_TIME + 20
 

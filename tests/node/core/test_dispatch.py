@@ -82,7 +82,7 @@ class Receiver:
     def receive(self, item, lane=Lane.RAFT):
         """Return the names of the methods that an item reaches."""
         self.calls.clear()
-        self.schedule.parts_called = False
+        self.schedule.tasks_due = False
         (frame,) = (frames.pack_raft if lane is Lane.RAFT else frames.pack_bulk)([item])
         self.garbage = self.inbox.on_frame("n2", lane, frame, 0)
         return set(self.calls)
@@ -111,7 +111,7 @@ def test_a_message_reaches_raft_only_from_a_node_that_may_host_its_sender(monkey
     node = Receiver(state)
     assert node.receive(VOTE) == reached
     assert node.turn.raft_now == ({"n2": [removal]} if told else {})
-    assert (bool(node.schedule.ready), node.schedule.parts_called) == ("replica.receive" in reached, False)
+    assert (bool(node.schedule.ready), node.schedule.tasks_due) == ("replica.receive" in reached, False)
 
 
 def test_a_message_that_may_wait_schedules_no_step():
@@ -171,7 +171,7 @@ DONE, APPLIED = ready.SnapshotClose(1, 2, 1, 1, True), AppliedItem(1, 2, 1, 0, 5
 def test_transfers_and_comparisons_concern_only_members_and_are_followed_by_housekeeping(state, item, reached):
     node = Receiver(state)
     assert node.receive(item, Lane.BULK) == reached
-    assert (bool(node.schedule.moved), node.schedule.parts_called, node.garbage) == (bool(reached), True, 0)
+    assert (bool(node.schedule.moved), node.schedule.tasks_due, node.garbage) == (bool(reached), True, 0)
 
 
 def test_a_report_of_a_repair_is_validated_before_the_detector_gets_it():
@@ -192,7 +192,7 @@ def test_a_report_of_a_repair_is_validated_before_the_detector_gets_it():
 def test_a_digest_causes_more_work_only_if_it_starts_a_comparison_or_unseats_a_stalled_leader(state, changed, wakes):
     node = Receiver(state)
     assert node.receive(APPLIED) == {"divergences.on_applied", *["context.replica_changed"] * changed}
-    assert (node.schedule.parts_called, node.schedule.moved) == (wakes, {})
+    assert (node.schedule.tasks_due, node.schedule.moved) == (wakes, {})
 
 
 def test_a_file_counts_as_archived_unless_the_sender_uses_another_archive():

@@ -45,7 +45,7 @@ class Observed(LoneNode):
     def notify(self):
         """Report an event of the replica, and return the names of the methods that this calls."""
         self.parts.reset_mock()
-        self.schedule.parts_called = False
+        self.schedule.tasks_due = False
         self.core.replica_changed(self.replica, self.now_ms)
         return {name.removeprefix("replica_set.") for name, _, _ in self.parts.mock_calls}
 
@@ -72,7 +72,7 @@ STATES = {
 def test_a_component_is_notified_only_of_the_states_that_concern_it(state, notified):
     node = Observed(state)
     assert node.notify() == ALWAYS | notified
-    assert (node.schedule.parts_called, node.schedule.ready) == (True, {})
+    assert (node.schedule.tasks_due, node.schedule.ready) == (True, {})
 
 
 def test_an_unfit_leader_that_may_not_campaign_hands_over_and_is_not_listed():
@@ -89,7 +89,7 @@ def test_an_unfit_leader_that_may_not_campaign_hands_over_and_is_not_listed():
 def test_a_replica_that_stays_at_rest_wakes_no_task_unless_a_member_is_absent():
     node = Observed({"at_rest": True})
     assert node.notify() == ALWAYS
-    assert (node.notify(), node.schedule.parts_called) == ({"schedule.look_at_resting", "archiver.look_at"}, False)
+    assert (node.notify(), node.schedule.tasks_due) == ({"schedule.look_at_resting", "archiver.look_at"}, False)
 
     node.parts.replica_set.lifecycle.absent = {1}
     assert (node.notify(), node.replica.resting) == (ALWAYS | {"lifecycle.invite"}, False)

@@ -93,8 +93,8 @@ def test_elections_take_turns_for_their_slots(monkeypatch):
 
     replicas[0].raft.role, replicas[0].raft.deadline_ms = Role.CANDIDATE, 6
     schedule.look_at(replicas[0])
-    schedule.parts_called = False
-    assert (ring(5), ring(6), schedule.busy, schedule.parts_called) == ([], [], True, True)
+    schedule.tasks_due = False
+    assert (ring(5), ring(6), schedule.busy, schedule.tasks_due) == ([], [], True, True)
 
     replicas[1].raft.deadline_ms = 9
     schedule.forget(2)

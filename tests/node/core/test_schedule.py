@@ -127,10 +127,10 @@ def test_candidates_without_a_majority_do_not_block_other_elections() -> None:
         schedule.look_at(replica)  # type: ignore[arg-type]
     schedule.ring(replicas, 50.0, 0)  # type: ignore[arg-type]
     assert not schedule.take_ready()
-    schedule.parts_called = False
+    schedule.tasks_due = False
     schedule.ring(replicas, 100.0, 0)  # type: ignore[arg-type]
     assert schedule.room_to_stand == STANDING_MAX, "quiescent groups may wake"
-    assert schedule.parts_called, "before the candidates take the room again"
+    assert schedule.tasks_due, "before the candidates take the room again"
     assert schedule.busy
     schedule.ring(replicas, 100.0, 0)  # type: ignore[arg-type]
     assert list(schedule.take_ready()) == [other.id, *[replica.id for replica in stuck[:-1]]]

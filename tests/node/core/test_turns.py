@@ -234,7 +234,7 @@ def test_tasks_run_before_and_after_the_replicas_only_in_a_turn_that_may_have_wo
     for woken, round_ms, housekeeping_ms in [(False, 1, 1), (True, 1, 1), (False, 0, 1), (False, 1, 0)]:
         core.tasks.poll()
         calls.reset_mock()
-        node.context.schedule.parts_called = woken
+        node.context.schedule.tasks_due = woken
         heartbeats.due_ms, housekeeping.due_ms = node.now_ms + round_ms, node.now_ms + housekeeping_ms
         core.step(node.now_ms, 0)
         runs = woken or 0 in (round_ms, housekeeping_ms)
@@ -352,9 +352,9 @@ def test_an_overrun_of_the_cache_or_the_log_wakes_the_tasks(excess_bytes, log_du
         Mock(used_bytes=9 + excess_bytes, loads={}, overrun_bytes=9),
         Mock(is_due=log_due),
     )
-    node.context.schedule.parts_called = False
+    node.context.schedule.tasks_due = False
     node.core.apply(node.now_ms)
-    assert node.context.schedule.parts_called == woken
+    assert node.context.schedule.tasks_due == woken
 
 
 INPUTS = {

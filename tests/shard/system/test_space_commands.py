@@ -188,7 +188,7 @@ def test_the_version_of_new_code_never_falls_unless_the_code_was_rolled_back() -
         deploy(second, b"A", 2)
 
     back = spaces.roll_back(spaces.Rollback("s", expected=2), second, "bob", 6)
-    assert (back.code_hash, back.walked[-1].returns) == (b"A", False)
+    assert (back.code_hash, back.all_deployments[-1].returns) == (b"A", False)
     assert deploy(back, b"B", 3, rises=True).code_hash == b"B"
     with pytest.raises(InvalidBundle):
         deploy(back, b"C", 3, rises=True)
@@ -197,10 +197,10 @@ def test_the_version_of_new_code_never_falls_unless_the_code_was_rolled_back() -
 def test_a_deployment_can_change_only_the_plan_or_replace_the_timeline() -> None:
     first = deploy(None, b"A", 2)
     staged = deploy(first, b"A", 2, rises=True, plan=spaces.PlanRequest(("k",), "p", 10))
-    assert (staged.deployments, staged.walked[-1].plan) == (2, Plan(("k",), "p", 10))
+    assert (staged.deployments, staged.all_deployments[-1].plan) == (2, Plan(("k",), "p", 10))
 
     replaced = deploy(first, b"B", 1, replaces=True)
-    assert (replaced.deployments, [each.code_hash for each in replaced.walked]) == (2, [b"B"])
+    assert (replaced.deployments, [each.code_hash for each in replaced.all_deployments]) == (2, [b"B"])
 
 
 def test_deployments_and_rollbacks_are_a_compare_and_set_on_the_deployment_count() -> None:

@@ -300,7 +300,9 @@ class Call:
             elif max(self._stream.unread, reader.size + reader.lacks) > STRANGERS_BYTES_MAX:
                 # Not stored in a variable: the cycle through its traceback would keep the message alive until the next garbage
                 # collection.
-                raise server.doubt(protocol.peer, self._route.metadata) or CallFailed(StatusCode.UNAVAILABLE, "try again")
+                raise server.find_auth_error(protocol.peer, self._route.metadata) or CallFailed(
+                    StatusCode.UNAVAILABLE, "try again"
+                )
         if is_full:
             raise CallFailed(
                 StatusCode.RESOURCE_EXHAUSTED, "the server is buffering too many incomplete messages", "unfinished_bytes"

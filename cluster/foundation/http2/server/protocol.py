@@ -360,7 +360,7 @@ class Http2Protocol(Link):
         named = dict(head.headers)
         if not _IS_GRPC.match(named.get(b"content-type", b"")):
             shown = tuple([(name.decode("latin-1"), value.decode("latin-1")) for name, value in head.headers])
-            return asgi.PLAIN if self.server.doubt(self.peer, shown) is None else asgi.PLAIN_OF_STRANGER
+            return asgi.PLAIN if self.server.find_auth_error(self.peer, shown) is None else asgi.PLAIN_OF_STRANGER
 
         try:
             metadata = metadata_of(head.headers)
@@ -372,7 +372,7 @@ class Http2Protocol(Link):
                 raise CallFailed(StatusCode.UNIMPLEMENTED, f"the message encoding {encoding!r} is not supported")
 
             given = named.get(b"grpc-timeout")
-            has_account = self.server.doubt(self.peer, metadata) is None
+            has_account = self.server.find_auth_error(self.peer, metadata) is None
             limit_s = None if given is None else timeout_s(given)
             is_lined = not has_account and b"authorization" in named and head.path != self.server.introducing
             if is_lined and isinstance(method, UnaryRequestMethod):

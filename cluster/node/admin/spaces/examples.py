@@ -16,7 +16,7 @@ from cluster.shard.model.entries import RULES
 
 def is_example(context: AdminContext, space: Space) -> bool:
     """Whether a space has never had other code than an example, and all nodes can apply its replacement."""
-    if len(space.walked) > 1 or not RULES[context.core.metadata.semantics].replaces_examples:
+    if len(space.all_deployments) > 1 or not RULES[context.core.metadata.semantics].replaces_examples:
         return False
     bundle = context.core.code.bundles.get(space.code_hash) or b""
     return is_example_code(space.name, bundle)

@@ -44,7 +44,7 @@ class ReservedPaths:
             return False
         # Older code has no signed webhooks, so its path parameters may match too, unless documents kept code that was
         # rolled back. The gateway's other services also work for older code, and yield only to a handler that names them.
-        return predated[name] or (name == WEBHOOK and not any(deployment.withdrawn for deployment in known.walked))
+        return predated[name] or (name == WEBHOOK and not any(deployment.withdrawn for deployment in known.all_deployments))
 
     def _predated_paths(self, code_hash: bytes) -> dict[str, bool]:
         if code_hash not in self._known:

@@ -91,7 +91,7 @@ class UnreachableLeaders:
         """Record that a client needs a shard whose leader is not known to be reachable."""
         if shard not in self._missed:
             self._wanted[shard] = None
-            self._schedule.parts_called = True
+            self._schedule.tasks_due = True
 
     def failure(self, shard: ShardId) -> Failure | None:
         """Return the redirect error for a client of this shard, or None if the client should wait on this node."""

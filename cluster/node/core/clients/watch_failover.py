@@ -54,20 +54,20 @@ class WatchFailover:
         queue, delay_ms = (self._shed, SHED_RETRY_MS) if retry_after_ms >= SHED_RETRY_MS else (self._queue, WATCH_RETRY_MS)
         watch.retry_ms = now_ms + delay_ms
         queue[(number, watch.operation.id)] = watch
-        self._schedule.parts_called = True
+        self._schedule.tasks_due = True
 
     def skip_delay(self, now_ms: float) -> None:
         """Make the watches with the short delay due now. Only a node whose clock is stopped calls this."""
         for watch in self._queue.values():
             watch.retry_ms = now_ms
-            self._schedule.parts_called = True
+            self._schedule.tasks_due = True
 
     def await_leader(self, number: int, watch: Watch, now_ms: float) -> None:
         """Schedule a watch to be reopened once its shard has a leader."""
         self._detach(number, watch)
         if not self._leaderless:
             self._look_ms = now_ms + WATCH_RETRY_MS
-            self._schedule.parts_called = True
+            self._schedule.tasks_due = True
         self._leaderless.setdefault(watch.shard, {})[(number, watch.operation.id)] = watch
 
     def _detach(self, number: int, watch: Watch) -> None:
@@ -80,7 +80,7 @@ class WatchFailover:
         """Remove a watch if it is queued."""
         key = (number, watch.operation.id)
         if self._queue.pop(key, None) is not None or self._shed.pop(key, None) is not None:
-            self._schedule.parts_called = True  # the next watch in the queue may be due earlier
+            self._schedule.tasks_due = True  # the next watch in the queue may be due earlier
         elif (waiting := self._leaderless.get(watch.shard)) is not None:
             waiting.pop(key, None)
             if not waiting:

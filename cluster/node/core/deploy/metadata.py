@@ -104,7 +104,7 @@ class MetadataSync:
 
     def _tell_parts(self, shard_map: ShardMap | None) -> None:
         """Update all local state that depends on the cluster metadata."""
-        self._schedule.parts_called = True
+        self._schedule.tasks_due = True
         current_map = self._routing.map
         if shard_map is not None and (shard_map.version > current_map.version or shard_map.state == current_map.state):
             self._routing.adopt(shard_map)

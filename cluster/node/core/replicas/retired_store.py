@@ -177,7 +177,7 @@ class CopyRelocator:
         self._held.erase(aside.shard)  # a split that has staged its documents there would create the shard during the move
         self._held.save_aside(replace(aside, phase=Phase.RETURNING))
         self._moving[aside.shard] = _Move(storage_id)
-        self._schedule.parts_called = self.busy = True
+        self._schedule.tasks_due = self.busy = True
 
     def cancel(self, shard: ShardId) -> None:
         """Abandon the unfinished copy of a shard's data, if there is one. The original is untouched."""
@@ -226,7 +226,7 @@ class CopyRelocator:
         storage_id = keys.free_aside(shard, self._held.aside)
         self._held.save_aside(RelocatedCopyRecord(record, Phase.LEAVING, storage_id))
         self._moving[shard] = _Move(storage_id, keeps_original, fault)
-        self._schedule.parts_called = self.busy = True
+        self._schedule.tasks_due = self.busy = True
 
     def _step(self, shard: ShardId) -> None:
         if not self._held.is_written(shard):

@@ -79,7 +79,7 @@ class Unquiescer:
                 self._look_at(shard, news)
         if shard in self._waiting:
             self._in_use[shard] = self._waiting.pop(shard)
-            self._schedule.parts_called = True  # it is now exempt from the limit on concurrent elections
+            self._schedule.tasks_due = True  # it is now exempt from the limit on concurrent elections
 
     def tick(self, now_ms: float) -> None:
         """Queue the groups that liveness changes affect, and wake the next few."""

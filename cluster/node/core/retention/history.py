@@ -95,7 +95,7 @@ class HistoryRetention:
 
     def _advance(self, now_ms: float) -> None:
         self.deadline_ms = now_ms
-        self._schedule.parts_called = True
+        self._schedule.tasks_due = True
 
     def _cut_next(self, replica: ShardReplica, wall_ms: float) -> DocumentId | None:
         """Truncate the history of the shard's next document, and return that document.

@@ -158,7 +158,7 @@ class RetiredHistory:
     def on_pull(self, node: NodeId, item: RetiredHistoryPull, now_ms: float) -> None:
         """Queue a request for rows. Only the latest one from each replica is kept."""
         self._requests[node, item.shard] = item
-        self._context.schedule.parts_called = True
+        self._context.schedule.tasks_due = True
 
     def deadline_ms(self, now_ms: float) -> float:
         """Return when `tick` next has work."""

@@ -35,7 +35,7 @@ class ClientSide:
     def close_stream(self, stream: int) -> None:
         """Close a client stream and notify every node that may be serving one of its watches."""
         context = self._context
-        context.schedule.parts_called = True
+        context.schedule.tasks_due = True
         for node in sorted(self.streams.close(stream)):
             if node == context.node:
                 context.schedule.close_stream(context.replicas, (context.node, stream))

@@ -27,7 +27,7 @@ class CodeDistribution:
         """Handle the completed analysis of a bundle, which the loader can now compile (see
         `cluster.node.core.deploy.analyses`).
         """
-        self._context.schedule.parts_called = True
+        self._context.schedule.tasks_due = True
         self._context.now_ms = now_ms
         self.compilations.compile_analysed(code_hash)
 

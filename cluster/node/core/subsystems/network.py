@@ -100,7 +100,7 @@ class PeerNetwork:
             if lane is Lane.LIVENESS:
                 self.heartbeats.on_frame(node, frame, now_ms)
                 if self._liveness.has_news or self._replica_set.peer_failures.busy:
-                    self._schedule.parts_called = True
+                    self._schedule.tasks_due = True
             else:
                 if lane is Lane.BULK:
                     self._context.bulk_links.note_frame(node, len(frame), now_ms)
@@ -121,11 +121,11 @@ class PeerNetwork:
         except RejectedError:
             self.garbage_frames += 1  # not listed in `unreadable`, which counts against the cluster's health
         if self._liveness.has_news:
-            self._schedule.parts_called = True
+            self._schedule.tasks_due = True
 
     def forget_router(self, router: NodeId) -> None:
         """Close the streams of an attached router, and drop all of its state."""
-        self._schedule.parts_called = True
+        self._schedule.tasks_due = True
         self._schedule.close_node(self._context.replicas, router)
         self._replica_set.placement.distances.forget(router)
         self.routers.forget(router)
@@ -142,7 +142,7 @@ class PeerNetwork:
         context = self._context
         if self._is_forgotten(node):
             return
-        self._schedule.parts_called = True
+        self._schedule.tasks_due = True
         context.now_ms = now_ms
         if lane is Lane.LIVENESS:
             self._liveness.on_disconnect(node)
@@ -175,7 +175,7 @@ class PeerNetwork:
         if self._is_forgotten(node):
             return
 
-        self._schedule.parts_called = True
+        self._schedule.tasks_due = True
         context.now_ms = now_ms
         if is_router(node):
             self.routers.connected.add(node)
@@ -196,7 +196,7 @@ class PeerNetwork:
         """Handle a broken connection. `refused` means that reconnecting was refused, so the peer's process has exited."""
         context = self._context
         replica_set = self._replica_set
-        self._schedule.parts_called = True
+        self._schedule.tasks_due = True
         context.now_ms = now_ms
         if is_router(node):
             if node in self.routers.attached:  # a router that is still running attaches again
@@ -229,7 +229,7 @@ class PeerNetwork:
 
     def stood_still(self, began_ms: float, ended_ms: float) -> None:
         """Record that one long step blocked the driver from delivering any input between `began_ms` and `ended_ms`."""
-        self._schedule.parts_called = True
+        self._schedule.tasks_due = True
         self._liveness.stood_still(began_ms, ended_ms)
         self._liveness.update_silence_due(self._config.election_timeout_ms)
 

@@ -58,7 +58,7 @@ class HeartbeatRounds:
         """Send a round to only the nodes that can confirm the waiting reads, unless a full round is due anyway."""
         context = self._context
         if now_ms >= self._heartbeats.due_ms or not self._liveness.list_sent:
-            context.schedule.parts_called = True  # ending a pause moves the deadline of `PeerFailures`
+            context.schedule.tasks_due = True  # ending a pause moves the deadline of `PeerFailures`
             self.beat(now_ms)
         else:
             members = {

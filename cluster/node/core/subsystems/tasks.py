@@ -47,7 +47,7 @@ class BackgroundTasks:
         self._splits = replica_set.splits
         self._archiver = archiver
         self._due_ms = now_ms
-        """The earliest deadline of any task, valid until `Schedule.parts_called` is set."""
+        """The earliest deadline of any task, valid until `Schedule.tasks_due` is set."""
 
         self.purger = Purger(context, config.tombstones_kept_ms, now_ms)
         self.log_budget = LogBudget(context, compaction)
@@ -99,12 +99,12 @@ class BackgroundTasks:
     def poll(self) -> float:
         """Return the earliest deadline of any background task, or minus infinity if one has work now.
 
-        The result is cached until `Schedule.parts_called` is set. Only the archiver is always polled, because it receives the
+        The result is cached until `Schedule.tasks_due` is set. Only the archiver is always polled, because it receives the
         object store's responses directly.
         """
         if self._archiver is not None:
-            self._schedule.parts_called |= self._archiver.busy or self._archiver.deadline_ms < self._due_ms
-        if self._schedule.parts_called:
+            self._schedule.tasks_due |= self._archiver.busy or self._archiver.deadline_ms < self._due_ms
+        if self._schedule.tasks_due:
             due_ms = self._splits.deadline_ms
             for task in self.all:
                 if task.busy:
@@ -112,12 +112,12 @@ class BackgroundTasks:
                 if (deadline_ms := task.deadline_ms) < due_ms:  # calling `min` would cost more than polling most tasks
                     due_ms = deadline_ms
             self._due_ms = due_ms
-            self._schedule.parts_called = False
+            self._schedule.tasks_due = False
         return self._due_ms
 
     def check(self) -> None:
         """Assert that no background task has work without having been woken. Tests and simulations call this after a turn."""
-        asked_now = self._schedule.parts_called
+        asked_now = self._schedule.tasks_due
         due_ms = self.poll()
         if asked_now or due_ms == -math.inf:
             return

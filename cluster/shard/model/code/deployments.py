@@ -32,7 +32,7 @@ class Plan(Struct, frozen=True, array_like=True):
     percent: int = 100
 
     @property
-    def everybody(self) -> bool:
+    def selects_all(self) -> bool:
         """Whether the plan selects all documents."""
         return not self.keys and not self.prefix and self.percent >= 100
 
@@ -85,7 +85,7 @@ class Space(Struct, frozen=True, array_like=True):
     timeline: tuple[Deployment, ...] = ()
 
     @property
-    def walked(self) -> tuple[Deployment, ...]:
+    def all_deployments(self) -> tuple[Deployment, ...]:
         """The deployments, oldest first. A space that was stored before timelines existed has a single one."""
         return self.timeline or (Deployment(self.code_hash, 0, self.deployed_by, self.deployed_ms),)
 
@@ -93,34 +93,34 @@ class Space(Struct, frozen=True, array_like=True):
     def served_codes(self) -> list[bytes]:
         """The code hashes of the deployments that are neither withdrawn nor replaced for all keys, newest first."""
         codes = []
-        for deployment in reversed(self.walked):
+        for deployment in reversed(self.all_deployments):
             if not deployment.withdrawn:
                 codes.append(deployment.code_hash)
-                if deployment.plan.everybody:
+                if deployment.plan.selects_all:
                     break
         return codes
 
     def code_for(self, key: str) -> bytes:
         """Return the code for a new document, from the latest deployment whose plan includes its key."""
-        walked = self.walked
-        return walked[self._newest(key)].code_hash
+        deployments = self.all_deployments
+        return deployments[self._newest(key)].code_hash
 
     def codes_for(self, key: str) -> list[bytes]:
         """Return the candidate code hashes for a new document: that of `code_for` first, then older ones."""
-        standing = [deployment for deployment in self.walked if not deployment.withdrawn]
+        standing = [deployment for deployment in self.all_deployments if not deployment.withdrawn]
         fitting = [deployment for deployment in standing if deployment.plan.includes(self.name, key)]
         return [deployment.code_hash for deployment in reversed(fitting or standing[:1])]
 
     def recent_codes(self, key: str) -> list[bytes]:
         """Return the last code hashes that a key had before its current one, newest first, even if they were rolled back."""
         current = self.code_for(key)
-        codes = (each.code_hash for each in reversed(self.walked) if each.plan.includes(self.name, key))
+        codes = (each.code_hash for each in reversed(self.all_deployments) if each.plan.includes(self.name, key))
         return [code for code in dict.fromkeys(codes) if code != current][:RECENT_CODES_MAX]
 
     def _newest(self, key: str) -> int:
-        walked = self.walked
-        standing = [index for index, deployment in enumerate(walked) if not deployment.withdrawn]
-        return next((index for index in reversed(standing) if walked[index].plan.includes(self.name, key)), standing[0])
+        deployments = self.all_deployments
+        standing = [index for index, deployment in enumerate(deployments) if not deployment.withdrawn]
+        return next((index for index in reversed(standing) if deployments[index].plan.includes(self.name, key)), standing[0])
 
     def next_code(self, key: str, code_hash: bytes, *, directly: bool = False) -> bytes | None:
         """Return the code that a document with `code_hash` upgrades to next.
@@ -129,38 +129,38 @@ class Space(Struct, frozen=True, array_like=True):
 
         directly: skip to the latest deployment, because an intermediate one has failed.
         """
-        walked = self.walked
+        deployments = self.all_deployments
         newest = self._newest(key)
-        here = max((index for index, deployment in enumerate(walked) if deployment.code_hash == code_hash), default=-1)
+        here = max((index for index, deployment in enumerate(deployments) if deployment.code_hash == code_hash), default=-1)
         if here < 0:
             return None
-        back = walked[here].withdrawn
+        back = deployments[here].withdrawn
         for index in range(newest if directly else here + 1, newest + 1):
-            deployment = walked[index]
+            deployment = deployments[index]
             if index > here and not deployment.withdrawn and (deployment.returns or not back):
                 return deployment.code_hash if deployment.code_hash != code_hash else None
         return None
 
     def codes_after(self, code_hash: bytes, key: str | None) -> list[bytes]:
         """Return the code that a document with listed code may yet pass through. A key of None stands for any document."""
-        walked = self.walked
-        here = max(index for index, deployment in enumerate(walked) if deployment.code_hash == code_hash)
-        end = len(walked) if key is None else self._newest(key) + 1
-        return [deployment.code_hash for deployment in walked[here + 1 : end] if not deployment.withdrawn]
+        deployments = self.all_deployments
+        here = max(index for index, deployment in enumerate(deployments) if deployment.code_hash == code_hash)
+        end = len(deployments) if key is None else self._newest(key) + 1
+        return [deployment.code_hash for deployment in deployments[here + 1 : end] if not deployment.withdrawn]
 
     def predecessors(self, code_hash: bytes) -> list[bytes]:
         """Return the code that would upgrade directly to `code_hash` if that were deployed to all documents."""
         after = self.with_deployment(Deployment(code_hash, self.version_max + 1, "", 0, Plan()))
-        codes = dict.fromkeys(each.code_hash for each in self.walked)
+        codes = dict.fromkeys(each.code_hash for each in self.all_deployments)
         return [each for each in codes if after.next_code("", each) == code_hash]
 
     def lists(self, code_hash: bytes) -> bool:
         """Whether the timeline has a deployment of this code."""
-        return any(deployment.code_hash == code_hash for deployment in reversed(self.walked))
+        return any(deployment.code_hash == code_hash for deployment in reversed(self.all_deployments))
 
     def has_withdrawn(self, code_hash: bytes) -> bool:
         """Whether the latest deployment of this code was rolled back."""
-        return next((each.withdrawn for each in reversed(self.walked) if each.code_hash == code_hash), False)
+        return next((each.withdrawn for each in reversed(self.all_deployments) if each.code_hash == code_hash), False)
 
     def entry_points(self, key: str, version: int, recovered_ms: int) -> list[bytes]:
         """Return the code that a document with unlisted code of `version` may upgrade to, in order of preference.
@@ -168,9 +168,11 @@ class Space(Struct, frozen=True, array_like=True):
         The candidates are the last deployment of that version, the first of a higher one, and the latest. The same version
         qualifies only if the timeline is full and began after `recovered_ms`, because a lost deployment may be newer otherwise.
         """
-        walked = self.walked
-        standing = [each for each in walked[: self._newest(key) + 1] if not each.withdrawn]
-        lowest = version if len(walked) >= DEPLOYMENTS_KEPT_MAX and walked[0].deployed_ms > recovered_ms else version + 1
+        deployments = self.all_deployments
+        standing = [each for each in deployments[: self._newest(key) + 1] if not each.withdrawn]
+        lowest = (
+            version if len(deployments) >= DEPLOYMENTS_KEPT_MAX and deployments[0].deployed_ms > recovered_ms else version + 1
+        )
         if standing[-1].version < lowest or not standing[-1].plan.includes(self.name, key):
             return []
         same = [each for each in standing if lowest <= each.version <= version]
@@ -179,16 +181,16 @@ class Space(Struct, frozen=True, array_like=True):
 
     def with_deployment(self, deployment: Deployment) -> Space:
         """Return the space with one more deployment. If the latest deployment has the same code, only its plan is replaced."""
-        walked = self.walked
-        if walked[-1].code_hash == deployment.code_hash and not walked[-1].withdrawn:
-            walked = walked[:-1]
-        timeline = (*walked, deployment)[-DEPLOYMENTS_KEPT_MAX:]
+        deployments = self.all_deployments
+        if deployments[-1].code_hash == deployment.code_hash and not deployments[-1].withdrawn:
+            deployments = deployments[:-1]
+        timeline = (*deployments, deployment)[-DEPLOYMENTS_KEPT_MAX:]
         head = (self.name, deployment.code_hash, self.deployments + 1, deployment.deployed_by, deployment.deployed_ms)
         return Space(*head, timeline)
 
     def behind(self) -> Deployment | None:
         """Return the target of a rollback: the latest deployment that has different code and has not been withdrawn."""
-        standing = [deployment for deployment in self.walked if not deployment.withdrawn]
+        standing = [deployment for deployment in self.all_deployments if not deployment.withdrawn]
         codes = [deployment for deployment in standing if deployment.code_hash != standing[-1].code_hash]
         return codes[-1] if codes else None
 
@@ -200,7 +202,7 @@ class Space(Struct, frozen=True, array_like=True):
         before = self.behind()
         if before is None:
             raise ValueError(f"space {self.name} has no earlier deployment to go back to")
-        timeline = list(self.walked)
+        timeline = list(self.all_deployments)
         last = max(index for index, each in enumerate(timeline) if each.code_hash == before.code_hash and not each.withdrawn)
         for index in range(last + 1, len(timeline)):
             each = timeline[index]
@@ -216,7 +218,7 @@ class Space(Struct, frozen=True, array_like=True):
     @property
     def version_max(self) -> int:
         """The highest version that was ever deployed."""
-        return max(deployment.version for deployment in self.walked)
+        return max(deployment.version for deployment in self.all_deployments)
 
 
 def space_of(name: str, deployment: Deployment) -> Space:

@@ -57,7 +57,7 @@ def predict_rollback(space: Space, program: Callable[[bytes], Program], *, undoe
     undoes_renames: see `Rules`.
     """
     target = rollback_target(space).code_hash
-    codes = codes_of(space.walked)
+    codes = codes_of(space.all_deployments)
 
     @functools.cache
     def renames_of(before: bytes, after: bytes) -> Renames:
@@ -92,7 +92,7 @@ def predict_rollback(space: Space, program: Callable[[bytes], Program], *, undoe
 def _withdrawn_codes(space: Space) -> list[bytes]:
     """Return the codes that documents leave because of the rollback, newest first, including those of earlier rollbacks."""
     after = space.rolled_back("", 0, returns=True)
-    codes = dict.fromkeys(each.code_hash for each in reversed(space.walked))
+    codes = dict.fromkeys(each.code_hash for each in reversed(space.all_deployments))
     leaving = [code for code in codes if after.has_withdrawn(code) and after.next_code("", code) == after.code_hash]
     return [code for code in leaving if not space.has_withdrawn(code) or space.next_code("", code) != after.code_hash]
 

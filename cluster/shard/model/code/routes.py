@@ -77,7 +77,7 @@ def route_back(space: Space, key: str, before: bytes, after: bytes) -> Route | N
     """
     if not space.has_withdrawn(before):
         return None
-    codes = codes_of(space.walked)
+    codes = codes_of(space.all_deployments)
     return route_between(codes, before, after) if space.next_code(key, before) in _ancestry(codes, before) else None
 
 

@@ -42,7 +42,7 @@ def test_the_paths_of_a_bounded_number_of_bundles_are_cached_and_static_files_do
         "new": Bundle("a", (("a.py", source),), since).encode(),
     }
     read = Mock(side_effect=bundles.get)
-    paths = reserved_paths.ReservedPaths(Mock(find_space={"space": Mock(code_for=str, walked=())}.get), read)
+    paths = reserved_paths.ReservedPaths(Mock(find_space={"space": Mock(code_for=str, all_deployments=())}.get), read)
 
     for key, reads in [("old", 1), ("static", 2), ("old", 2), ("new", 3), ("old", 4)]:
         assert (paths.code_keeps("space", key, UPLOAD), read.call_count) == (key == "old", reads)

@@ -463,14 +463,14 @@ def test_commands_for_the_same_key_in_different_spaces_go_to_their_own_shards(no
 def test_input_for_a_background_task_wakes_the_tasks(node, cause):
     client, internal = node.streams.open(), node.streams.open(Mock())
     node.submit(client, node.build(1, Kind.WATCH, key=""))
-    node.context.schedule.parts_called = False
+    node.context.schedule.tasks_due = False
     {
         "query": lambda: node.submit(client, node.build(2, Kind.QUERY)),
         "credit": lambda: node.streams.grant(client, 1, CREDIT),
         "internal reply": lambda: node.streams.reply(internal, Reply(1)),
     }[cause]()
     node.run()
-    assert node.context.schedule.parts_called
+    assert node.context.schedule.tasks_due
 
 
 @pytest.mark.parametrize("removed", [False, True])

@@ -14,15 +14,15 @@ from tests.node.core.lone_node import count_entries
 
 def test_the_core_is_notified_of_an_earlier_deadline_when_the_first_watch_ends() -> None:
     """Watches that waited for credit or for a leader come behind others, and are due before them."""
-    schedule = SimpleNamespace(parts_called=False)
+    schedule = SimpleNamespace(tasks_due=False)
     failover = WatchFailover(schedule)
     first, second = (Watch(Operation(number, Kind.WATCH, "tally", "a", "ann@test"), 1, 0, 0, 0, 0.0, 0) for number in (1, 2))
     failover.add(1, first, 100.0)
     failover.add(1, second, 50.0)
-    schedule.parts_called = False
+    schedule.tasks_due = False
     failover.drop(1, first)
     assert failover.deadline_ms == 50.0 + WATCH_RETRY_MS
-    assert schedule.parts_called
+    assert schedule.tasks_due
 
 
 def build_watch(number, shard=1, **fields):
@@ -48,14 +48,14 @@ def test_watches_are_reopened_in_order_and_a_few_at_a_time(monkeypatch):
 
 
 def test_a_leaderless_watch_waits_for_a_leader_a_new_map_or_the_deadline_of_its_first_response():
-    schedule = SimpleNamespace(parts_called=False)
+    schedule = SimpleNamespace(tasks_due=False)
     failover = WatchFailover(schedule)
     watches = [build_watch(shard, shard, answered=shard != 3) for shard in range(5)]
     take_due(failover, 0, shard_map="first")
     for watch in watches:
         failover.await_leader(1, watch, watch.shard)
     failover.drop(1, watches[0])
-    assert (schedule.parts_called, failover.deadline_ms, count_entries(failover)) == (True, WATCH_RETRY_MS, 4)
+    assert (schedule.tasks_due, failover.deadline_ms, count_entries(failover)) == (True, WATCH_RETRY_MS, 4)
 
     for now_ms, served, due in [
         (WATCH_RETRY_MS - 1, [1], []),

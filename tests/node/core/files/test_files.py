@@ -696,7 +696,7 @@ def test_a_file_referenced_by_a_record_adopted_just_before_a_scan_is_retained(mo
     world.run_until(lambda: hash in reconciler._doubted)
     reconciler._look_ms = world.now_ms
     cache.adopt(wall, right, node.core._turn.batch)
-    node.core._schedule.parts_called = True  # as by the verdict that brings the record
+    node.core._schedule.tasks_due = True  # as by the verdict that brings the record
     world.run(3_000)
     assert has(node, hash)
 

@@ -78,7 +78,7 @@ def test_a_split_waits_for_a_retired_copy_that_is_moving_back(is_staged: bool) -
     assert parent.cache.interval[1] > AT
     assert not stored(node, CHILD)
     del aside._step
-    core._schedule.parts_called = aside.busy = True
+    core._schedule.tasks_due = aside.busy = True
     world.run_until(lambda: CHILD in core.replicas)
     assert stored(node, keys.aside(CHILD)) == reserve
 

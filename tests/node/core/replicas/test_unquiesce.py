@@ -26,7 +26,7 @@ class Group:
 
 class Node:
     def __init__(self, groups, **news):
-        self.replicas, self.schedule = dict(enumerate(groups)), Stub(room_to_stand=1_000, parts_called=False)
+        self.replicas, self.schedule = dict(enumerate(groups)), Stub(room_to_stand=1_000, tasks_due=False)
         self.liveness, self.turn, self.changed = Stub(), None, []
         self.unquiescer = Unquiescer(self)
         self.announce(**news)
@@ -78,11 +78,11 @@ def test_a_turn_wakes_a_limited_number_of_groups_and_those_in_use_first():
     node.schedule.room_to_stand = 0
     node.unquiescer.hasten(0)
     assert not (node.unquiescer.busy)
-    assert not (node.schedule.parts_called)
+    assert not (node.schedule.tasks_due)
     used = list(range(count - 1, count - WAKES_PER_TURN - 2, -1))
     for shard in used:
         node.unquiescer.hasten(shard)
-    assert (node.schedule.parts_called, node.unquiescer.pending) == (True, count - WAKES_PER_TURN)
+    assert (node.schedule.tasks_due, node.unquiescer.pending) == (True, count - WAKES_PER_TURN)
     node.announce(shards={used[0]})
     assert [node.tick(), node.tick(), node.tick()] == [used[:-1], used[-1:], []]
 

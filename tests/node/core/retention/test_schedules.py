@@ -143,7 +143,7 @@ def test_a_scan_waits_for_the_archive_and_then_retries_the_same_document():
 
     archive.waits = False
     archive.on_arrived(2 * FIRST_MS)
-    assert (node.context.schedule.parts_called, node.tick(2 * FIRST_MS)) == (True, EVERY_MS)
+    assert (node.context.schedule.tasks_due, node.tick(2 * FIRST_MS)) == (True, EVERY_MS)
     assert [cut[1] for cut in node.cuts] == ["a", "a", "b"]
 
 

@@ -43,7 +43,7 @@ def make_context():
     context.bulk_links = BulkLinks()
     context.replica_changed = lambda replica, now_ms: context.changed.append(replica.id)
     context.routing = Stub(shard_of=lambda space, key: 1)
-    context.schedule = Stub(parts_called=False, moved={})
+    context.schedule = Stub(tasks_due=False, moved={})
     return context
 
 

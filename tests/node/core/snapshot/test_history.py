@@ -314,7 +314,7 @@ def test_housekeeping_forgets_replicas_that_need_no_history(node, change):
 
 def test_a_local_copy_hands_over_its_rows_within_the_rate_limit(node):
     assert node.history.deadline_ms(0) == math.inf
-    assert (node.offer(node="n1"), node.context.schedule.parts_called) == ([], True)
+    assert (node.offer(node="n1"), node.context.schedule.tasks_due) == ([], True)
     assert (node.tick(0), node.history.deadline_ms(0), node.tick(50), node.stored.rows) == ([], 100, [], [ROW])
     assert (node.tick(100), node.stored.rows, node.history.deadline_ms(100)) == ([], [ROW, ROW], math.inf)
 

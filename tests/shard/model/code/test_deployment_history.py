@@ -43,7 +43,7 @@ def test_a_percentage_selects_exactly_the_buckets_below_it() -> None:
     for percent in (0, 1, 99, 100):
         plan = Plan(percent=percent)
         assert sorted(at for at, key in keys.items() if plan.includes("s", key)) == list(range(percent))
-        assert plan.everybody == (percent == 100)
+        assert plan.selects_all == (percent == 100)
 
 
 def test_unlisted_code_enters_at_the_nearest_safe_versions(monkeypatch: pytest.MonkeyPatch) -> None:

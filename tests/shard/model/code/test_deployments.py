@@ -91,7 +91,7 @@ def test_documents_outside_a_rollout_plan_get_the_previous_deployment() -> None:
 def test_another_plan_for_the_same_code_replaces_the_plan() -> None:
     space = deployed(1, 2, plan=Plan(percent=0))
     wider = space.with_deployment(Deployment(b"2", 2, "", 0))
-    assert len(wider.walked) == 2
+    assert len(wider.all_deployments) == 2
     assert [space.code_for("a"), wider.code_for("a")] == [b"1", b"2"]
 
 
@@ -120,19 +120,19 @@ def test_whatever_is_deployed_upgrades_end_at_the_code_of_a_new_document(steps: 
             space = space.with_deployment(Deployment(b"%d" % version, version, "", 0, plan))
         elif space.behind() is not None:
             space = space.rolled_back("", 0, returns=step == "back")
-    for code in {each.code_hash for each in space.walked}:
+    for code in {each.code_hash for each in space.all_deployments}:
         walked = walk(space, "a", code)
-        withdrawn = {each.code_hash for each in space.walked if each.withdrawn}
-        standing = {each.code_hash for each in space.walked if not each.withdrawn}
+        withdrawn = {each.code_hash for each in space.all_deployments if each.withdrawn}
+        standing = {each.code_hash for each in space.all_deployments if not each.withdrawn}
         assert not set(walked) & (withdrawn - standing), "nobody is given what was rolled back"
     version = space.version_max + 1
     last = space.with_deployment(Deployment(b"last", version, "", 0))
-    assert all(([code, *walk(last, "a", code)])[-1] == b"last" for code in {each.code_hash for each in last.walked})
+    assert all(([code, *walk(last, "a", code)])[-1] == b"last" for code in {each.code_hash for each in last.all_deployments})
 
 
 def test_a_timeline_is_bounded() -> None:
     space = deployed(*range(1, DEPLOYMENTS_KEPT_MAX + 20))
-    assert len(space.walked) == DEPLOYMENTS_KEPT_MAX
+    assert len(space.all_deployments) == DEPLOYMENTS_KEPT_MAX
     assert walk(space, "a", b"1") == [], "code that is forgotten is left alone"
 
 
