@@ -15,8 +15,7 @@ from msgspec import Raw, Struct
 
 from cluster.documents.execution.foreign_state import check_pending
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.handlers.alarms import ALARMS_FIELD
-from cluster.documents.handlers.flows.runtime import WAITS_FIELD
+from cluster.documents.handlers.alarms import ALARMS_FIELD, WAITS_FIELD
 from cluster.documents.handlers.links import LINK_HANDLERS_FIELD
 from cluster.documents.runtime import Program
 from cluster.documents.state.blob_store import BLOBS_FIELD

@@ -15,7 +15,7 @@ from typing import Final
 from cluster.documents.fibers import FIBERS
 from cluster.documents.meter import Fault, pause_point
 from cluster.documents.wasm.guest import CallOutcome, ReadState, Unreadable
-from cluster.documents.wasm.long_calls import Call
+from cluster.documents.wasm.long_calls import LONG_CALLS, Call, repeat_here
 from cluster.foundation.frozen_heap import drop_frames
 
 THREADS_MAX: Final = 4
@@ -80,6 +80,10 @@ class WasmThreads:
         self._threads: list[threading.Thread] = []
         self._waiting: SimpleQueue[_Exchange | None] = SimpleQueue()
 
+    def start(self) -> None:
+        """Repeat long calls in these threads from now on."""
+        LONG_CALLS.repeat = self.repeat
+
     def repeat(self, call: Call, read: ReadState) -> CallOutcome:
         """See `LongCalls.repeat`."""
         if len(self._threads) < THREADS_MAX:
@@ -94,6 +98,7 @@ class WasmThreads:
 
     def stop(self) -> None:
         """End the threads. Cancel their fibers first."""
+        LONG_CALLS.repeat = repeat_here
         for _ in self._threads:
             self._waiting.put(None)
         ends_s = time.monotonic() + STOP_S

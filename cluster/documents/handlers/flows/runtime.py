@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Any, Final, get_type_hints
 
 from cluster.documents.api.document import Mark, attach_mark
 from cluster.documents.edition_rules import FLOW_VARIABLES, HELD_ANSWERS
-from cluster.documents.handlers.alarms import FLOWS_FIELD, needed_by
+from cluster.documents.handlers.alarms import FLOWS_FIELD, WAITS_FIELD, needed_by
 from cluster.documents.handlers.author_errors import author_line, error_id_of
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX, Cancelled, Group, Sent, Wait
@@ -59,9 +59,6 @@ if TYPE_CHECKING:
     from cluster.documents.api.document import Document
     from cluster.documents.declaration.declaration import Declaration
     from cluster.documents.handlers.alarms import PendingHandlers
-
-WAITS_FIELD: Final = "-waits"
-"""This is not a valid attribute name, so document code can neither declare nor access it."""
 
 # The initial and maximum delay before a failed segment is retried. The delay doubles with each failure.
 FAILED_MS = 5_000
