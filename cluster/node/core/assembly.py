@@ -154,8 +154,10 @@ def open_core(around: CoreDependencies) -> NodeCore:
 
     def is_recovering() -> bool:
         # A recovery of the system shard need not fence a node, but it always starts a new block of replica IDs.
-        own = None if system.core is None else system.core.replicas.get(SYSTEM_SHARD)
-        recovered = 0 if own is None else recovered_replica(highest_of(own.raft.configuration))
+        recovered = 0
+        if system.core is not None and SYSTEM_SHARD in system.core.replicas:
+            own = system.core.replicas[SYSTEM_SHARD]
+            recovered = recovered_replica(highest_of(own.raft.configuration))
         is_unrecorded = recovered > recorded_system_replica(metadata.current.recoveries)
         return is_unrecorded or metadata.current.awaits_recovery(barred)
 
@@ -169,12 +171,14 @@ def open_core(around: CoreDependencies) -> NodeCore:
     metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations, around.core.history_ms)
     metadata.on_deployed = scheduler.forget_costs
     uploaded_files = partial(UploadedFiles, files, uploads, usage, metadata.settings)
+
     remembered = node_metadata.directory(around.engine)
     if remembered is not None:
         metadata.absorb_encoded(remembered)
     decided = metadata.current.shard_map
     first_map = _first_map(around, decided)
     records = node_metadata.read_held(around.engine, around.node, first_map)
+
     cache_budget = CacheBudget(around.cache_bytes_max)
     dependencies = Dependencies(
         node=around.node,
@@ -200,13 +204,19 @@ def open_core(around: CoreDependencies) -> NodeCore:
         watch_group_limits=around.watch_group_limits,
         power_lost_before=around.power_lost_before,
     )
-    promise_ms = int(around.raft.election_timeout_ms_min) if around.raft.lease_reads else 0
+
+    promise_ms = 0
+    if around.raft.lease_reads:
+        promise_ms = int(around.raft.election_timeout_ms_min)
     own_store = node_metadata.own_store(around.engine, around.entropy)
     liveness = NodeLiveness(around.node, around.generation, own_store, promise_ms, around.core.step_ms_max)
     shared_groups: Counter[NodeId] = Counter()
     system = _SystemShardListener(programs, bundles)
 
-    routing = RoutingTable(around.node, ShardMap(decided) if decided is not None else first_map)
+    shard_map = first_map
+    if decided is not None:
+        shard_map = ShardMap(decided)
+    routing = RoutingTable(around.node, shard_map)
 
     def open_held(record: ReplicaRecord, now_ms: float) -> ShardReplica:
         number = record.shard.shard
@@ -214,7 +224,10 @@ def open_core(around: CoreDependencies) -> NodeCore:
         if mapped is not None and mapped == record.shard:
             # Share equal objects to save memory, because there can be thousands of shards.
             first = node_metadata.first_configuration(mapped)
-            record = msgspec.structs.replace(record, shard=mapped, first=first if first == record.first else record.first)
+            if first != record.first:
+                first = record.first
+            record = msgspec.structs.replace(record, shard=mapped, first=first)
+
         members = Members(record.first, shared_groups)
         watch = system.on_change if number == SYSTEM_SHARD else None
         group = GroupLiveness(liveness, number, members)
@@ -222,7 +235,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
             record.shard, record.replica, members, record.first, dependencies, group, now_ms, record.term, watch
         )
 
-    peers = [node for node in around.first_nodes if node != around.node] if around.peers is None else list(around.peers)
+    peers = _first_peers(around)
     context = CoreContext(
         node=around.node,
         peers=peers,
@@ -280,6 +293,12 @@ def _transfers(config: CoreConfig, context: CoreContext) -> Transfers:
         lambda: metadata.settings.kept_ms_max,
     )
     return Transfers(paced, context.liveness.responds, context.now_ms, context.bulk_links)
+
+
+def _first_peers(around: CoreDependencies) -> list[NodeId]:
+    if around.peers is not None:
+        return list(around.peers)
+    return [node for node in around.first_nodes if node != around.node]
 
 
 def _first_map(around: CoreDependencies, decided: MapState | None) -> ShardMap:

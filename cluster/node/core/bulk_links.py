@@ -53,7 +53,9 @@ class BulkLink:
     def transit_ms(self, size: int) -> float:
         """Return a generous estimate of the time in which the network carries a request, and a response of `size` bytes."""
         round_trip_ms = self.round_trip_ms
-        assumed_ms = 0.0 if round_trip_ms < NEAR_MS else 2 * round_trip_ms + size / SLOW_BYTES_PER_MS
+        assumed_ms = 0.0
+        if round_trip_ms >= NEAR_MS:
+            assumed_ms = 2 * round_trip_ms + size / SLOW_BYTES_PER_MS
         return max(assumed_ms, 2 * self._chunk_ms)
 
     def expect(self, size: int, now_ms: float) -> Wait:
@@ -90,6 +92,7 @@ class Wait:
         Other frames restart the wait, but only by as much time as they can have occupied the link.
         """
         link = self.link
+        assert link.received_bytes >= self.received_before, "a new connection gets a new link, so the count never restarts"
         ahead_bytes = min(link.received_bytes - self.received_before, QUEUED_BYTES_MAX)
         queued_ms = min(ahead_bytes / SLOWEST_BYTES_PER_MS, max(0.0, link.heard_ms - self.began_ms))
         return queued_ms + self.transit_ms

@@ -263,7 +263,8 @@ class Inbox:
         schedule = self._context.schedule
         turn = self._context.turn
         routed = is_router(node)
-        for item in frames.unpack_raft(frame) if lane is Lane.RAFT else frames.unpack_bulk(frame):
+        unpack = frames.unpack_raft if lane is Lane.RAFT else frames.unpack_bulk
+        for item in unpack(frame):
             if routed and type(item) not in ROUTER_ITEMS:
                 garbage += 1
                 continue

@@ -100,7 +100,9 @@ class Outbox:
 
     def waits_since_ms(self, now_ms: float) -> float:
         """Return when the oldest unsynced batch was emitted, or `now_ms` if there is none."""
-        return self.unsynced[0].at_ms if self.unsynced else now_ms
+        if not self.unsynced:
+            return now_ms
+        return self.unsynced[0].at_ms
 
     def release_synced(self, write: int) -> list[tuple[ShardId, Term, int]]:
         """Release the messages that were waiting for batches up to `write`. Returns the Raft writes in those batches."""
@@ -136,10 +138,12 @@ class Outbox:
             output = Ready(deliveries=deliveries)
             self._emit_liveness(output)
             return output
+
         turn = self._turn.take()
         output = Ready(turn.batch)
         if turn.replies or turn.deltas or turn.earlier:
             self._answer_all(turn, now_ms)
+
         if turn.batch.operations or turn.persisted:
             self.written += 1
             output.write = self.written
@@ -149,6 +153,7 @@ class Outbox:
             waiting = self.unsynced[-1].items if self.unsynced else turn.raft_now
             for node, items in turn.raft_after_sync.items():
                 waiting.setdefault(node, []).extend(items)
+
         if self.liveness:
             self._emit_liveness(output)
         for node, items in turn.raft_now.items():
@@ -160,6 +165,7 @@ class Outbox:
                 output.frames.append((node, Lane.RAFT, frame))
         for node, bulk in turn.bulk.items():
             output.frames.extend((node, Lane.BULK, frame) for frame in frames.pack_bulk(bulk))
+
         output.deliveries = self._streams.deliveries(now_ms)
         return output
 

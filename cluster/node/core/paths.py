@@ -101,13 +101,15 @@ class Paths:
 
     def _receipt_for(self, connections: Connections, node: NodeId) -> Receipt:
         link = self._links.get(node)
-        return Receipt(connections.count_received(node), link.outward.verdict if link is not None else None)
+        verdict = None if link is None else link.outward.verdict
+        return Receipt(connections.count_received(node), verdict)
 
     def on_heartbeat(self, node: NodeId, beat: Heartbeat, now_ms: float) -> None:
         """Handle a heartbeat of a peer's current process."""
         link = self._links.get(node)
         if link is None or link.generation != beat.generation:
-            link = self._links[node] = _Link(beat.generation, Delivery(suspect=is_router(node)))
+            link = _Link(beat.generation, Delivery(suspect=is_router(node)))
+            self._links[node] = link
             self._liveness.set_blocked(node, False)
         if beat.receipt is None or self.connections is None:
             return
@@ -117,6 +119,7 @@ class Paths:
         outward.on_receipt(self.connections.count_sent(node), beat.receipt.received, wait_ms, now_ms)
         if beat.receipt.blocked is not None:
             link.blocked_inward = beat.receipt.blocked
+
         blocked = outward.blocked or link.blocked_inward
         if outward.stalled_ms or outward.suspect or blocked:
             self._context.pacer.wanted.add(node)  # paused heartbeats would carry too few receipts

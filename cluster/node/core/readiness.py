@@ -97,9 +97,14 @@ def observe(core: NodeCore, now_ms: float, *, replicas: bool) -> Observation:
         return routes.is_led(shard) and routes.reachable_leader(shard) is not None
 
     in_contact = core.metadata.current.version > 0 and any(has_leader(each.shard) for each in core.routing.map.shards)
-    behind = blocked = probed = False
-    builders = core.replica_set.changes.builds.builders(None, now_ms) | {core.node} if replicas else ()
-    for replica in core.replicas.values() if replicas and in_contact else ():
+    if not (replicas and in_contact):
+        return Observation(in_contact, routes.unreachable_leaders.sends_away, behind=False, blocked=False, probed=False)
+
+    behind = False
+    blocked = False
+    probed = False
+    builders = core.replica_set.changes.builds.builders(None, now_ms) | {core.node}
+    for replica in core.replicas.values():
         target = replica.raft.catch_up_index
         health = replica.health
         if replica.is_building and has_leader(replica.id):

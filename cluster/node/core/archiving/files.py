@@ -396,7 +396,9 @@ class FileShipper:
         """Flag a file as archived and notify the followers, so that no other node uploads it again."""
         self._files.note_archived(shipment.hash, self._context.turn.batch)
         replica = self._replicas.get(shipment.shard)
-        for _, node in () if replica is None else replica.raft.configuration.places:
+        if replica is None:
+            return
+        for _, node in replica.raft.configuration.places:
             if node != self._context.node and node in self._context.connected:
                 self._context.turn.send_now(node, FileArchived(shipment.hash))
 

@@ -78,8 +78,10 @@ class PackFetcher:
         for name in names:
             if cold_storage is not None and cold_storage.brings(name):
                 continue
+            live = None
             try:
-                live = None if name in replica.cache.busy else replica.cache.find_even_if_cold(*name)
+                if name not in replica.cache.busy:
+                    live = replica.cache.find_even_if_cold(*name)
             except ClusterError as error:
                 self._fail(replica, [name], error)
                 continue
@@ -118,9 +120,12 @@ class PackFetcher:
             return
 
         asked = self._packs.pop(pack, None)
-        bodies = dict(content.records) if asked is not None else {}
-        rows = {row[0]: StoredCommands(*row[1:]) for row in content.rows} if asked is not None else {}
-        for shard, name in asked.wanted if asked is not None else ():
+        if asked is None:
+            return
+
+        bodies = dict(content.records)
+        rows = {row[0]: StoredCommands(*row[1:]) for row in content.rows}
+        for shard, name in asked.wanted:
             replica = self._context.replicas.get(shard)
             if replica is None:
                 continue
@@ -140,7 +145,9 @@ class PackFetcher:
 
     def _refuse(self, pack: str, error: ClusterError) -> None:
         asked = self._packs.pop(pack, None)
-        for shard, name in asked.wanted if asked is not None else ():
+        if asked is None:
+            return
+        for shard, name in asked.wanted:
             replica = self._context.replicas.get(shard)
             if replica is not None:
                 self._fail(replica, [name], error)

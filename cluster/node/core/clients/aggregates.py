@@ -79,7 +79,9 @@ class _Round:
 
     def answer(self) -> bytes:
         """Encode the response for clients. An aggregate's result supplies its own `left_out`."""
-        left_out = min(self.left_out, 1) if self.question.hides_count else self.left_out
+        left_out = self.left_out
+        if self.question.hides_count:
+            left_out = min(left_out, 1)
         return msgspec.json.encode({"complete": self.complete, "left_out": left_out, **self.merged.result()})
 
 
@@ -227,12 +229,15 @@ class Aggregates:
                 raise Unavailable("the space's code changed while the query was waiting", retry_after_ms=20)
             shards = [shard for shard in self._routing.map.shards if shard.shard != SYSTEM_SHARD]
             merged: MergedResult
-            if page and not index:
+            if index:
+                merged = aggregate.page(index, page)
+                parts = [(shard, page) for shard in shards]
+            elif page:
                 after = msgspec.json.decode(page, type=str)
-                merged = changes = MergedChanges(mark_of(self._cluster_id, space, name), after, shards)
-                parts = changes.asked
+                merged = MergedChanges(mark_of(self._cluster_id, space, name), after, shards)
+                parts = merged.asked
             else:
-                merged = aggregate.page(index, page) if index else aggregate.total(hides_count)
+                merged = aggregate.total(hides_count)
                 parts = [(shard, page) for shard in shards]
         except ClusterError as error:
             self._answer(askers, b"", failure_for_clients(error), now_ms)
@@ -287,7 +292,9 @@ class Aggregates:
 
 def pieces_of(merged: MergedResult, part: bytes) -> list[bytes]:
     """Divide a partial result into what is merged at once. Pages have a size limit, and so does each measure."""
-    return merged.divide(part) if len(part) > MERGED_BYTES and isinstance(merged, AggregateTotal) else [part]
+    if len(part) > MERGED_BYTES and isinstance(merged, AggregateTotal):
+        return merged.divide(part)
+    return [part]
 
 
 _decode_part = msgspec.json.Decoder(PartialResult).decode

@@ -332,7 +332,8 @@ class LiveQueries:
         if question.scope is None:
             self._await_round(live, watcher)
         else:
-            self._permits.release(None if before is None else before.permit)
+            if before is not None:
+                self._permits.release(before.permit)
             self._request_permit(live, watcher, now_ms)
 
     def _await_round(self, live: _SharedQuery, watcher: _Watcher) -> None:

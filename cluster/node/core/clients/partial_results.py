@@ -200,4 +200,6 @@ class PartialResults:
         """Return the fields of the response that `merged` lacks (see `Found`)."""
         shards = self._shards.values()
         left_out = sum([shard.left_out for shard in shards])
-        return {"complete": all(shard.complete for shard in shards), "left_out": min(left_out, 1) if hides_count else left_out}
+        if hides_count:
+            left_out = min(left_out, 1)
+        return {"complete": all(shard.complete for shard in shards), "left_out": left_out}

@@ -71,9 +71,11 @@ class Routes:
     def leader(self, shard: ShardId) -> NodeId | None:
         """Return a shard's leader according to the local replica, or else according to heartbeats or a cached hint."""
         replica = self._replicas.get(shard)
-        if replica is not None and not replica.health.failed:
-            return self._node if replica.leads else self._followed_leader(replica)
-        return self._liveness.leader_of(shard, self._connected) or self._routing.hint_for(shard)
+        if replica is None or replica.health.failed:
+            return self._liveness.leader_of(shard, self._connected) or self._routing.hint_for(shard)
+        if replica.leads:
+            return self._node
+        return self._followed_leader(replica)
 
     def is_led(self, shard: ShardId) -> bool:
         """Return whether a shard is known to have a leader.
@@ -95,8 +97,14 @@ class Routes:
         configuration = replica.raft.configuration
         if replica.replica in configuration.voters or replica.replica in configuration.outgoing:
             return replica.leader_node
+
         vouched = self._liveness.leader_and_term(replica.id, self._connected)
-        return vouched[1] if vouched is not None and vouched[0] >= replica.raft.term else None
+        if vouched is None:
+            return None
+        term, leader = vouched
+        if term < replica.raft.term:
+            return None
+        return leader
 
     @property
     def _reachable(self) -> set[NodeId]:
@@ -110,7 +118,9 @@ class Routes:
     def reachable_leader(self, shard: ShardId) -> NodeId | None:
         """Return a shard's leader if it is known and reachable from this node."""
         leader = self.leader(shard)
-        return leader if leader == self._node or leader in self._reachable else None
+        if leader == self._node or leader in self._reachable:
+            return leader
+        return None
 
     def locate(self, shard: ShardId) -> NodeId | None:
         """Return the node to which a client's operation for a shard should be sent, or None if no candidate is reachable."""
@@ -142,7 +152,9 @@ class Routes:
             self.submit_here(shard, (node, stream), operations)
         elif node in self._connected:
             self.forwarded += len(operations)
-            traced = self._traces.leave((self._node, stream), node, operations) if self._traces.waiting else NO_ITEMS
+            traced = NO_ITEMS
+            if self._traces.waiting:
+                traced = self._traces.leave((self._node, stream), node, operations)
             self._turn.send_now(node, ForwardItem(shard, stream, operations, traced))
 
     def grant(self, node: NodeId, shard: ShardId, stream: int, watch: int, credit_bytes: int) -> None:

@@ -69,6 +69,12 @@ class AnalysedLoader:
         analysis: an error if the code was rejected, or the bundle itself if this process has already loaded it.
         """
         self._coming.discard(code_hash)
-        self._analyses[code_hash] = failure_of(analysis) if isinstance(analysis, ClusterError) else analysis
+        if isinstance(analysis, ClusterError):
+            self._analyses[code_hash] = failure_of(analysis)
+        else:
+            self._analyses[code_hash] = analysis
+
         if len(self._analyses) > ANALYSES_KEPT_MAX:
-            del self._analyses[next(iter(self._analyses))]
+            oldest = next(iter(self._analyses))
+            del self._analyses[oldest]
+        assert len(self._analyses) <= ANALYSES_KEPT_MAX, "results arrive one at a time, so one eviction is enough"

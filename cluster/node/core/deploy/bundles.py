@@ -106,7 +106,9 @@ class BundleFetch:
 
     def _request(self, peer: NodeId, code_hash: bytes, now_ms: float, turn: ReadyBuilder) -> None:
         waits = self._unanswered.setdefault(code_hash, {})
-        size = min(2 * waits[peer].size, EXPECTED_BYTES << DOUBLINGS_MAX) if peer in waits else EXPECTED_BYTES
+        size = EXPECTED_BYTES
+        if peer in waits:
+            size = min(2 * waits[peer].size, EXPECTED_BYTES << DOUBLINGS_MAX)
         waits[peer] = self._links.of(peer).expect(size, now_ms)
         turn.send_bulk(peer, BundleRequest(code_hash))
 

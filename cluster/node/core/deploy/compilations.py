@@ -105,7 +105,10 @@ class CompilationExchange:
         if code_hash not in self._compilations.own:
             self._compilations.own.add(code_hash)
             interested = self._pacer.neighbors() | self._askers.pop(code_hash, set())
-            for peer in sorted(self._connected & interested if self._pacer.enabled else self._connected):
+            peers = self._connected
+            if self._pacer.enabled:
+                peers = peers & interested
+            for peer in sorted(peers):
                 self._turn.send_now(peer, self._report(code_hash))
         return True
 
@@ -161,7 +164,9 @@ class CompilationExchange:
             if self._compilations.revision != revision:
                 self.touch_watched()
 
-            peers = self._pacer.neighbors() if self._pacer.enabled else self._peers
+            peers: Iterable[NodeId] = self._peers
+            if self._pacer.enabled:
+                peers = self._pacer.neighbors()
             unheard = [peer for peer in peers if not self._compilations.has(peer, code_hash)]
             if own and not unheard:
                 self._settle(code_hash)

@@ -94,9 +94,11 @@ class MetadataSync:
         for node in sorted(set(peers).difference(self._peers)):
             self._turn.send_bulk(node, MetadataReply(encoded))  # so that a removed node learns of its removal
 
-        shard_map = None if metadata.shard_map is None else ShardMap(metadata.shard_map)
-        if shard_map is not None and metadata.recoveries[-1:] != before.recoveries[-1:]:
-            self._routing.reset(shard_map)
+        shard_map = None
+        if metadata.shard_map is not None:
+            shard_map = ShardMap(metadata.shard_map)
+            if metadata.recoveries[-1:] != before.recoveries[-1:]:
+                self._routing.reset(shard_map)
         self._tell_parts(shard_map)
         if metadata.held_alarms != before.held_alarms:
             self._schedule.ready.update(dict.fromkeys(self._replicas))  # their alarms are now due at different times

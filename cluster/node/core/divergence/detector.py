@@ -110,7 +110,9 @@ class DivergenceDetector:
         if self._follower.ready:
             return 0.0
 
-        for shard in self._busy & self._replicas.keys() if self._busy else ():
+        if not self._busy:
+            return due
+        for shard in self._busy & self._replicas.keys():
             state = self._states[shard]
             if state.comparison is not None:
                 due = min(due, state.comparison.until_ms)
@@ -131,8 +133,9 @@ class DivergenceDetector:
         node = replica.leader_node
         if replica.serves:
             state = self._states.get(replica.id)
-            for item in list(state.ahead.values()) if state is not None else ():
-                self.on_applied(replica, item, now_ms, turn)
+            if state is not None:
+                for item in list(state.ahead.values()):
+                    self.on_applied(replica, item, now_ms, turn)
         elif leader is not None and node in self._connected and replica.digest.reported != replica.digest.index:
             turn.send_now(node, replica.tell_applied(leader))
 

@@ -86,7 +86,9 @@ class _Download:
         """When to give up on the source, unless the next chunk arrives."""
         if self.wait is None:
             return math.inf
-        return -math.inf if self.is_cut else self.wait.ends_ms(ANSWER_MS)
+        if self.is_cut:
+            return -math.inf
+        return self.wait.ends_ms(ANSWER_MS)
 
     def switch_to(self, source: NodeId | None) -> None:
         """Abandon the outstanding requests, and continue with another source."""
@@ -200,7 +202,9 @@ class FileFetcher:
         window = receipt.window
         share = WINDOW_BYTES_MAX // sum(other.source == receipt.source for other in self._open.values())
         receipt.due_ms = math.inf
-        while (number := receipt.number + len(window)) < part_count(receipt.size) and window.has_room(share):
+        for number in range(receipt.number + len(window), part_count(receipt.size)):
+            if not window.has_room(share):
+                break
             ready_ms = self._charge(hash, receipt, number, now_ms)
             if ready_ms > now_ms:
                 receipt.due_ms = ready_ms
@@ -218,7 +222,9 @@ class FileFetcher:
         if number > receipt.charged:
             self._rate.charge((number - receipt.charged) * PART_BYTES, now_ms)
             receipt.charged = number
-        return now_ms if hash in self._promised or not number else self._rate.ready_at_ms(now_ms)
+        if hash in self._promised or not number:
+            return now_ms
+        return self._rate.ready_at_ms(now_ms)
 
     def _next_source(self, hash: str, receipt: _Download) -> NodeId | None:
         """Choose the next node to ask for a file.

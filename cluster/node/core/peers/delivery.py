@@ -100,12 +100,17 @@ class Delivery:
     @property
     def _tested_bytes(self) -> int:
         arrived = self._lanes[Lane.BULK].arrived
-        return arrived.size - (self._test_from.size if arrived.connection == self._test_from.connection else 0)
+        if arrived.connection != self._test_from.connection:
+            return arrived.size
+        return arrived.size - self._test_from.size
 
     @property
     def verdict(self) -> bool | None:
         """The value of `Receipt.blocked`."""
-        return None if self.suspect and not self.blocked else self.blocked
+        assert self.suspect or not self.blocked, "a blocked path stays suspect until it passes a test"
+        if self.suspect and not self.blocked:
+            return None
+        return self.blocked
 
     @property
     def needs_padding(self) -> bool:

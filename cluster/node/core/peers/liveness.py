@@ -744,7 +744,9 @@ class NodeLiveness:
     def round_trip_ms(self, node: NodeId) -> float:
         """Return the network's round trip to a peer. It is 0 if unknown, as for a peer of a release before 0.8."""
         peer = self._peers.get(node)
-        return peer.round_trip.ms if peer else 0.0
+        if peer is None:
+            return 0.0
+        return peer.round_trip.ms
 
     def expected_ms(self, node: NodeId) -> float:
         """Like `heard_ms`, plus any pause that the peer has announced. The result may be in the future."""
@@ -810,7 +812,9 @@ class GroupLiveness:
 
     def round_trip_ms(self, peer: ReplicaId) -> float:
         node = self._members.node_of(peer)
-        return self._liveness.round_trip_ms(node) if node is not None else 0.0
+        if node is None:
+            return 0.0
+        return self._liveness.round_trip_ms(node)
 
     def promised_until_ms(self, peer: ReplicaId, term: Term) -> float:
         node = self._members.node_of(peer)

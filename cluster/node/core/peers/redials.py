@@ -64,6 +64,8 @@ class Redials:
 
         if now_ms < self._answered_ms + GRACE_TIMEOUTS * self._timeout_ms + round_trip_ms:
             return Remedy.WAIT
+
+        assert self._probed_ms is not None, "only the answer to a probe leads to a redial"
         self._probed_ms = None
         self._answered_ms = None
         self._resumes_ms = now_ms + self._backoff * self._timeout_ms

@@ -88,7 +88,11 @@ def _change(before: Callers, after: Callers) -> float:
     """Return the fraction of the calls that has moved to other gateways. A much larger or smaller sample counts as a change."""
     calls_before = sum(calls for _, calls in before)
     calls_after = sum(calls for _, calls in after)
+    assert calls_after > 0, "only a sample with enough calls is compared"
+
     shares_before = {gateway: calls / calls_before for gateway, calls in before}
     moved = sum(max(0.0, calls / calls_after - shares_before.get(gateway, 0.0)) for gateway, calls in after)
     is_resized = max(calls_before, calls_after) >= 2 * min(calls_before, calls_after)
-    return max(moved, REPORTED_CHANGE) if is_resized else moved
+    if is_resized:
+        return max(moved, REPORTED_CHANGE)
+    return moved

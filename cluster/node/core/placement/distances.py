@@ -85,4 +85,7 @@ class Distances:
     def _publish(self) -> None:
         known = [(peer, distance.ms) for peer, distance in self._peers.items() if distance.ms is not None]
         self.far = frozenset(peer for peer, ms in known if ms)
-        self.round_trips = tuple(sorted(known)) if self.far else ()
+        if self.far:
+            self.round_trips = tuple(sorted(known))
+        else:
+            self.round_trips = ()

@@ -11,7 +11,6 @@ Invariant: a build never delays an election or a vote.
 
 from __future__ import annotations
 
-import math
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -70,11 +69,11 @@ class IndexBuilds:
 
     def builders(self, shard: ShardId | None, now_ms: float) -> set[NodeId]:
         """Return the peers that are building an index of this shard, or of any if it is None."""
-        return {
-            node
-            for node, heard in self._heard_ms.items()
-            if (max(heard.values()) if shard is None else heard.get(shard, -math.inf)) > now_ms - KNOWN_MS
-        }
+        if shard is None:
+            heard_ms = {node: max(heard.values()) for node, heard in self._heard_ms.items()}
+        else:
+            heard_ms = {node: heard[shard] for node, heard in self._heard_ms.items() if shard in heard}
+        return _recent(heard_ms, now_ms)
 
     def declines_transfer(self, replica: ShardReplica, leader: NodeId, now_ms: float) -> bool:
         """Return whether a replica declines its leader's transfer because of a build. If so, announce the build first."""

@@ -392,7 +392,9 @@ class ReplicaLifecycle:
         for shard in self._held.unnamed:
             known = self._routing.map.get(shard)
             replica = self._replicas[shard]
-            for placement in known.replicas if known is not None else ():
+            if known is None:
+                continue
+            for placement in known.replicas:
                 if placement.node in connected:
                     self._turn.send_now(placement.node, InquiryItem(shard, replica.replica))
 

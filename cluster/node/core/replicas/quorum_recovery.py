@@ -413,7 +413,9 @@ class QuorumRecovery:
             for node in nodes
         }
 
-        for shard, replica in self._replicas.items() if self._barred else ():
+        if not self._barred:
+            return frozenset(lost)
+        for shard, replica in self._replicas.items():
             now = surviving(replica)
             voters = frozenset((*now.voters, *now.outgoing))
             if not has_quorum(voters - self._barred, now.voters, now.outgoing) and not has_leader(shard):

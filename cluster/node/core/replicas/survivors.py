@@ -249,7 +249,10 @@ class Survivors:
             is_here = each.shard == shard.shard or (each.shard != SYSTEM_SHARD and _owns(shard, document))
             if each.right and self._node in each.wrong and is_here and not _has_reached(read, document, each.epoch + 1):
                 yield DocumentEntry(str(document), LogIndex(each.log_index))
-        for heal in refused if shard.shard != SYSTEM_SHARD else ():
+
+        if shard.shard == SYSTEM_SHARD:
+            return
+        for heal in refused:
             if _owns(shard, heal.document) and not _has_reached(read, heal.document, heal.epoch):
                 yield DocumentEntry(str(heal.document), heal.entry)
 

@@ -65,7 +65,8 @@ class LogRetention:
             return
         expired = context.slice()
         while self._reopened:
-            if (replica := context.replicas.get(self._reopened.pop())) is not None and replica.health.may_apply:
+            replica = context.replicas.get(self._reopened.pop())
+            if replica is not None and replica.health.may_apply:
                 with context.work_for(replica):
                     if old := _last_before(replica, context.clocks.wall_ms(now_ms) - self._kept_ms):
                         replica.compact(now_ms, context.turn, old)
@@ -83,7 +84,9 @@ def _last_before(replica: ShardReplica, wall_ms: float) -> LogIndex:
     """Return the last retained entry that is older than `wall_ms`, or 0 if there is none."""
     indexes = _retained_indexes(replica)
     count = bisect_left(indexes, wall_ms, key=lambda index: _time_ms(replica, range(index, indexes.stop)))
-    return LogIndex(indexes[count - 1] if count else 0)
+    if not count:
+        return LogIndex(0)
+    return LogIndex(indexes[count - 1])
 
 
 def _time_ms(replica: ShardReplica, indexes: range) -> int:

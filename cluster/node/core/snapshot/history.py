@@ -270,15 +270,20 @@ class HistoryPuller:
         assert lacking is not None, "only missing history is requested"
         assert peer is not None, "a peer must be selected"
         node = replica.members.node_of(peer)
-        wait = None if node is None else self._links.of(node).expect(self._chunk_bytes, now_ms)
+        if node is None:
+            search.patience.record_request(now_ms, None)
+            return
+        wait = self._links.of(node).expect(self._chunk_bytes, now_ms)
         search.patience.record_request(now_ms, wait)
-        if node is not None:
-            head = (replica.id, replica.replica, peer)
-            after = (search.copy or lacking).after
-            partial = search.copy is not None
-            changed = replica.stored.changed
-            documents = None if partial or changed is None else changed.list_after(after)
-            turn.send_after_sync(node, HistoryPull(*head, lacking.first, lacking.last, after, partial, documents))
+
+        head = (replica.id, replica.replica, peer)
+        after = (search.copy or lacking).after
+        partial = search.copy is not None
+        changed = replica.stored.changed
+        documents = None
+        if not partial and changed is not None:
+            documents = changed.list_after(after)
+        turn.send_after_sync(node, HistoryPull(*head, lacking.first, lacking.last, after, partial, documents))
 
     def _handle_refusal(self, search: _Search, now_ms: float) -> None:
         assert search.peer is not None, "a request must be outstanding"

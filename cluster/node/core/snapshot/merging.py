@@ -40,8 +40,10 @@ def merge_newer(replica: ShardReplica, partial: PartialSnapshot, records: list[P
     """
     if replica.health.damaged or replica.stored.newest_entry <= partial.point:
         return MergedChunk(records)
+
+    last = records[-1][0] if records else None
     try:
-        own, cut_at = _read_own(replica, partial.after, records[-1][0] if records else None)
+        own, cut_at = _read_own(replica, partial.after, last)
     except StorageDamaged as error:
         replica.found_unreadable(error.message, turn)
         return MergedChunk(records)

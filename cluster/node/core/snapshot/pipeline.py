@@ -34,7 +34,8 @@ class Pipeline:
 
     @property
     def after(self) -> bytes:
-        """The name after which the next chunk starts. A chunk must be in flight."""
+        """The name after which the next chunk starts."""
+        assert self._ends, "a chunk is sent ahead only while another is in flight"
         return self._ends[-1]
 
     def may_send_ahead(self, bytes_max: int) -> bool:
@@ -60,6 +61,8 @@ class Pipeline:
         else:
             self._ends.clear()
             self._window.restart()
+        assert len(self._window) == len(self._ends), "the window must count exactly the chunks in flight"
+
         if not self._ends:
             self._is_held = False
         return not self._ends

@@ -135,12 +135,15 @@ class SnapshotReceiver:
         replica = incoming.replica
         partial = replica.stored.partial
         node = replica.members.node_of(incoming.sender)
-        wait = None if node is None else self._links.of(node).expect(self._chunk_bytes, now_ms)
+        if node is None:
+            incoming.patience.record_request(now_ms, None, again=again)
+            return
+        wait = self._links.of(node).expect(self._chunk_bytes, now_ms)
         incoming.patience.record_request(now_ms, wait, again=again)
-        if node is not None:
-            assert partial is not None, "a partial snapshot must exist"
-            head = (replica.id, replica.replica, incoming.sender, incoming.number)
-            turn.send_after_sync(node, SnapshotPull(*head, partial.point, partial.after))
+
+        assert partial is not None, "a partial snapshot must exist"
+        head = (replica.id, replica.replica, incoming.sender, incoming.number)
+        turn.send_after_sync(node, SnapshotPull(*head, partial.point, partial.after))
 
     def on_chunk(self, replica: ShardReplica, chunk: SnapshotChunk, now_ms: float, turn: ReadyBuilder) -> None:
         """Store a chunk. After the last one, install the snapshot."""

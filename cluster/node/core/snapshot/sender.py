@@ -275,7 +275,8 @@ class SnapshotSender:
             self._end(key, now_ms, turn, failed=True, notify_peer=True)
         else:
             transfer.heard_ms = now_ms
-            transfer.pull = pull if transfer.pipeline.note_request(pull.after, now_ms) else None
+            is_unsent = transfer.pipeline.note_request(pull.after, now_ms)
+            transfer.pull = pull if is_unsent else None
             if pull.after > transfer.after:
                 transfer.after = pull.after
                 self._taken_ms = now_ms
@@ -456,13 +457,16 @@ class SnapshotSender:
             later = hands_over or now_ms < replica.stored.inherits_until_ms
             offer = gap if can_send else None
             return HistoryChunk(*head, [], b"", False, True, pull.last, later=later, gap=offer)
+
         try:
             if pull.partial:
                 rows, through, read_bytes = replica.stored.read_intact_history(wanted, self._chunk_bytes)
             else:
                 rows, through, read_bytes = replica.stored.read_history(wanted, self._chunk_bytes, pull.documents)
         except StorageDamaged:
-            return HistoryChunk(*head, [], b"", False, True, pull.last, gap=None if pull.partial else gap)
+            offer = None if pull.partial else gap
+            return HistoryChunk(*head, [], b"", False, True, pull.last, gap=offer)
+
         self._bucket.charge(read_bytes, now_ms)
         end = replica.cache.interval[1]
         omitted = gap if pull.partial else None

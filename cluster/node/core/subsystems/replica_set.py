@@ -148,7 +148,9 @@ class ReplicaSet:
         saved = 0
         expired = context.slice()
         for each in [each for each in context.replicas if shard in (None, each)]:
-            for name in list(context.replicas[each].cache.unsaved) if each in context.replicas else ():
+            if each not in context.replicas:
+                continue
+            for name in list(context.replicas[each].cache.unsaved):
                 replica = context.replicas.get(each)  # a turn may have removed or replaced it
                 if replica is None or replica.health.damaged or replica.health.failed:
                     break

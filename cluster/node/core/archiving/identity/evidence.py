@@ -65,10 +65,14 @@ def gather_evidence(
     archive: the archive's id as stored in `ArchiveProgress`; empty if it has none.
     ends: the last archived index in each replica's timeline.
     """
-    notes = [
-        each.stored.read_archive_progress() if each.archive is None else each.archive.archived for each in replicas.values()
-    ]
-    notes += [note for each in stopped.values() if (note := each.archived) is not None]
+    notes = []
+    for replica in replicas.values():
+        if replica.archive is None:
+            notes.append(replica.stored.read_archive_progress())
+        else:
+            notes.append(replica.archive.archived)
+    notes += [each.archived for each in stopped.values() if each.archived is not None]
+
     logs = [_log_evidence(replica, ends[shard]) for shard, replica in sorted(replicas.items()) if shard in ends]
     logs += [_stopped_evidence(shard, each, ends[shard]) for shard, each in sorted(stopped.items()) if shard in ends]
     return Evidence(
