@@ -52,9 +52,10 @@ def resolve_node(config: NodeConfig) -> NodeConfig:
     _finish_moves(path)
 
     identity = load_directory_identity(path)
-    is_successor = identity is not None and _is_successor(identity.node_id, config.node_id)
-    name = identity.node_id if identity is not None and is_successor else config.node_id
-    if not is_successor and name in [each.node_id for each in config.initial_nodes]:
+    name = config.node_id
+    if identity is not None and _is_successor(identity.node_id, config.node_id):
+        name = identity.node_id
+    elif name in [each.node_id for each in config.initial_nodes]:
         return config
 
     # Unlike an initial node, a joining one waits for the cluster's verdict on its name before it creates a store.

@@ -154,7 +154,9 @@ async def send_until_answered(
     Raises ClusterError. If the command may have run or may still run, that is OutcomeUnknown, or Unavailable with `applied`
     unknown.
     """
-    operation.session = entropy(IDENTITY_BYTES) if keyed else b""
+    operation.session = b""
+    if keyed:
+        operation.session = entropy(IDENTITY_BYTES)
     began_s = asyncio.get_running_loop().time()
     in_doubt = False
 
@@ -166,6 +168,7 @@ async def send_until_answered(
         failure = reply.failure
         if failure is None:
             return reply
+
         last = error_of(failure)
         if not failure.retryable and failure.reason != also_retry:
             raise last

@@ -58,23 +58,27 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
             leaderless.append(shard.shard)
         if not alive.issuperset([placement.node for placement in shard.replicas]):
             under_replicated.append(shard.shard)
+
     maintenance = current_maintenance(context)
     lagging = lagging_replicas(context)
     problems = peer_problems(context)
     blocked_links = core.network.paths.list_blocked()
     is_blocked = any(not is_router(sender) and not is_router(receiver) for sender, receiver in blocked_links)
     map_conflicts = context.map_conflicts()
+
     voters = [each async for each in in_pieces(voters_by_shard(core))]
     tolerance = Tolerance(voters, alive)
     stopped = set(tolerance.stopped)
     no_help = frozenset(each.node for each in lagging).union(context.peer_refusals())
     # These nodes are alive, but do not count toward a quorum.
     useful = Tolerance(voters, alive, lambda shard: no_help) if no_help else tolerance
+
     replaying = replaying_replicas(context)
     is_full = bool(core.clients.routes.storage_full or core.files.no_room)
     is_store_missing = context.is_store_missing()
     ahead_ms, right_in_ms = await documents_ahead(core)
     served = not leaderless and not under_replicated and core.metadata.current.version > 0
+
     access = core.metadata.current.access
     is_observer = not access.secure or access.allows(Principal.parse(principal), Role.OBSERVER)
     is_operator = not access.secure or access.allows(Principal.parse(principal), Role.OPERATOR)
@@ -143,7 +147,8 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
 def _round_trips_us(core: NodeCore) -> dict[NodeId, int]:
     """Return the measured round trips to the peers and routers that respond."""
     peers = [peer for peer in (*core.context.peers, *core.context.routers) if core.liveness.acknowledges(peer)]
-    return {peer: round(1000 * ms) for peer in peers if (ms := core.liveness.round_trip_ms(peer))}
+    round_trips_ms = {peer: core.liveness.round_trip_ms(peer) for peer in peers}
+    return {peer: round(1000 * ms) for peer, ms in round_trips_ms.items() if ms}
 
 
 async def list_nodes(context: AdminContext, request: Row) -> Row:
@@ -226,11 +231,10 @@ def voters_by_shard(core: NodeCore) -> Iterator[tuple[ShardId, Voters]]:
         source = replica.raft.configuration if replica is not None and newer else shard.replicas
         voters = known.get(source)
         if voters is None:
-            voters = (
-                _voters_of(source)
-                if isinstance(source, Configuration)
-                else (frozenset(placement.node for placement in source),)
-            )
+            if isinstance(source, Configuration):
+                voters = _voters_of(source)
+            else:
+                voters = (frozenset(placement.node for placement in source),)
             known[source] = voters
         yield shard.shard, voters
 
@@ -289,7 +293,9 @@ def _clocks_ahead_ms(core: NodeCore) -> Mapping[NodeId, int]:
 def _lost_code(core: NodeCore) -> list[Row]:
     """Return the code that this node cannot obtain, current code first."""
     rows: dict[bytes, Row] = {code: {"code_hash": code, "spaces": [], "current": False} for code in core.code.find_lost()}
-    for space in core.metadata.current.spaces if rows else ():
+    if not rows:
+        return []
+    for space in core.metadata.current.spaces:
         for code in rows.keys() & {each.code_hash for each in space.all_deployments}:
             rows[code]["spaces"].append(space.name)
             rows[code]["current"] |= code in space.served_codes

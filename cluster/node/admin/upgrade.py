@@ -22,9 +22,11 @@ async def find_peers_below(context: AdminContext, version: int) -> dict[str, int
 
     A node that is down must not block deployments, so the result omits it, and the routers that only it knows.
     """
-    is_required = version <= required_version(context.core.metadata.current)
-    others = [] if is_required else [node for node in context.versions() if node != context.core.node]
-    return _peers_below(context, version, await asyncio.gather(*[_fetch_routers(context, node) for node in others]))
+    others = []
+    if version > required_version(context.core.metadata.current):
+        others = [node for node in context.versions() if node != context.core.node]
+    routers = await asyncio.gather(*[_fetch_routers(context, node) for node in others])
+    return _peers_below(context, version, routers)
 
 
 def _peers_below(context: AdminContext, version: int, remote: list[_Versions | None]) -> dict[str, int]:

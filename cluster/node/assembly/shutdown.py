@@ -32,7 +32,13 @@ class Shutdown:
 
     def add_unless_failed(self, step: Step) -> None:
         """Add a step that is skipped after any failure, such as one that marks the shutdown clean."""
-        self.add(lambda: None if self._has_failed else step())
+
+        def run_unless_failed() -> object:
+            if self._has_failed:
+                return None
+            return step()
+
+        self.add(run_unless_failed)
 
     async def run(self) -> None:
         """Run the remaining steps. Raises the last error, if any step fails."""
@@ -53,7 +59,8 @@ class Shutdown:
 
     async def _run_step(self, step: Step) -> None:
         try:
-            if inspect.isawaitable(result := step()):
+            result = step()
+            if inspect.isawaitable(result):
                 await result
         except BaseException:
             self._has_failed = True

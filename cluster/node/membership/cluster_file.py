@@ -98,9 +98,11 @@ def load_cluster_file(path: Path) -> ClusterFile | None:
 
 def _read_settings(found: dict[str, Any], first: tuple[InitialNode, ...]) -> InitialSettings | None:
     """Return the stored settings. Releases before 0.8 omit them, but have their values in the file of an initial node."""
-    if "settings" in found:
-        return msgspec.convert(found["settings"], InitialSettings) if found["settings"] is not None else None
-    return make_initial_settings(first, found["shard_count"], found["replication_factor"], enforced=False) if first else None
+    if found.get("settings") is not None:
+        return msgspec.convert(found["settings"], InitialSettings)
+    if "settings" not in found and first:
+        return make_initial_settings(first, found["shard_count"], found["replication_factor"], enforced=False)
+    return None
 
 
 def store_cluster_file(path: Path, cluster_file: ClusterFile) -> None:

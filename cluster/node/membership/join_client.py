@@ -100,7 +100,8 @@ async def probe(host: str, port: int, introduction: Introduction, shown: JoinCre
 
     shown: credentials that trust only the current CA, or None in a plain cluster.
     """
-    check_accepted(*await introduce(host, port, introduction, shown.tls if shown is not None else None), f"{host}:{port}")
+    tls = None if shown is None else shown.tls
+    check_accepted(*await introduce(host, port, introduction, tls), f"{host}:{port}")
 
 
 def make_probe(introduction: Introduction, claim: NameClaim | None) -> Introduction:

@@ -23,8 +23,15 @@ _log = logging.getLogger(__name__)
 def find_misaligned(core: NodeCore) -> list[ShardId]:
     """Return the shards whose local replica owns other keys than the cluster's shard map says."""
     state = core.metadata.current.shard_map
-    pairs = ((known, core.replicas.get(known.shard)) for known in (state.shards if state is not None else ()))
-    return sorted(known.shard for known, replica in pairs if replica is not None and replica.shard.start != known.start)
+    if state is None:
+        return []
+
+    misaligned = []
+    for known in state.shards:
+        replica = core.replicas.get(known.shard)
+        if replica is not None and replica.shard.start != known.start:
+            misaligned.append(known.shard)
+    return sorted(misaligned)
 
 
 class MapCheck:

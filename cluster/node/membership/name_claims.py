@@ -48,11 +48,15 @@ def find_loser(
         # A sender without a quorum counts, because it may have the last copy, unless this cluster has replaced it as well.
         sender = registry.find(nodes, introduction.node)
         is_replaced = sender is not None and (not sender.belongs or sender.directory.hex() not in ("", introduction.directory))
-        return Loser.RECEIVER if claim.directory and (claim.serves or not is_replaced) else None
+        if claim.directory and (claim.serves or not is_replaced):
+            return Loser.RECEIVER
+        return None
 
     # Unrelated clusters use the same names, and networks reassign addresses. On one machine, a single port may recur by chance.
     if not claim.serves or not is_at_origin or claim.gossip_port != own.gossip_port:
         return None
     if claim.created_ms <= own.created_ms:
         return Loser.RECEIVER
-    return Loser.SENDER if own.serves and not claim.directory else None
+    if own.serves and not claim.directory:
+        return Loser.SENDER
+    return None

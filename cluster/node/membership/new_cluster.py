@@ -26,8 +26,10 @@ def new_cluster(config: NodeConfig, known_id: bytes = b"") -> ClusterFile:
         cluster_id = blake2b(b"%b%d" % (cluster_id, shard_count), digest_size=16, person=b"moot shards").digest()
     if hosts_to_separate(listed, config.replication_factor) and cluster_id != known_id:
         cluster_id = _separated_cluster_id(listed, shard_count)
-    # An existing cluster may have been created with other values than today's.
-    settings = None if known_id else make_initial_settings(listed, shard_count, config.replication_factor, enforced=True)
+
+    settings = None
+    if not known_id:  # an existing cluster may have been created with other values than today's
+        settings = make_initial_settings(listed, shard_count, config.replication_factor, enforced=True)
     return ClusterFile(cluster_id, listed, shard_count, config.replication_factor, listed, settings)
 
 

@@ -55,8 +55,10 @@ class SplitBrainDetector:
 
     def find_claim(self, host: str, port: int) -> NameClaim | None:
         """Return this cluster's claim on the member at a peer address, if there is one."""
-        member = next((each for each in self._peers if (each.host, each.peer_port) == (host, port)), None)
-        return self._make_claim(member) if member is not None else None
+        for member in self._peers:
+            if (member.host, member.peer_port) == (host, port):
+                return self._make_claim(member)
+        return None
 
     def check_claim(self, introduction: Introduction) -> None:
         """Judge the claim in an authenticated introduction. Raises WrongCluster if either side must stop."""
@@ -89,7 +91,8 @@ class SplitBrainDetector:
             silent = [(each.host, each.peer_port) for each in peers if each.node not in responsive]
             is_alone = bool(self._core.metadata.current.nodes) and not peers
 
-            for rejection in await asyncio.gather(*map(self._fetch_rejection, self._join if is_alone else silent)):
+            addresses = self._join if is_alone else silent
+            for rejection in await asyncio.gather(*map(self._fetch_rejection, addresses)):
                 if rejection is not None and is_alone:
                     raise rejection
                 if rejection is not None and CONTESTED in rejection.details:

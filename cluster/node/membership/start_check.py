@@ -29,7 +29,7 @@ from cluster.foundation.logs import log_event
 from cluster.node.core import node_metadata
 from cluster.node.membership.cluster_file import ClusterFile
 from cluster.node.membership.data_directory import STORE, load_directory_identity
-from cluster.node.membership.join_client import JoinResponse, introduce_to
+from cluster.node.membership.join_client import JoinCredentials, JoinResponse, introduce_to
 from cluster.node.transport.patience import patience
 from cluster.shard.map.map import BOOTSTRAP_NODES_MAX
 from cluster.shard.storage.rocks import check_unused
@@ -71,7 +71,11 @@ async def ask_to_start(
             f"second one; to add this node to that cluster, replace initial_nodes with --join {address}; the nodes of a new "
             "cluster need the same initial_nodes and the same secrets_file"
         )
-    return credentials.renew(path, most_agreed(answers)[0]) if credentials is not None and answers else credentials
+
+    if credentials is None or not answers:
+        return credentials
+    agreed, _ = most_agreed(answers)
+    return credentials.renew(path, agreed)
 
 
 def most_agreed(answers: Sequence[JoinResponse]) -> tuple[JoinResponse, int]:
@@ -97,7 +101,10 @@ class _StartCheck:
         self._store = store
         self._is_empty = is_empty
         self._credentials = credentials
-        self._shown = credentials.for_introduction(self._cluster_id, config.node_id) if credentials is not None else None
+        self._shown: JoinCredentials | None = None
+        if credentials is not None:
+            self._shown = credentials.for_introduction(self._cluster_id, config.node_id)
+
         self._join = [split_address(address) for address in config.join]
         own = config.advertised_host, config.advertised_peer_port  # a copy of this node may respond at its old address
         peers = [(each.host, each.peer_port) for each in cluster_file.peers if (each.host, each.peer_port) != own]

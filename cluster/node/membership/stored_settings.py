@@ -65,7 +65,9 @@ def _find_ineffective(
             why += f"; to raise it once there are enough nodes, run `moot shards replicate {config.replication_factor}`"
         yield "replication_factor", config.replication_factor, why
 
-    shard_count = cluster_file.settings.values.get("shard_count") if cluster_file.settings is not None else None
+    shard_count = None
+    if cluster_file.settings is not None:
+        shard_count = cluster_file.settings.values.get("shard_count")
     if sources["shard_count"] != "default" and shard_count not in (None, str(config.shard_count)):
         why = f"the cluster was created with {shard_count}; to add shards, run `moot shards split`"
         yield "shard_count", config.shard_count, why

@@ -143,8 +143,10 @@ class ArchiveSource:
         """Yield, for each shard of a plan, an unreadable object that may prevent it from keeping later entries."""
         known = self._known.union(each.shard for each in self.histories)
         ends = {each.shard: (each.timeline, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
+        if not self.problems:
+            return
 
-        for order in plan.shards if self.problems else ():
+        for order in plan.shards:
             source = self._sources[order.archived] if order.origin is Origin.ARCHIVE and order.archived else None
             hiding = [*hiding_objects(self._catalog, order.shard, order.kept, known, source), *self._bases_of_ancestors(order)]
             has = order.extent.timeline, order.extent.index
@@ -400,9 +402,12 @@ def _common(archive: Archive, there: list[LogSegment], survivor: ShardRecovery) 
 
 def record_portions(archive: Archive, source: RestoreSource, order: ShardRecovery) -> Iterator[Records]:
     """Yield the shard's checkpoints from the base, in request-sized batches. Raises ArchiveDamaged and Unavailable."""
+    if source.base is None:
+        return
+
     portion: Records = []
     size = 0
-    for _, records in sound(archive.records(source.base)) if source.base is not None else ():
+    for _, records in sound(archive.records(source.base)):
         for stored, body in records:
             if order.shard == SYSTEM_SHARD or order.start <= key_hash(*document_of(stored)) < order.end:
                 if portion and size + len(body) > PORTION_BYTES:

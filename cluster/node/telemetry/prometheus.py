@@ -54,9 +54,10 @@ class NodeCollector(Collector):
             yield family
 
         for name, text in HISTOGRAMS.items():
-            buckets = [
-                ("+Inf" if math.isinf(seconds) else str(seconds), count) for seconds, count in self._times.cumulative_buckets()
-            ]
+            buckets = []
+            for seconds, count in self._times.cumulative_buckets():
+                bound = "+Inf" if math.isinf(seconds) else str(seconds)
+                buckets.append((bound, count))
             yield HistogramMetricFamily(name, text, buckets=buckets, sum_value=self._times.total_ms / 1000)
 
 

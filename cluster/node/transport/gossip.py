@@ -148,7 +148,11 @@ class GossipTransport:
         """Start listening and gossiping. Raises OSError if the address is in use. A failed or cancelled start keeps no port."""
         assert self._server is None, "started twice"
         sock = await bind_udp(self.host, self.port)
-        self._resolver.family = socket.AF_UNSPEC if is_dual_stack(self.host) and accepts_both(sock) else sock.family
+        if is_dual_stack(self.host) and accepts_both(sock):
+            self._resolver.family = socket.AF_UNSPEC
+        else:
+            self._resolver.family = sock.family
+
         try:
             await asyncio.get_running_loop().create_datagram_endpoint(lambda: _Datagrams(self), sock=sock)
             self._server = await create_server(self._accept, self.host, self.port)
@@ -440,9 +444,11 @@ class _Resolver:
         self._known[host] = (self._destination(family, cast(str, address[0])), clock_ms() + RESOLVED_MS)
 
     def _destination(self, family: int, address: str) -> str | None:
-        if self.family == socket.AF_UNSPEC:
-            return MAPPED_PREFIX + address if family == socket.AF_INET else address
-        return address if family == self.family else None  # uvloop raises an error for the other family
+        if self.family == socket.AF_UNSPEC and family == socket.AF_INET:
+            return MAPPED_PREFIX + address
+        if self.family in (socket.AF_UNSPEC, family):
+            return address
+        return None  # uvloop raises an error for the other family
 
 
 async def bind_udp(host: str, port: int) -> socket.socket:

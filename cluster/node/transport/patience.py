@@ -23,8 +23,12 @@ class _Timer:
         self.suspensions = 0
 
     def restart(self) -> None:
-        if self.timeout is not None and not self.timeout.expired():
-            self.timeout.reschedule(None if self.suspensions else asyncio.get_running_loop().time() + self.seconds)
+        if self.timeout is None or self.timeout.expired():
+            return
+        if self.suspensions:
+            self.timeout.reschedule(None)
+        else:
+            self.timeout.reschedule(asyncio.get_running_loop().time() + self.seconds)
 
 
 _timers: ContextVar[tuple[_Timer, ...]] = ContextVar("patience", default=())
@@ -61,5 +65,6 @@ def suspended() -> Iterator[None]:
         yield
     finally:
         for timer in timers:
+            assert timer.suspensions > 0, "a block resumes only the timers that it has suspended"
             timer.suspensions -= 1
             timer.restart()

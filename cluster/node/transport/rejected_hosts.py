@@ -26,6 +26,7 @@ class RejectedHosts:
         if host in self._attempts or len(self._attempts) < HOSTS_MAX:
             first_s, _ = self._attempts.get(host, (now_s, now_s))
             self._attempts[host] = first_s, now_s
+        assert len(self._attempts) <= HOSTS_MAX, "a full table admits no new host"
 
     def list_persistent(self, now_s: float) -> list[str]:
         """Return the hosts that keep trying."""

@@ -90,7 +90,9 @@ class InboundConnections:
     def count(self, node: NodeId, lane: Lane) -> Count:
         """Return what has arrived on a peer's current connection."""
         current = self._current.get((node, lane))
-        return UNCONNECTED if current is None else Count(current.age[1], current.frames_received, current.bytes_received)
+        if current is None:
+            return UNCONNECTED
+        return Count(current.age[1], current.frames_received, current.bytes_received)
 
     def abort_all(self) -> None:
         for task in self._introductions:
@@ -369,7 +371,9 @@ class Inbound(asyncio.Protocol):
             return
 
         self._local.counters.refuse(refusal)
-        address = unmap_address(self._transport.get_extra_info("peername")) if self._transport is not None else None
+        address = None
+        if self._transport is not None:
+            address = unmap_address(self._transport.get_extra_info("peername"))
         who = repr(who[:NAME_LOGGED_MAX])[1:-1] or self._node or "unknown peer"  # escape untrusted input
         reason = f"{refusal.value}: {why}" if why else refusal.value
         if refusal in (Refusal.UNPROVEN, Refusal.WRONG_CLUSTER):

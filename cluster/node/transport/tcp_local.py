@@ -123,7 +123,9 @@ class LocalEnd:
 
     def describe_differences(self, node: str, settings: InitialSettings | None) -> str:
         """Name the initial settings in which a peer differs from this node, if any."""
-        return self.settings.describe_differences(self.node, settings, node) if self.settings is not None else ""
+        if self.settings is None:
+            return ""
+        return self.settings.describe_differences(self.node, settings, node)
 
     def knows_newer(self, node: NodeId, boot_generation: int) -> bool:
         return boot_generation < self.generations.get(node, -1)

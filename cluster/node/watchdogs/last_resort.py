@@ -70,9 +70,13 @@ class Watchdog:
         """Stop measuring the running command, and return the function that continues. Call both while it is marked."""
         with self._lock:
             command = self._marker.running() if self._marker.active else None
-            is_measured = command is not None and command == self._command
-            used_ms = self._cpu_s() * 1000 - self._began_ms if is_measured else 0.0
-            steps = max(self._steps if is_measured else 0, METER.steps_charged if METER.runs else 0)
+            used_ms = 0.0
+            steps = 0
+            if command is not None and command == self._command:
+                used_ms = self._cpu_s() * 1000 - self._began_ms
+                steps = self._steps
+            if METER.runs:
+                steps = max(steps, METER.steps_charged)
             self._command = None
 
         def restore() -> None:

@@ -146,7 +146,9 @@ class RunawayGuard:
         """Stop measuring the running code, and return the function that continues its measurement."""
         run, began_s, before = self._first_look
         is_measured = METER.runs and run == METER.run
-        grown = self._resident() - before if is_measured else 0
+        grown = 0
+        if is_measured:
+            grown = self._resident() - before
         looked_s = self._looked_s
         stopped_s = self._cpu_s()
         self._first_look = _NO_RUN, began_s, before

@@ -110,7 +110,9 @@ class StuckReads:
         """Clear the mark of a read that pauses, and return the function that restores it."""
         read = self._named if self._page[0] else None
         self.end()
-        return self.end if read is None else partial(self.begin, read)
+        if read is None:
+            return self.end
+        return partial(self.begin, read)
 
     def wipe_page(self) -> None:
         """Remove the keys that earlier reads have left in the page. Call it between reads."""

@@ -37,7 +37,8 @@ class _Exchange:
 
     def __init__(self, call: Call) -> None:
         self.call = call
-        self.cpu_s = self.waited_s = 0.0
+        self.cpu_s = 0.0
+        self.waited_s = 0.0
         self.is_cancelled = False
         self.to_fiber: SimpleQueue[tuple[str, str] | CallOutcome | BaseException] = SimpleQueue()
         self.to_thread: SimpleQueue[tuple[bytes, int] | BaseException] = SimpleQueue()

@@ -30,7 +30,9 @@ async def incomplete_replicas(core: NodeCore, voters: Iterable[tuple[ShardId, Vo
     groups: dict[tuple[str, frozenset[NodeId]], list[ShardId]] = {}
     async for shard, halves in in_pieces(voters):
         own = [half for half in halves if core.node in half]
-        if own and (missing := _missing(core.replicas.get(shard), core.files, awaited, heirs)):
+        if not own:
+            continue
+        if missing := _missing(core.replicas.get(shard), core.files, awaited, heirs):
             for half in own:
                 groups.setdefault((missing, half), []).append(shard)
     return [

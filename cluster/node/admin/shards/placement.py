@@ -7,7 +7,7 @@ shards are frozen, so they stay frozen when the controller moves to another node
 from __future__ import annotations
 
 import msgspec
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.node.admin.context import AdminContext, Row, find_shard, serving_replica, to_row
@@ -67,6 +67,10 @@ def _with_plan(
         if only is None or shard == only
     ]
 
+    callers: str | UnsetType = UNSET
+    if only is not None:
+        callers = _callers(controller, ShardId(only))
+
     return msgspec.structs.replace(
         response,
         shards=tuple(shards),
@@ -75,14 +79,18 @@ def _with_plan(
         moves_waiting=sum(each.state is State.WAITING for each in plan.shards.values()),
         moves_finished=controller.move_times.finished,
         remaining_ms=int(remaining_ms) if remaining_ms is not None else UNSET,
-        callers=_callers(controller, ShardId(only)) if only is not None else UNSET,
+        callers=callers,
     )
 
 
 def _callers(controller: ControllerRunner, shard: ShardId) -> str:
     view = controller.view
-    report = view.shards.get(shard) if view is not None else None
-    return Latencies(view).describe(report) if view is not None and report is not None else ""
+    if view is None:
+        return ""
+    report = view.shards.get(shard)
+    if report is None:
+        return ""
+    return Latencies(view).describe(report)
 
 
 def _shard_placement(shard: ShardId, explained: Explanation, controller: ControllerRunner, now_ms: float) -> ShardPlacement:

@@ -40,11 +40,13 @@ def _check_nodes(context: AdminContext, factor: int) -> None:
     """Raise TooFewNodes unless the cluster can reach the factor. A mistake could not be undone, and would block restarts."""
     alive = {each.node for each in context.nodes() if each.state is State.ALIVE}
     members = [each for each in context.core.metadata.current.nodes if each.belongs]
-    unfit = {
-        each.node: each.standing.name.lower() if each.node in alive else "not alive"
-        for each in members
-        if each.node not in alive or each.standing is not MembershipState.ACTIVE
-    }
+    unfit = {}
+    for member in members:
+        if member.node not in alive:
+            unfit[member.node] = "not alive"
+        elif member.standing is not MembershipState.ACTIVE:
+            unfit[member.node] = member.standing.name.lower()
+
     count = len(members) - len(unfit)
     if count < factor:
         reasons = "".join(f"; {node} is {why}" for node, why in unfit.items())

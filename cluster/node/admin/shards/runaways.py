@@ -34,9 +34,9 @@ def parked_rows(core: NodeCore) -> Iterator[Row]:
         if replica is None or not replica.leads:
             continue
         for document, inquiry in inquiries.items():
-            if core.now_ms - inquiry.since_ms >= REPLY_MS and (
-                awaited := core.replica_set.aborts.blocking_nodes(replica, document)
-            ):
+            if core.now_ms - inquiry.since_ms < REPLY_MS:
+                continue
+            if awaited := core.replica_set.aborts.blocking_nodes(replica, document):
                 yield {
                     "shard_id": shard,
                     "raft_index": inquiry.query.index,

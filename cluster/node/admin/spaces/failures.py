@@ -73,7 +73,10 @@ async def list_failures(context: AdminContext, request: Row) -> Row:
             start = shard.end
         if after or found.failures:
             break
-    return _page(found, f"{start}:{after}" if shards and start < shards[-1].end else "")
+
+    if shards and start < shards[-1].end:
+        return _page(found, f"{start}:{after}")
+    return _page(found, "")
 
 
 def _parse_token(token: str) -> tuple[int, str]:
@@ -94,6 +97,7 @@ async def find_failures_as_leader(context: AdminContext, request: FindFailuresRe
     keys = [request.key]
     if not request.key:
         keys = failing_documents.keys(_cache_for(context.core, request), request.space, request.after, DOCUMENTS_PER_PAGE)
+
     failures: list[ListedFailure] = []
     for key in keys:
         cache = _cache_for(context.core, request)
@@ -104,7 +108,11 @@ async def find_failures_as_leader(context: AdminContext, request: FindFailuresRe
         elif request.key:
             raise UnknownDocument(f"{document} was never created")
         await asyncio.sleep(0)  # a checkpoint may be large
-    return FindFailuresResponse(tuple(failures), keys[-1] if len(keys) == DOCUMENTS_PER_PAGE else "")
+
+    after = ""
+    if len(keys) == DOCUMENTS_PER_PAGE:
+        after = keys[-1]
+    return FindFailuresResponse(tuple(failures), after)
 
 
 def _cache_for(core: NodeCore, request: FindFailuresRequest) -> DocumentCache:

@@ -44,17 +44,19 @@ async def read_local_page(context: AdminContext, operation: Operation) -> Export
     if page.next_page_token:
         return ExportPage(page.documents, f"{shard}:{page.next_page_token}")
     following = min((each for each in context.core.replicas if each > shard), default=None)
-    return ExportPage(page.documents, "" if following is None else f"{following}:")
+    if following is None:
+        return ExportPage(page.documents, "")
+    return ExportPage(page.documents, f"{following}:")
 
 
 def find_local_copies(context: AdminContext, operation: Operation) -> list[tuple[ShardReplica, ExportedDocument]]:
     """Return the copies of the document that an EXPORT operation names. The ranges of local replicas can overlap."""
-    return [
-        (replica, document)
-        for replica in context.core.replicas.values()
-        if _is_intact(replica) and replica.cache.owns(operation.space, operation.key)
-        for document in replica.read_server.reader.export_page(operation).documents
-    ]
+    copies = []
+    for replica in context.core.replicas.values():
+        if _is_intact(replica) and replica.cache.owns(operation.space, operation.key):
+            page = replica.read_server.reader.export_page(operation)
+            copies += [(replica, document) for document in page.documents]
+    return copies
 
 
 async def _read_replica(context: AdminContext, shard: ShardId, operation: Operation) -> ExportPage:

@@ -7,6 +7,7 @@ at which to continue, so the size of a shard does not make a call time out.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from itertools import count
 from typing import Final
 
@@ -38,8 +39,11 @@ async def find_pending(context: AdminContext, space: str, handlers: frozenset[st
     """Return the `handlers` that the pending work of any document needs. Raises ClusterError if a shard cannot be searched."""
     found: set[str] = set()
     for shard in context.core.routing.map.shards:
+        if shard.shard == SYSTEM_SHARD:
+            continue
         after: str | UnsetType = ""
-        while shard.shard != SYSTEM_SHARD and after is not UNSET and (wanted := tuple(sorted(handlers - found))):
+        while after is not UNSET and not found.issuperset(handlers):
+            wanted = tuple(sorted(handlers - found))
             request = FindPendingRequest(shard.shard, space, wanted, shard.end, after)
             response = await context.leaders.call(FIND_PENDING, shard.shard, request)
             found.update(response.handlers)
@@ -51,8 +55,11 @@ async def find_held(context: AdminContext, space: Space, fields: list[str], plan
     """Return the `fields` that hold a value in any document in the plan. Raises ClusterError if a shard cannot be searched."""
     found: set[str] = set()
     for shard in context.core.routing.map.shards:
+        if shard.shard == SYSTEM_SHARD:
+            continue
         after: str | UnsetType = ""
-        while shard.shard != SYSTEM_SHARD and after is not UNSET and (wanted := tuple(sorted({*fields} - found))):
+        while after is not UNSET and not found.issuperset(fields):
+            wanted = tuple(sorted({*fields} - found))
             request = FindHeldRequest(
                 shard.shard, space.name, wanted, plan.keys, plan.prefix, plan.percent, shard.end, space.deployments, after
             )
@@ -87,7 +94,10 @@ async def find_held_as_leader(context: AdminContext, request: FindHeldRequest) -
 
 async def _advance(context: AdminContext, request: FindPendingRequest | FindHeldRequest, scan: SpaceScan) -> str | UnsetType:
     """Run one call's slices of a scan. Return the key at which to continue, or UNSET if the scan is complete."""
-    for _ in count() if request.after is UNSET else range(SLICES_PER_CALL):
+    slices: Iterable[int] = range(SLICES_PER_CALL)
+    if request.after is UNSET:
+        slices = count()
+    for _ in slices:
         await context.code.run_long(lambda: scan.advance(_whole_replica(context.core, request).cache))
         await asyncio.sleep(0)
         if scan.complete:

@@ -324,7 +324,9 @@ class Catalog:
         """
         found = []
         for segment in source.entries:
-            for each in self.abandoned.get(segment.shard, ()) if segment.shard != shard else ():
+            if segment.shard == shard:
+                continue
+            for each in self.abandoned.get(segment.shard, ()):
                 index = each.isolation.index
                 kept = lineage_at(self.timelines, self.divisions, each.shard, self.cuts)
                 if segment.first <= index <= segment.last and kept is not None and kept.includes(each.timeline, each.until):

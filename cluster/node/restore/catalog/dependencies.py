@@ -194,7 +194,8 @@ def _entries(archive: Archive, loads: Sequence[Load]) -> Iterator[tuple[Load, Ru
     """Yield the entries of all loads in no particular order, reading each object once."""
     wanted: dict[str, list[tuple[Load, LogSegment]]] = {}
     for load in loads:
-        for segment in load.source.entries if isinstance(load.source, RestoreSource) else load.source:
+        segments = load.source.entries if isinstance(load.source, RestoreSource) else load.source
+        for segment in segments:
             wanted.setdefault(segment.name, []).append((load, segment))
     for name, pieces in sound(archive.logs(wanted)):
         for load, segment in wanted[name]:

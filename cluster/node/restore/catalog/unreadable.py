@@ -146,7 +146,9 @@ def _bases_of_successors(catalog: Catalog, shard: Shard, source: RestoreSource) 
 def _follows_target(catalog: Catalog, split: ArchivedSplit) -> bool:
     """Whether a split follows an entry that is later than the target time."""
     timeline = catalog.timelines.get((split.shard, split.timeline))
-    later = None if timeline is None else timeline.later_than(catalog.at_ms)
+    if timeline is None:
+        return False
+    later = timeline.later_than(catalog.at_ms)
     return later is not None and later.last <= split.at
 
 

@@ -160,11 +160,16 @@ def _narrow_bases(
 
     A recovery that loads a parent without its child's range logs no split, so only the next base narrows the source.
     """
+    if source is None:
+        return []
+
     bases: list[Base] = []
-    for each in () if source is None else chain([source], older_sources(catalog.timelines, catalog.divisions, source)):
-        if (history := ranges.history(shard, each)) is not None and history.end >= end:
+    for each in chain([source], older_sources(catalog.timelines, catalog.divisions, source)):
+        history = ranges.history(shard, each)
+        if history is not None and history.end >= end:
             return bases
-        bases += [] if each.base is None else [each.base]
+        if each.base is not None:
+            bases.append(each.base)
     return []
 
 

@@ -213,10 +213,11 @@ def restored_isolations(
     shard ID, those denote an unrelated command.
     """
     found = [replace(each, shard=shard) for shard, each in _isolated_in(catalog, sources, then)]
-    for shard, each in () if newest is None else _isolated_in(catalog, sources, newest):
-        lineage = lineage_at(catalog.timelines, catalog.divisions, ShardId(each.shard), NO_CUTS)
-        if lineage is not None and lineage.until(each.index) == sources[shard].lineage.until(each.index):
-            found.append(replace(each, shard=shard))
+    if newest is not None:
+        for shard, each in _isolated_in(catalog, sources, newest):
+            lineage = lineage_at(catalog.timelines, catalog.divisions, ShardId(each.shard), NO_CUTS)
+            if lineage is not None and lineage.until(each.index) == sources[shard].lineage.until(each.index):
+                found.append(replace(each, shard=shard))
     return tuple(dict.fromkeys(found))
 
 

@@ -27,8 +27,11 @@ def short_of_records(catalog: Catalog, layout: Layout, metadata: ClusterMetadata
     Each comes with the ID of the cluster from whose archive those entries were restored, or "" if only a recovery kept them.
     """
     assert metadata.shard_map is not None, "the layout is derived from it"
+    if not metadata.recoveries:
+        return {}
+
     found = {}
-    for shard in layout.shards if metadata.recoveries else ():
+    for shard in layout.shards:
         source = layout.sources[shard.shard]
         if _reaches_target(catalog, layout.histories[shard.shard].shard, source):
             continue

@@ -115,16 +115,19 @@ class ArchivedRanges:
         reshipped: whether `earlier` includes `reshipped_sources`, which have the ranges that the shard gave up in a recovery.
         """
         sources = [] if newest is None else [newest]
-        sources += earlier_sources(self._catalog.timelines, self._catalog.divisions, shard) if earlier else ()
+        if earlier:
+            sources += earlier_sources(self._catalog.timelines, self._catalog.divisions, shard)
+
         seen = set()
         for source in sources:
             history = self.history(shard, source)
             if history is not None and history not in seen:
                 seen.add(history)
                 yield history, source
-        for source in (
-            reshipped_sources(self._catalog.timelines, self._catalog.divisions, shard) if earlier and reshipped else ()
-        ):
+
+        if not (earlier and reshipped):
+            return
+        for source in reshipped_sources(self._catalog.timelines, self._catalog.divisions, shard):
             history = self.history(shard, source)
             if history is not None and not any(_includes(each, history) for each in seen):
                 seen.add(history)
