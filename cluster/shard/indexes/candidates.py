@@ -50,6 +50,7 @@ class Candidates:
 
     def descend(self) -> None:
         """Continue with the next lower level."""
+        assert self.lower, "a search ends at its last level"
         self.level = max(self.lower)
         self.remaining = self.lower.pop(self.level)
 
@@ -79,7 +80,7 @@ class Candidates:
 
     def _form_levels(self) -> Iterator[int]:
         """Sort the candidates into levels. While a pattern is unread, any of them may be the best."""
-        assert self.scores is not None
+        assert self.scores is not None, "the postings of the rarest pattern are read to their end"
         if self._unread or not self._wanted.sign:
             self.remaining = list(self.scores)
             yield 1 + len(self.scores) // COPIES_PER_COST
@@ -93,7 +94,9 @@ class Candidates:
             yield 1 + len(some) // MOVES_PER_COST
 
         self.remaining = levels.pop(self.level, [])
-        highest = abs(self._wanted.after[0]) if self._wanted.after else self.level
+        highest = self.level
+        if self._wanted.after:
+            highest = abs(self._wanted.after[0])
         self.lower = {score: numbers for score, numbers in levels.items() if score <= highest}
 
 

@@ -42,7 +42,8 @@ class _Groups:
         self.changed: dict[str, None] = {}
         self.start: str | None = ""
         self.encoded = b""
-        self.size_bytes = self._clean_bytes = 0
+        self.size_bytes = 0
+        self._clean_bytes = 0
 
     @property
     def is_current(self) -> bool:
@@ -53,7 +54,9 @@ class _Groups:
             return
         amount = self._measure.amount
         before = self._sums.pop(name, None)
-        if sums := [amount.read(amounts) for each in cohorts if (amounts := each.group(self._measure.id, name))]:
+        stored = (each.group(self._measure.id, name) for each in cohorts)
+        sums = [amount.read(amounts) for amounts in stored if amounts]
+        if sums:
             self._sums[name] = reduce(amount.add, sums)
         if self._sums.get(name) != before:
             self.encoded = b""
@@ -72,15 +75,19 @@ class _Groups:
         chunks = [each.groups(self._measure.id, limit, self.start) for each in cohorts]
         self.start = min([chunk[-1][0] + "\0" for chunk in chunks if len(chunk) == limit], default=None)
         self.encoded = b""
+
         for chunk in chunks:
             for name, amounts in chunk:
                 if self.start is None or name < self.start:
                     part = amount.read(amounts)
-                    self._sums[name] = amount.add(self._sums[name], part) if name in self._sums else part
+                    if name in self._sums:
+                        part = amount.add(self._sums[name], part)
+                    self._sums[name] = part
         return cost + sum(map(len, chunks))
 
     def finish(self) -> Raw:
         """Return the partial result, and update the size. The groups are sorted, so that equal results have equal bytes."""
+        assert not self.changed, "a result must not include an outdated sum"
         if not self.encoded:
             encoded = msgspec.json.encode(self._sums, order="sorted")
             self.encoded = encoded if self._measure.fits(self._sums) else b"null"
@@ -103,8 +110,11 @@ class RememberedGroups:
 
     def touch(self, entries: Iterable[Entry]) -> None:
         """Record the old and new entries of documents that have changed."""
-        for key, name in _groups_of(entries) if self._by_measure else ():
-            if (groups := self._by_measure.get(key)) is not None and name not in groups.changed:
+        if not self._by_measure:
+            return
+        for key, name in _groups_of(entries):
+            groups = self._by_measure.get(key)
+            if groups is not None and name not in groups.changed:
                 groups.changed[name] = None
                 groups.size_bytes += GROUP_BYTES + len(name)
                 self._resize(GROUP_BYTES + len(name))
@@ -128,6 +138,7 @@ class RememberedGroups:
 
     def _resize(self, grown_bytes: int) -> None:
         self.size_bytes += grown_bytes
+        assert self._by_measure or not self.size_bytes, "a measure that leaves returns all the memory that was counted for it"
         self._grow(grown_bytes)
 
 

@@ -19,8 +19,10 @@ def claim_indexes(engine: Engine, boot: int) -> bool:
         return keys.seal(Family.META, keys.META_INDEXES, b"%d %d %d" % (INDEX_FORMAT, TERMS_VERSION, number))
 
     # A store without a stamp has never had indexes.
-    if is_outdated := engine.get(Family.META, keys.META_INDEXES) not in (None, stamp(boot - 1)):
+    is_outdated = engine.get(Family.META, keys.META_INDEXES) not in (None, stamp(boot - 1))
+    if is_outdated:
         drop_indexes(engine)
+
     batch = Batch()
     batch.put(Family.META, keys.META_INDEXES, stamp(boot))
     engine.write(batch)
