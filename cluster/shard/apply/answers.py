@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -66,13 +66,7 @@ def failure_of_outcome(kind: int, code: int, answer: bytes) -> Failure | None:
     elif code == Code.BUDGET:
         error = BudgetExceeded.of(body.get("limit", "steps"), body.get("where", ""))
     elif code == Code.DENIED:
-        failed = {"error_id": body["error_id"]} if "error_id" in body else {}
-        by = "delete" if kind == CommandKind.DELETE and not failed else body.get("by", "")
-        if kind == CommandKind.ANSWER:
-            by = "ask"  # so that it is not disguised as a closed ask, whose answer a worker would undo
-        error = PermissionDenied((_FAILED if failed else DENIED_BY)[by], consumed="yes", **failed)
-        if by:
-            error.details["by"] = by
+        error = _denial_of(kind, body)
     elif code == Code.POISONED:
         error = Poisoned()
     else:
@@ -82,6 +76,25 @@ def failure_of_outcome(kind: int, code: int, answer: bytes) -> Failure | None:
         error.message += _KEPT
         error.details["kept"] = "yes"
     return failure_of(error)
+
+
+def _denial_of(kind: int, body: dict[str, Any]) -> PermissionDenied:
+    """Return the error for a command that a policy denied, or whose policy failed."""
+    has_failed = "error_id" in body
+    if kind == CommandKind.ANSWER:
+        by = "ask"  # so that it is not disguised as a closed ask, whose answer a worker would undo
+    elif kind == CommandKind.DELETE and not has_failed:
+        by = "delete"
+    else:
+        by = body.get("by", "")
+
+    if has_failed:
+        error = PermissionDenied(_FAILED[by], consumed="yes", error_id=body["error_id"])
+    else:
+        error = PermissionDenied(DENIED_BY[by], consumed="yes")
+    if by:
+        error.details["by"] = by
+    return error
 
 
 def answers_of(live: LiveDocument) -> Answers:
@@ -99,8 +112,11 @@ def of_stranger(live: LiveDocument, who: Principal, channel: str = "", payload: 
     instance = live.instance
     if instance is None or instance.admits(who):
         return None
-    guest = instance.adopted_guest(payload) if channel == ADOPT_CHANNEL else None
-    return None if guest is not None and instance.admits(guest) else PermissionDenied(DENIED_BY[""])
+    if channel == ADOPT_CHANNEL:
+        guest = instance.adopted_guest(payload)
+        if guest is not None and instance.admits(guest):
+            return None
+    return PermissionDenied(DENIED_BY[""])
 
 
 def deliver(origins: list[Origin], replies: dict[int, Reply], offsets: Iterable[int], turn: ReadyBuilder) -> None:
@@ -126,11 +142,13 @@ def reply_to_verdict(
 ) -> Reply:
     """Return the response to a command that the session table does not allow to run."""
     if verdict is Verdict.REPEAT:
-        assert stored is not None
+        assert stored is not None, "a repeat has a stored response"
         # A retry can name a different channel than the original command, so its channel does not prove that the gate ran.
         is_stranger = stored.code == Code.REFUSED and of_stranger(live, Principal.parse(sent.principal)) is not None
-        body = answers_of(live).redact(ANSWER_CHANNEL if is_stranger else sent.channel, sent.payload, stored.code, stored.body)
+        channel = ANSWER_CHANNEL if is_stranger else sent.channel
+        body = answers_of(live).redact(channel, sent.payload, stored.code, stored.body)
         return Reply(operation, stored.epoch, stored.index, body, failure_of_outcome(kind, stored.code, body))
+
     error: ClusterError
     if verdict is Verdict.INVALID:
         error = InvalidRequest("the sequence number must not be negative")

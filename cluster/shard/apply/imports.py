@@ -80,12 +80,14 @@ def check_order(
     if not 0 <= order.index <= INDEX_MAX:
         raise InvalidRequest(f"the index must be between 0 and {INDEX_MAX}")
     check_size(order.state)
+
     space = metadata.find_space(document.space)
-    code_hash = next(
-        (each.code_hash for each in (space.all_deployments if space else ()) if each.code_hash.hex() == order.code), None
-    )
+    code_hash = None
+    if space:
+        code_hash = next((each.code_hash for each in space.all_deployments if each.code_hash.hex() == order.code), None)
     if code_hash is None or not RULES[metadata.semantics].imports:  # the requesting node verified both, so this one is lagging
         raise CodeMissing(f"this node does not know yet that the code of {document} is deployed")
+
     order = msgspec.structs.replace(order, state=adopt_state(programs.get(code_hash), document, order.state))
     _check_absent(live, order)
     return code_hash, msgspec.json.encode(order)

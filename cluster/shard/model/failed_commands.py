@@ -67,7 +67,9 @@ class FailedCommands(Struct, array_like=True, frozen=True):
 
     def without(self, position: tuple[int, int]) -> FailedCommands:
         """Return the record without the entry at a position."""
-        dropped = None if self.dropped is None or self.dropped.position == position else self.dropped
+        dropped = self.dropped
+        if dropped is not None and dropped.position == position:
+            dropped = None
         return FailedCommands(tuple(each for each in self.kept if each.position != position), dropped)
 
     def without_series(self, series: str) -> FailedCommands:
@@ -78,7 +80,9 @@ class FailedCommands(Struct, array_like=True, frozen=True):
         """Return a record that only counts the failures, and so holds none of the document's data."""
         if not self.kept:
             return self
-        latest = self.dropped if self.dropped is not None and self.dropped.position > self.kept[-1].position else self.kept[-1]
+        latest: FailedCommand | Dropped = self.kept[-1]
+        if self.dropped is not None and self.dropped.position > latest.position:
+            latest = self.dropped
         return FailedCommands((), Dropped(latest.position, latest.time_ms, self._dropped_count + len(self.kept)))
 
     @property

@@ -135,7 +135,8 @@ class Space(Struct, frozen=True, array_like=True):
         if here < 0:
             return None
         back = deployments[here].withdrawn
-        for index in range(newest if directly else here + 1, newest + 1):
+        first = newest if directly else here + 1
+        for index in range(first, newest + 1):
             deployment = deployments[index]
             if index > here and not deployment.withdrawn and (deployment.returns or not back):
                 return deployment.code_hash if deployment.code_hash != code_hash else None
@@ -145,7 +146,9 @@ class Space(Struct, frozen=True, array_like=True):
         """Return the code that a document with listed code may yet pass through. A key of None stands for any document."""
         deployments = self.all_deployments
         here = max(index for index, deployment in enumerate(deployments) if deployment.code_hash == code_hash)
-        end = len(deployments) if key is None else self._newest(key) + 1
+        end = len(deployments)
+        if key is not None:
+            end = self._newest(key) + 1
         return [deployment.code_hash for deployment in deployments[here + 1 : end] if not deployment.withdrawn]
 
     def predecessors(self, code_hash: bytes) -> list[bytes]:
@@ -170,9 +173,8 @@ class Space(Struct, frozen=True, array_like=True):
         """
         deployments = self.all_deployments
         standing = [each for each in deployments[: self._newest(key) + 1] if not each.withdrawn]
-        lowest = (
-            version if len(deployments) >= DEPLOYMENTS_KEPT_MAX and deployments[0].deployed_ms > recovered_ms else version + 1
-        )
+        same_qualifies = len(deployments) >= DEPLOYMENTS_KEPT_MAX and deployments[0].deployed_ms > recovered_ms
+        lowest = version if same_qualifies else version + 1
         if standing[-1].version < lowest or not standing[-1].plan.includes(self.name, key):
             return []
         same = [each for each in standing if lowest <= each.version <= version]

@@ -105,9 +105,13 @@ class ProgramCache:
 
     def schema(self, code_hash: bytes) -> dict[str, Any]:
         """Return the schema of a bundle's class without compiling a WebAssembly module. Raises the errors of `get`."""
-        data = None if code_hash in self._programs else self._bundle(code_hash)
-        if data is not None and (bundle := decode(data)).manifest:
-            return read_schema(bundle)
+        if code_hash in self._programs:
+            return self.get(code_hash).schema()
+        data = self._bundle(code_hash)
+        if data is not None:
+            bundle = decode(data)
+            if bundle.manifest:
+                return read_schema(bundle)
         return self.get(code_hash).schema()
 
     def fingerprints(self, code_hash: bytes) -> Fingerprints | None:

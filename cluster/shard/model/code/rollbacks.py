@@ -64,15 +64,22 @@ def predict_rollback(space: Space, program: Callable[[bytes], Program], *, undoe
         return route_between(codes, before, after).renames(program)
 
     def logged_for(before: bytes, after: bytes) -> Renames:
-        return renames_of(before, after) if undoes_renames else {}
+        if not undoes_renames:
+            return {}
+        return renames_of(before, after)
 
     def reverts(code: bytes, renames: RenamesOf) -> bool:
         return goes_back(program(code), program(target), renames(code, target))
 
     returns = reverts(space.code_hash, logged_for)
-    reverting = [code for code in _withdrawn_codes(space) if reverts(code, logged_for)] if returns else []
+    reverting = []
+    if returns:
+        reverting = [code for code in _withdrawn_codes(space) if reverts(code, logged_for)]
     upgrades = [*((code, target) for code in reverting), *_skipped_upgrades(space)]
-    missed = [] if undoes_renames else [each for code in reverting for each in moved_fields(renames_of(code, target))]
+
+    missed = []
+    if not undoes_renames:
+        missed = [each for code in reverting for each in moved_fields(renames_of(code, target))]
     renamed = _distinct(old for _, old in missed if old)
 
     dropped: list[str] = []
@@ -83,9 +90,11 @@ def predict_rollback(space: Space, program: Callable[[bytes], Program], *, undoe
     reset = [name for code in reverting for name in fields_reset(program(code), program(target), logged_for(code, target))]
     reset += [new for new, _ in missed]
 
-    advice = _KEEPS.format(", ".join(renamed)) if renamed else ""
+    advice = ""
     if not returns and reverts(space.code_hash, renames_of):
         advice = _REVERTS
+    elif renamed:
+        advice = _KEEPS.format(", ".join(renamed))
     return RollbackEffects(returns, _distinct([*dropped, *renamed]), _distinct(reset), _distinct(warnings), advice)
 
 

@@ -65,7 +65,8 @@ def route_between(codes: Sequence[bytes], before: bytes, after: bytes) -> Route:
 
 def codes_between(codes: Sequence[bytes], ends: Iterable[bytes]) -> list[bytes]:
     """Return the codes on all routes between any two of `ends`."""
-    ancestries = [ancestry for end in dict.fromkeys(ends) if (ancestry := _ancestry(codes, end))]
+    found = [_ancestry(codes, end) for end in dict.fromkeys(ends)]
+    ancestries = [ancestry for ancestry in found if ancestry]
     fork = _fork(ancestries)
     return list(dict.fromkeys(code for ancestry in ancestries for code in ancestry[fork:]))
 
@@ -78,7 +79,9 @@ def route_back(space: Space, key: str, before: bytes, after: bytes) -> Route | N
     if not space.has_withdrawn(before):
         return None
     codes = codes_of(space.all_deployments)
-    return route_between(codes, before, after) if space.next_code(key, before) in _ancestry(codes, before) else None
+    if space.next_code(key, before) not in _ancestry(codes, before):
+        return None
+    return route_between(codes, before, after)
 
 
 def _fork(ancestries: list[list[bytes]]) -> int:

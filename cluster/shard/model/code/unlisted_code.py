@@ -47,7 +47,9 @@ class UnlistedCode:
                 return None  # the document cannot be loaded either
 
         candidates = space.entry_points(key, self._versions[code_hash], self.recovered_ms)
-        for target in candidates[-1:] if directly else candidates:
+        if directly:
+            candidates = candidates[-1:]
+        for target in candidates:
             if (code_hash, target) not in self._lossless:
                 try:
                     self._lossless[code_hash, target] = keeps_values(programs.get(code_hash), programs.get(target))
