@@ -140,7 +140,9 @@ class FairShareAccounting:
     def measured_ms(self, space_name: str, principal: str) -> float:
         """Return the average cost of a principal's commands, or of those in its space. It is 0 if none was measured."""
         space = self._spaces.get(space_name)
-        return 0.0 if space is None else space.principals.get(principal, space).each_ms or space.each_ms
+        if space is None:
+            return 0.0
+        return space.principals.get(principal, space).each_ms or space.each_ms
 
     def charge(self, now_ms: float, took_ms: float, costs: Costs) -> None:
         """Divide the time that an entry took among the senders of its commands, in proportion to their steps."""

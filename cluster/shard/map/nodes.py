@@ -197,11 +197,13 @@ def with_standing(nodes: Nodes, node: str, standing: MembershipState, now_ms: in
 
 def without(nodes: Nodes, lost: tuple[NodeId, ...], now_ms: int) -> Nodes:
     """Return the registry with permanently lost nodes removed. Raises UnknownNode, or InvalidRequest if none would remain."""
-    for name in lost if nodes else ():
+    if not nodes:
+        return nodes
+    for name in lost:
         before = get(nodes, name)
         if before.belongs:
             nodes = _with(nodes, msgspec.structs.replace(before, standing=MembershipState.REMOVED, since_ms=now_ms))
-    if nodes and not any(each.belongs for each in nodes):
+    if not any(each.belongs for each in nodes):
         raise InvalidRequest("the last node of a cluster stays")
     return nodes
 

@@ -58,7 +58,8 @@ def recovered_replica(highest: ReplicaId) -> ReplicaId:
 
 def restored_ends(recoveries: Iterable[Recovery]) -> dict[ShardId, LogIndex]:
     """Return, by shard, the last entry that a restore has copied from an archive."""
-    return {row.shard: row.last_index for each in recoveries if each.by == RESTORED_BY for row in each.shards}
+    restores = [each for each in recoveries if each.by == RESTORED_BY]
+    return {row.shard: row.last_index for restore in restores for row in restore.shards}
 
 
 def recorded_system_fork(recoveries: Iterable[Recovery]) -> LogIndex:

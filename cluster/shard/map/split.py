@@ -117,7 +117,10 @@ def apply_split(
     upper = Shard(split.child, split.at, parent.end, 1, replicas, configured)
     shards: list[Shard] = []
     for each in state.shards:
-        shards += [lower, upper] if each.shard == split.shard else [each]
+        if each.shard == split.shard:
+            shards += [lower, upper]
+        else:
+            shards.append(each)
     next_replica = max(state.next_replica, *[placement.replica + 1 for placement in replicas])
     plans = tuple(each for each in state.splits if each.shard != split.shard or (keeps_plan and each.at < split.at))
     return MapState(state.version + 1, next_replica, tuple(shards), plans)

@@ -77,10 +77,14 @@ class Following:
 
         for shard in shards:
             yield
-            to = _better_leader(draft, shard, loads) if shard not in splitting and self._may_move(draft, shard) else None
+            if shard in splitting or not self._may_move(draft, shard):
+                continue
+            to = _better_leader(draft, shard, loads)
             if to is None:
                 continue
-            misplaced = self._misplaced[shard] = self._track(draft, shard, before.get(shard))
+
+            misplaced = self._track(draft, shard, before.get(shard))
+            self._misplaced[shard] = misplaced
             if draft.now_ms < misplaced.due_ms:
                 draft.look_again(misplaced.due_ms)
             elif room:
@@ -107,16 +111,21 @@ class Following:
         return _Misplaced(leader, draft.now_ms + self._recent(shard, draft.now_ms).patience_ms)
 
     def _transfer(self, draft: Draft, shard: ShardId, to: NodeId, misplaced: _Misplaced) -> None:
+        assert draft.latencies.is_far(misplaced.leader, to), "the costs of nearby nodes differ only by measurement error"
         draft.transfer(shard, to, Cause.CALLERS, draft.latencies.describe(draft.known[shard]))
         if not misplaced.ordered:
             misplaced.ordered = True
             last = self._recent(shard, draft.now_ms)
-            patience_ms = min(2 * last.patience_ms, PATIENCE_MS_MAX) if last.is_recent(draft.now_ms) else PATIENCE_MS
+            patience_ms = PATIENCE_MS
+            if last.is_recent(draft.now_ms):
+                patience_ms = min(2 * last.patience_ms, PATIENCE_MS_MAX)
             self._moved[shard] = _Moved(draft.now_ms, patience_ms)
 
     def _recent(self, shard: ShardId, now_ms: float) -> _Moved:
         last = self._moved.get(shard)
-        return last if last is not None and last.is_recent(now_ms) else _Moved()
+        if last is None or not last.is_recent(now_ms):
+            return _Moved()
+        return last
 
 
 def _better_leader(draft: Draft, shard: ShardId, loads: Counter[NodeId | None]) -> NodeId | None:

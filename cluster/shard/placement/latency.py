@@ -118,7 +118,9 @@ class Latencies:
     def cheapest(self, report: ShardReport, voters: list[NodeId]) -> list[NodeId]:
         """Return those of `voters` that serve a shard's callers best if its leader has to change."""
         costs = self.costs(report)
-        return costs.cheapest(voters) if costs is not None else self.equals(report, voters) or voters
+        if costs is None:
+            return self.equals(report, voters) or voters
+        return costs.cheapest(voters)
 
     def describe(self, report: ShardReport) -> str:
         """Explain to an operator where a shard's calls come from and what each leader would cost. Empty without costs."""
@@ -153,7 +155,9 @@ class Latencies:
         return [voter for voter in voters if voter in nodes and not nodes[voter].liveness.away]
 
     def _working_round_trip_ms(self, node: NodeId, other: NodeId) -> float | None:
-        return None if other in self._view.unheard.get(node, ()) else self._round_trip_ms(node, other)
+        if other in self._view.unheard.get(node, ()):
+            return None
+        return self._round_trip_ms(node, other)
 
     def _round_trip_ms(self, one: NodeId, other: NodeId) -> float | None:
         """Return the lower of the two nodes' measurements, because noise only adds. None if neither has one."""

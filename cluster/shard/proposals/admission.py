@@ -547,7 +547,8 @@ class Admission:
         pace = self._pace
         room_ms = 0.0
         spaces = []
-        for index, flows in enumerate(self._queue.by_space() if self.commands else ()):
+        flows_by_space = self._queue.by_space() if self.commands else ()
+        for index, flows in enumerate(flows_by_space):
             clients = [flow for flow in flows if isinstance(flow, _Commands) and _is_external(flow.principal)]
             waiting = [(flow.rank(used_at_ms), order, flow) for order, flow in enumerate(clients)]
             heapq.heapify(waiting)

@@ -357,9 +357,10 @@ class Connections(LeaderTask):
                 self._lost[key] = now_ms + self._grace_ms
             self._newly_lost = NO_ENTRIES
 
-        for live in self._sweep.take(now_ms, SWEEP_PAUSE_MS) if not self._gone else ():
-            if live.instance is not None:
-                self._miss(live, live.instance)
+        if not self._gone:
+            for live in self._sweep.take(now_ms, SWEEP_PAUSE_MS):
+                if live.instance is not None:
+                    self._miss(live, live.instance)
 
         jobs: list[Job] = []
         budget = self._cache.begin_slice()

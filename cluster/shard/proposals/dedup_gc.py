@@ -150,7 +150,9 @@ class DedupGC:
 
     def on_concluded(self, commands: list[LogCommand]) -> None:
         """Handle applied commands. Documents that still have too many senders continue immediately."""
-        for command in commands if self._crowded else ():
+        if not self._crowded:
+            return
+        for command in commands:
             if command.kind == _FORGET and (command.space, command.key) in self._crowded:
                 self._crowded[(command.space, command.key)].due_ms = -math.inf
 

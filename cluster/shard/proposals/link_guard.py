@@ -181,12 +181,20 @@ class LinkGuard(LeaderTask):
 
         totals = self._cache.totals
         key = name[1]
-        if totals is None or (counted := totals.counted_links(name[0])) is None or not counted.sources:
+        if totals is None:
             return
+        counted = totals.counted_links(name[0])
+        if counted is None or not counted.sources:
+            return
+
         if key in counted.followed:
             is_unlinked = name in self._absent or (live is not None and name not in self._cache.busy and not has_links(live))
-            state = Freshness.CURRENT if is_unlinked and not freshness.follows(name) else Freshness.CONFIRMING
-            counted.followed[key] = Freshness.STALE if name in self._unloaded else state
+            if name in self._unloaded:
+                counted.followed[key] = Freshness.STALE
+            elif is_unlinked and not freshness.follows(name):
+                counted.followed[key] = Freshness.CURRENT
+            else:
+                counted.followed[key] = Freshness.CONFIRMING
         if (link := key.removeprefix(SHARED)) == key:
             counted.note_document(key, totals.last_change)
         elif freshness.follows(name):

@@ -73,7 +73,9 @@ class SlowLane:
 
     def active_until_ms(self, besides: Name | None) -> float:
         """Return until when the clients of other documents count as active."""
-        return (self._cheap_before_ms if self._cheap == besides else self._cheap_ms) + ACTIVE_MS
+        if self._cheap == besides:
+            return self._cheap_before_ms + ACTIVE_MS
+        return self._cheap_ms + ACTIVE_MS
 
     @property
     def opens_ms(self) -> float:

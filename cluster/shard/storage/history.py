@@ -206,7 +206,10 @@ class HistoryStore:
         documents: the checkpoint names of the only documents to visit, in order.
         """
         prefix = keys.history_shard(self._shard)
-        for start, end in [(b"", b"\xff")] if documents is None else [(each, end_of_rows(each)) for each in documents]:
+        ranges = [(b"", b"\xff")]
+        if documents is not None:
+            ranges = [(each, end_of_rows(each)) for each in documents]
+        for start, end in ranges:
             if after_name < end:
                 yield from scan_lazily(self._engine, _HISTORY, prefix + max(start, after_name) + b"\0", prefix + end)
 

@@ -30,7 +30,9 @@ class HistoryCursor:
     def document(self) -> DocumentId | None:
         """Return the document of the current row, or None at the end. Raises StorageDamaged at a corrupt block."""
         key, _ = self._peek()
-        return keys.history_document_of(key[len(self._prefix) :]) if key else None
+        if not key:
+            return None
+        return keys.history_document_of(key[len(self._prefix) :])
 
     def take(self, batch: Batch) -> tuple[bytes, bytes]:
         """Delete the current row, and return its key and body. Raises StorageDamaged if the deleted row was corrupt."""
@@ -59,7 +61,8 @@ class HistoryCursor:
 
     def _peek(self) -> tuple[bytes, bytes]:
         if self._pair is None:
-            key, value = self._pair = next(self._pairs, (b"", b""))
+            self._pair = next(self._pairs, (b"", b""))
+            key, value = self._pair
             self._budget.charge(len(key) + len(value))
         return self._pair
 

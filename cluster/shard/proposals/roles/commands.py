@@ -46,8 +46,9 @@ def with_verdicts(command: LogCommand, verdicts: Verdicts) -> LogCommand:
 
 def with_viewer_verdicts(connect: LogCommand, live: LiveDocument | None) -> LogCommand:
     """Return a connect command with the verdicts that its watch has obtained."""
-    if live is None or live.instance is None or (roles := live.instance.roles) is None:
+    if live is None or live.instance is None or live.instance.roles is None:
         return connect
+    roles = live.instance.roles
     known = roles.verdicts_of(Principal.parse(connect.principal))
     sources = roles.sources(roles.uses.of_request(CONNECT_CHANNEL, b""))
     return with_verdicts(connect, {source: known[source] for source in sources if source in known})

@@ -111,6 +111,7 @@ class _AuditedLog:
             return False
         self._checksums[last:] = [google_crc32c.value(data[at : at + BLOCK_BYTES]) for at in range(0, len(data), BLOCK_BYTES)]
         self._size = size
+        assert len(self._checksums) == math.ceil(size / BLOCK_BYTES), "each validated block has one checksum"
         return True
 
     def _check_blocks(self, file: BinaryIO, elapsed_ms: float) -> bool:

@@ -141,11 +141,14 @@ def restore_logs(directory: Path) -> None:
 
 def link_logs(directory: Path, oldest: int = 0) -> dict[Path, int]:
     """Link each log from number `oldest` on. Returns their inodes, oldest first."""
-    inodes = {
-        log: inode
-        for log in _list_numbered_files(directory, LOG)
-        if int(log.stem) >= oldest and (inode := _inode(log)) is not None
-    }
+    inodes = {}
+    for log in _list_numbered_files(directory, LOG):
+        if int(log.stem) < oldest:
+            continue
+        inode = _inode(log)
+        if inode is not None:
+            inodes[log] = inode
+
     for log, inode in inodes.items():
         link = log.with_suffix(LINK)
         if _inode(link) != inode and not _is_orphan(link):

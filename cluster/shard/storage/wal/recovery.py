@@ -104,7 +104,8 @@ def find_cuts(directory: Path, noted: int) -> list[Truncation]:
         synced = max(noted, _last_mark(data, process))
         if cuts:
             assert expected is not None
-            if was_synced(expected, synced) if process else first is not None:
+            is_damaged = was_synced(expected, synced) if process else first is not None
+            if is_damaged:
                 raise StorageDamaged(
                     f"write-ahead log {cuts[0].path.name} ends in a torn write, but is not the last log: {path.name} follows "
                     "it",
@@ -112,11 +113,14 @@ def find_cuts(directory: Path, noted: int) -> list[Truncation]:
                 )
             cuts.append(Truncation(path, 0))
             continue
-        walk = walk_log(data, synced if process else None)
+
+        checked_after = synced if process else None
+        walk = walk_log(data, checked_after)
         if walk.next_sequence is not None:
             expected = walk.next_sequence
         if walk.broken is None:
             continue
+
         known = was_synced(expected, synced) if process and expected is not None else _goes_on(data, walk.broken)
         if known or not _is_lost(data, walk.broken):
             raise StorageDamaged(
@@ -213,8 +217,9 @@ def encode_batch(position: int, sequence: int, count: int, changes: bytes) -> by
             continue
         part = payload[at : at + left - _HEADER.size]  # empty if only the header fits
         at += len(part)
-        ends, goes_on = (_LAST, _MIDDLE) if began else (_WHOLE, _FIRST)
-        kind = ends if at == len(payload) else goes_on
+        kind = _MIDDLE if began else _FIRST
+        if at == len(payload):
+            kind = _LAST if began else _WHOLE
         records += _HEADER.pack(_checksum(bytes([kind]) + part), len(part), kind) + part
         began = True
     return bytes(records)
@@ -236,7 +241,10 @@ def _first_batch(data: bytes) -> tuple[int, bytes] | None:
     if len(data) < _HEADER.size + _BATCH.size or data[6] not in (_WHOLE, _FIRST):
         return None
     key = _HEADER.size + _MARK_AT
-    process = data[key + len(_MARK) : key + len(_MARK) + PROCESS_BYTES] if data.startswith(_MARK, key) else b""
+    process = b""
+    if data.startswith(_MARK, key):
+        start = key + len(_MARK)
+        process = data[start : start + PROCESS_BYTES]
     return _BATCH.unpack_from(data, _HEADER.size)[0], process
 
 
