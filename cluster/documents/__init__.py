@@ -2,8 +2,8 @@
 
 This is the deterministic state machine that shards replicate. It knows nothing of Raft or of the network.
 
-`runtime.py` is the interface between a shard and this package; read it first. A shard passes commands to an `Instance` and
-stores the outcomes. It depends only on the types in that file.
+`runtime.py` is the main interface between a shard and this package; read it first. A shard passes commands to an `Instance` and
+stores the outcomes.
 
 runtime.py            the protocols Loader, Program, Instance and Projection; Invocation in, Outcome out
 api/                  the API for declaring a document: Document, on, read and field

@@ -31,7 +31,9 @@ class DiscardedStates:
 
     def free_portion(self) -> None:
         """Free some values of the oldest state."""
-        if not list(islice(self.waiting[0], ITEMS_PER_POINT)):
+        assert self.waiting, "a node frees portions only while a state is waiting"
+        freed = list(islice(self.waiting[0], ITEMS_PER_POINT))
+        if not freed:
             self.waiting.popleft()
 
 

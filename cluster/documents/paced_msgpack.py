@@ -5,6 +5,7 @@ Invariant: the bytes and the values equal those of one call.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final
 
@@ -31,9 +32,12 @@ _split: Final = msgspec.msgpack.Decoder(dict[Any, msgspec.Raw] | list[msgspec.Ra
 
 def header(markers: tuple[int, bytes, bytes], count: int) -> bytes:
     """Return the shortest MessagePack header for a map or an array."""
+    short, medium, long = markers
     if count < 16:
-        return bytes([markers[0] | count])
-    return markers[1] + count.to_bytes(2) if count < 1 << 16 else markers[2] + count.to_bytes(4)
+        return bytes([short | count])
+    if count < 1 << 16:
+        return medium + count.to_bytes(2)
+    return long + count.to_bytes(4)
 
 
 def encode_fields(fields: dict[str, Any]) -> bytes:
@@ -54,8 +58,13 @@ def _with_raw_parts(plain: Any, depth: int) -> Any:
 
 def encode_container(plain: dict[Any, Any] | list[Any]) -> bytes:
     """Encode a map or an array, some elements at a time."""
-    markers = MAP if isinstance(plain, dict) else ARRAY
-    rest = iter(plain.items() if isinstance(plain, dict) else plain)
+    if isinstance(plain, dict):
+        markers = MAP
+        rest: Iterator[Any] = iter(plain.items())
+    else:
+        markers = ARRAY
+        rest = iter(plain)
+
     parts = [header(markers, len(plain))]
     while portion := type(plain)(islice(rest, ITEMS_PER_POINT)):
         pause_point()
@@ -79,6 +88,8 @@ def _count(data: memoryview) -> int:
     for short, medium, long in (MAP, ARRAY):
         if data[0] & 0xF0 == short:
             return data[0] & 0x0F
-        if data[:1] in (medium, long):
-            return int.from_bytes(data[1:3] if data[:1] == medium else data[1:5])
+        if data[:1] == medium:
+            return int.from_bytes(data[1:3])
+        if data[:1] == long:
+            return int.from_bytes(data[1:5])
     return 0

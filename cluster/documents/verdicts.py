@@ -62,4 +62,6 @@ def senders_sources(verdicts: Verdicts) -> list[str]:
 
 def caller_with(who: Principal, verdicts: Verdicts | None) -> Caller:
     """Return the caller for a principal that may have no verdicts."""
-    return Caller(who, verdicts) if verdicts else NO_CALLER
+    if not verdicts:
+        return NO_CALLER
+    return Caller(who, verdicts)

@@ -55,11 +55,15 @@ def document_terms(text: str) -> list[str]:
     # A "c" or an ideograph that stands alone may have lost its neighbors to `words`.
     names = [f"{letter}++ {letter}#" for letter in _INITIAL.findall(text)]
     if text.isascii():
-        return split_terms(" ".join([text, text.replace("'", "") if "'" in text else "", *names]), is_query=False)
+        joined = text.replace("'", "") if "'" in text else ""
+        return split_terms(" ".join([text, joined, *names]), is_query=False)
     pairs = [*filter(_IDEOGRAPH.fullmatch, text.split()), *map("".join, _BROKEN_PAIR.findall(text))]
 
     symbols = {ord(each): f" {each} " for each in set(text) if category(each) in ("No", "Sc", "So") and _fold(each).strip()}
-    apart = (text.translate(symbols) if symbols else text).replace("\u200c", " ")
+    apart = text
+    if symbols:
+        apart = apart.translate(symbols)
+    apart = apart.replace("\u200c", " ")
     spellings = dict.fromkeys(" ".join([text, apart, _JOINER.sub("", apart), *names]).split())
     return _sort_marks(split_terms(" ".join(spellings), is_query=False)) + [PAIR + each for each in pairs]
 
@@ -88,14 +92,20 @@ def split_terms(text: str, *, is_query: bool) -> list[str]:
     terms = [name for name in dict.fromkeys(map(str.lower, _NAME.findall(text))) if name[0] in _INITIAL.findall(folded)]
     if folded.isascii():
         return terms + folded.split()
+
     digits = {ord(each): ord("0") + int(each) for each in set(folded) if each.isdecimal()}
     for ideographs, letters, word in _RUN.findall(folded.translate({**_VARIANTS, **digits})):
         if letters:
             units = re.findall(r".\W*", letters)  # each letter with its marks
             pairs = list(map("".join, pairwise(units)))
-            terms += pairs if pairs and is_query else units + pairs
+            if not (pairs and is_query):
+                terms += units
+            terms += pairs
+        elif word:
+            terms.append(word)
         else:
-            terms += [word] if word else [*(PAIR + "".join(each) for each in pairwise(ideographs)), *ideographs]
+            terms += [PAIR + "".join(each) for each in pairwise(ideographs)]
+            terms.extend(ideographs)
     return terms
 
 

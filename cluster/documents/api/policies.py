@@ -103,8 +103,9 @@ def resolve_policy(cls: type, named: Policy, semantics: int, owner: type | None 
 
 def _overridden(cls: type, named: Policy, semantics: int, owner: type | None, role: str) -> ResolvedPolicy:
     names = _hooks_of(cls, owner, role) if named is anyone else _names_of(cls, named)
-    if names and role and inspect.getattr_static(cls, role, named) is not named:
-        names += [role] if any(vars(kind).get(role) is named for kind in cls.__mro__) else []
+    is_replaced = names and role and inspect.getattr_static(cls, role, named) is not named
+    if is_replaced and any(vars(kind).get(role) is named for kind in cls.__mro__):
+        names += [role]
     found = {name: inspect.getattr_static(cls, name) for name in names}
     overrides = {name: value for name, value in found.items() if value is not named}
     if not overrides:

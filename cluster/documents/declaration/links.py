@@ -237,6 +237,7 @@ def read_links(
             way_out = "write a function of the document: key=lambda self: self.host"
             refuse(where, "link", f"{name}: the key must be a function, not a {type(link.keys).__name__}", way_out)
             continue
+
         space, why = _space_of(link.export, cls)
         if why:
             refuse(where, "link", f"{name}: {why}", "link to an @read.export of a document class: link(Profile.card, key=...)")
@@ -244,6 +245,7 @@ def read_links(
         if not space and (ignored := _ignored_space(link.export, cls, owner)):
             reason = f"the link reads the document's own space, and not {ignored}, because it names a base of its class"
             warnings.append((name, f"{reason}: derive both classes from a base without a space"))
+
         kind = type_of(link.export)
         if kind is not None and holds_blobs(kind):
             refuse(where, "link", f"{name} contains a blob, which cannot be shared between documents", "export its hash")
@@ -277,7 +279,9 @@ def _ignored_space(export: Callable[..., Any], cls: type[Document], owner: type)
     if source is None or not source._moot_declares_space:
         return ""
     own = (cls._moot_space, getattr(owner, "_moot_space", ""))
-    return "" if source._moot_space in own else source._moot_space
+    if source._moot_space in own:
+        return ""
+    return source._moot_space
 
 
 def space_defining(function: Callable[..., Any], cls: type[Document]) -> tuple[str, str]:

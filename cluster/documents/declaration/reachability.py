@@ -71,7 +71,9 @@ class Reachability:
             found += self._named.get(value.__name__ + MACHINE, ())  # the body of a flow
         elif isinstance(value, FunctionType):
             names = _BY_STRING & {value.__code__.co_qualname.partition(".")[0]}
-        for name in self._named if names & _BY_STRING else names:
+
+        reached = self._named if names & _BY_STRING else names
+        for name in reached:
             found += self._named.get(name, ())
         return found
 

@@ -53,7 +53,9 @@ def renames_along(back: Sequence[Declaration], forward: Sequence[Declaration]) -
     found = {}
     for each in _classes(back[0], forward[-1], whole):
         names = whole.get(each.owner)
-        if names is not None and (differing := _corrections(each, names, advances=len(forward) > 1)):
+        if names is None:
+            continue
+        if differing := _corrections(each, names, advances=len(forward) > 1):
             found[owner_of(*each.owner)] = differing
     return found
 
@@ -63,14 +65,20 @@ def _corrections(each: _Class, names: _Names, *, advances: bool) -> _Names:
 
     advances: whether the route ends with a step forward. If so, `was` may also name a field that an earlier step dropped.
     """
-    sources = {name: source for name in each.new if (source := names.get(name, name)) in each.old}
+    sources = {}
+    for name in each.new:
+        source = names.get(name, name)
+        if source in each.old:
+            sources[name] = source
+
     taken = set(sources.values())
     corrections = {}
     for name, declared in each.declared.items():
         if declared not in each.old:
             declared = ""
         is_recovered = advances and declared != name and declared not in taken
-        source = sources.get(name, declared if is_recovered else "")
+        fallback = declared if is_recovered else ""
+        source = sources.get(name, fallback)
         taken.add(source)
         if source != declared:
             corrections[name] = source

@@ -206,10 +206,12 @@ class Route(Channel):
     def arguments_of(self, request: Request) -> dict[str, Any]:
         """Return the handler's arguments, other than the document and `ctx` or `who`."""
         arguments: dict[str, Any] = {"request": request} if "request" in self.given else {}
-        for wanted, part in () if self.is_text else zip(self.parts, parts_of(request.path), strict=True):
-            if not isinstance(wanted, str):
-                name, number = wanted
-                arguments[name] = int(part) if number else part
+        if not self.is_text:
+            for wanted, part in zip(self.parts, parts_of(request.path), strict=True):
+                if not isinstance(wanted, str):
+                    name, number = wanted
+                    arguments[name] = int(part) if number else part
+
         for name, number in self.query.items():
             value = request.query.get(name)
             if number and value and not _INTEGER.match(value):

@@ -56,7 +56,9 @@ def _is_named_tuple(node: ast.AST) -> bool:
 def _uses_in(tree: ast.Module) -> Iterator[tuple[int, Iterable[str]]]:
     """Yield the line and the names of each annotation and default. Those in a named tuple count wherever it is used."""
     for statement in tree.body:
-        for node in () if _is_named_tuple(statement) else walk(statement):
+        if _is_named_tuple(statement):
+            continue
+        for node in walk(statement):
             if annotation := getattr(node, "annotation", None) or getattr(node, "returns", None):
                 yield annotation.lineno, _names_in(annotation)
             if isinstance(node, ast.AnnAssign):
@@ -65,7 +67,9 @@ def _uses_in(tree: ast.Module) -> Iterator[tuple[int, Iterable[str]]]:
 
 def _calls_in(field: ast.AnnAssign) -> Iterator[str]:
     """Yield the calls without arguments in a field's default."""
-    for node in walk(field.value) if field.value else ():
+    if field.value is None:
+        return
+    for node in walk(field.value):
         match node:
             case ast.Call(ast.Name(name) | ast.Attribute(_, name), [], []):
                 yield f"{name}()"

@@ -87,7 +87,8 @@ def _unsuitable_refusal(modules: BundleModules, refusal: type[Refused]) -> list[
         return [Finding(*modules.place_of(refusal, name), "annotation", f"{reason} {name}", instead) for name in names]
 
     lost = [one.name for one in constructor.parameters if one.type is None and _is_authored_class(one.annotation)]
-    lost += [f"**{constructor.loose}"] if constructor.loose else []
+    if constructor.loose:
+        lost.append(f"**{constructor.loose}")
     reason = f"{refusal.__name__} cannot serialize the parameter"
     instead = "pass the values as named parameters"
     location = modules.place_of(refusal, "__init__")

@@ -106,7 +106,9 @@ def _nodes(kinds: type | tuple[type, ...], pattern: str, containing: str = "") -
     """
 
     def search(program: DocumentProgram) -> Iterator[SourceLine]:
-        for path, tree in _trees(program).items() if containing in program.text else ():
+        if containing not in program.text:
+            return
+        for path, tree in _trees(program).items():
             found = [node for node in walk(tree) if isinstance(node, kinds) and re.match(pattern, ast.unparse(node), re.DOTALL)]
             yield from ((path, getattr(node, "lineno", 1)) for node in found)
 
@@ -120,12 +122,19 @@ def _manifest(pattern: str) -> Search:
 
 def _base_with(*messages: str) -> Search:
     """Return a search for the classes that have a library base, whose messages have the same names in both languages."""
-    return lambda program: [program.place_of("")] if program.declaration.channels.keys() >= set(messages) else []
+
+    def search(program: DocumentProgram) -> Iterator[SourceLine]:
+        if program.declaration.channels.keys() >= set(messages):
+            yield program.place_of("")
+
+    return search
 
 
 def _identify_handler(program: DocumentProgram) -> list[SourceLine]:
     handler = program.declaration.identify
-    return [] if handler is None else [program.place_of(handler.function.__name__)]
+    if handler is None:
+        return []
+    return [program.place_of(handler.function.__name__)]
 
 
 def _strings_of_records(program: DocumentProgram) -> Iterator[SourceLine]:
@@ -150,6 +159,12 @@ def _adoptions(program: DocumentProgram) -> list[SourceLine]:
 
 def _indexed_exports(program: DocumentProgram) -> list[SourceLine]:
     return [program.place_of(each.export) for each in program.declaration.aggregates.values() if each.indexes]
+
+
+def _limited_exports(program: DocumentProgram) -> list[SourceLine]:
+    if program.declaration.conflict_semantics < INDEX_LIMITS:
+        return []
+    return _indexed_exports(program)
 
 
 def _searched_exports(program: DocumentProgram) -> list[SourceLine]:
@@ -288,7 +303,7 @@ CHANGES: Final = (
     EditionChange(
         CLIENT_INDEX_LIMITS,
         "an index limit fails only a client's write; after any other command, the document leaves the index",
-        lambda program: _indexed_exports(program) if program.declaration.conflict_semantics >= INDEX_LIMITS else [],
+        _limited_exports,
         advisory="an alarm, an answer or another document's message is lost if it leaves this export too large for its index",
     ),
     EditionChange(ADJACENT_IDEOGRAPHS, "a search finds Chinese characters only in the query's order", _searched_exports),

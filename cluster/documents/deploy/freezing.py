@@ -43,10 +43,11 @@ class _Freezer:
 
     def freeze_class(self, cls: Any) -> None:
         members = dict(vars(cls))
-        for name in class_variables(cls) if has_state_fields(cls) else ():
-            if not is_constant(members[name]):
-                value = self._freeze_once(members[name])
-                setattr(cls, name, value if is_constant(value) else CopiedVariable(value))
+        if has_state_fields(cls):
+            for name in class_variables(cls):
+                if not is_constant(members[name]):
+                    value = self._freeze_once(members[name])
+                    setattr(cls, name, value if is_constant(value) else CopiedVariable(value))
 
         for name, member in members.items():
             if is_special(name) and is_authored(member):

@@ -216,7 +216,13 @@ def _types_of(records: list[type[Record]]) -> Iterator[RecordType]:
 
 
 def _all_of(policies: list[Any]) -> AllOf:
-    return AllOf(tuple(one for each in policies for one in (each.policies if isinstance(each, AllOf) else (each,))))
+    flat: list[Any] = []
+    for each in policies:
+        if isinstance(each, AllOf):
+            flat += each.policies
+        else:
+            flat.append(each)
+    return AllOf(tuple(flat))
 
 
 def _visibility_of(value: object) -> Any:

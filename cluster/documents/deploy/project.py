@@ -61,17 +61,22 @@ def check_keys(code: Path, edition: int | None, settings: Collection[str]) -> li
     found = []
     for file in (folder / name for folder in enclosing(code) for name in (PYPROJECT, PACKAGE_JSON)):
         with suppress(InvalidBundle):  # a broken file is reported only where it is needed
-            found += [f"{file}: {each}" for each in _ineffective_keys(file, settings)] if _mentions(file, "moot") else []
+            if _mentions(file, "moot"):
+                found += [f"{file}: {each}" for each in _ineffective_keys(file, settings)]
     if found and (edition or 0) >= STRICT_PROJECT_KEYS:
         raise InvalidBundle("\n".join(found))
     return found
 
 
 def _ineffective_keys(file: Path, settings: Collection[str]) -> Iterator[str]:
-    is_json = file.name == PACKAGE_JSON
-    table = '"moot"' if is_json else "[tool.moot]"
-    if _table(file, "tool", "moot") if is_json else _table(file, "moot"):
-        yield f"Moot's table is misplaced; its keys belong under {'the top-level ' if is_json else ''}{table}"
+    if file.name == PACKAGE_JSON:
+        table = '"moot"'
+        if _table(file, "tool", "moot"):
+            yield f"Moot's table is misplaced; its keys belong under the top-level {table}"
+    else:
+        table = "[tool.moot]"
+        if _table(file, "moot"):
+            yield f"Moot's table is misplaced; its keys belong under {table}"
 
     main = description_of(file.parent).file.name
     homes = {"document": main, "spaces": main, "vendor": PYPROJECT}
@@ -80,7 +85,8 @@ def _ineffective_keys(file: Path, settings: Collection[str]) -> Iterator[str]:
             yield f"{key!r} has no effect here, because Moot reads it from {homes[key]}"
         elif key not in _KEYS and not key.startswith("//"):  # npm's convention for comments
             if near := get_close_matches(key.lower(), [*_KEYS, *settings], n=1):
-                advice = f"did you mean {near[0]}{'' if near[0] in _KEYS else ' under `settings`'}?"
+                where = "" if near[0] in _KEYS else " under `settings`"
+                advice = f"did you mean {near[0]}{where}?"
             elif isinstance(value, dict) and not value.keys().isdisjoint(settings):
                 advice = f"did you mean {key} under `settings`?"
             else:
@@ -132,7 +138,11 @@ def enclosing(code: Path) -> Iterator[Path]:
     A project does not reach into installed packages, or into a repository below its own.
     """
     code = code.resolve()
-    for directory in (code, *code.parents) if code.is_dir() else code.parents:
+    directories = list(code.parents)
+    if code.is_dir():
+        directories.insert(0, code)
+
+    for directory in directories:
         if directory.name in _INSTALLED:
             return
         yield directory

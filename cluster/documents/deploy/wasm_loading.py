@@ -206,7 +206,8 @@ class _UncompiledProgram(_Uncompiled, Program):
 
 def read_schema(bundle: Bundle) -> dict[str, Any]:
     """Return the schema that a deployed manifest declares, without compiling its module."""
-    guest = _UncompiledProgram() if json_of(dict(bundle.files)[bundle.manifest]).get("links") else _Uncompiled()
+    has_links = json_of(dict(bundle.files)[bundle.manifest]).get("links")
+    guest = _UncompiledProgram() if has_links else _Uncompiled()
     # The bundle's own hash would unregister its real classes, if this process has loaded them.
     module, declaration = load_manifest(CompiledManifest(bundle, b"schema", guest), {})
     try:
@@ -229,14 +230,19 @@ def _misfits(members: object) -> Iterator[tuple[ManifestPath, str]]:
 
     msgspec reports only the first, and omits dictionary keys from its path.
     """
+    if not isinstance(members, dict):
+        return
+
     needed: dict[str, Any] = {"document": "", "module": "", "gate": ""}
-    for name, value in members.items() if isinstance(members, dict) else ():
-        has_parts = isinstance(value, dict) and name in Manifest.__struct_fields__
-        for part in value if has_parts else ("",):
+    for name, value in members.items():
+        pieces: dict[ManifestPath, Any] = {(name,): value}
+        if isinstance(value, dict) and name in Manifest.__struct_fields__:
+            pieces = {(name, part): {part: each} for part, each in value.items()}
+        for path, piece in pieces.items():
             try:
-                msgspec.convert(needed | {name: {part: value[part]} if has_parts else value}, Manifest)
+                msgspec.convert(needed | {name: piece}, Manifest)
             except msgspec.ValidationError as error:
-                yield ((name, part) if has_parts else (name,)), str(error)
+                yield path, str(error)
 
 
 def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledManifest) -> Declaration:
@@ -273,9 +279,10 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
         )
     except InvalidDeclaration as error:
         advised = _ADVISED_IN_TYPESCRIPT if module.is_generated else ()
-        findings = [
-            (_manifest_path_of(where, found), why, how if code in advised else "") for where, code, why, how in error.findings
-        ]
+        findings = []
+        for where, code, why, how in error.findings:
+            advice = how if code in advised else ""
+            findings.append((_manifest_path_of(where, found), why, advice))
         raise invalid([module.finding(*each) for each in findings]) from None
 
     declaration.documents = (found.document,)
@@ -283,7 +290,8 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     declaration.doubts += map(str, unknown)
     if module.is_generated and may_contain_base(module.text.encode()):
         declaration.exposures += typescript_exposures(declaration, module_of(bundle)[1])
-    declaration.zones = found.declared.zones = zones
+    declaration.zones = zones
+    found.declared.zones = zones
     found.declared.access_exports = frozenset(access_exports(declaration))
     declaration.engine = guest.engine
     declaration.fingerprints = manifest_fingerprints(bundle)

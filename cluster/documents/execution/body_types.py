@@ -39,7 +39,10 @@ class BodyTypes:
         self._by_route: dict[Route, list[StateType]] = {}
         for route in routes:
             declared = getattr(route.function, "_moot_body_type", None)
-            self._by_route[route] = by_handler[route.function.__name__] + of_helpers if declared is None else [declared]
+            if declared is None:
+                self._by_route[route] = by_handler[route.function.__name__] + of_helpers
+            else:
+                self._by_route[route] = [declared]
         self.all = list(dict.fromkeys(kind for kinds in self._by_route.values() for kind in kinds))
 
     def of(self, route: Route) -> list[StateType]:
@@ -71,16 +74,21 @@ def _type_of(node: ast.expr, module: ModuleType) -> StateType:
             return DictType(StrType("str"), _type_of(value, module))
         case ast.Subscript(slice=item):
             return ListType(_type_of(item, module))
+
     named = _named(node, module)
-    members = vars(named) if isinstance(named, type) else {}
-    kind = members.get("_record_type") or members.get("_moot_type")
-    return kind if isinstance(kind, StateType) else SCALARS[str]
+    if isinstance(named, type):
+        kind = vars(named).get("_record_type") or vars(named).get("_moot_type")
+        if isinstance(kind, StateType):
+            return kind
+    return SCALARS[str]
 
 
 def _named(node: ast.expr, module: ModuleType) -> Any:
     """Return the global that a name or dotted name refers to, or None."""
     if isinstance(node, ast.Name):
         return vars(module).get(node.id)
-    if isinstance(node, ast.Attribute) and isinstance(holder := _named(node.value, module), ModuleType | type):
-        return vars(holder).get(node.attr)
+    if isinstance(node, ast.Attribute):
+        holder = _named(node.value, module)
+        if isinstance(holder, ModuleType | type):
+            return vars(holder).get(node.attr)
     return None

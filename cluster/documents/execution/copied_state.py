@@ -68,7 +68,10 @@ def accepts_claims(program: Program) -> bool:
 
 def check_roles(program: Program, state: bytes, now_ms: int, *, with_alarms: bool) -> None:
     """Raise InvalidRequest if a copy of this state could have a role that has expired, or that nothing would end."""
-    alarms = alarms_in(state) if accepts_claims(program) else {}
+    if not accepts_claims(program):
+        return
+
+    alarms = alarms_in(state)
     if alarms and not with_alarms:
         raise InvalidRequest("the state has alarms, which may end the roles that @on.identify granted; add --with-alarms")
     for id, alarm in alarms.items():

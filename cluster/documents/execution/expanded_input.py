@@ -45,7 +45,8 @@ def small_bytes(program: Program, channel: str) -> int:
             kinds = _kinds(program, channel)
         except UnknownChannel:  # it is not cached, because a client can send any name
             return canonical_json.SMALL_BYTES
-        found = program.small_bytes[channel] = min(expansion.safe_bytes(kinds, SLIGHT), canonical_json.SMALL_BYTES)
+        found = min(expansion.safe_bytes(kinds, SLIGHT), canonical_json.SMALL_BYTES)
+        program.small_bytes[channel] = found
     return found
 
 
@@ -64,8 +65,9 @@ def is_costly(program: Program, channel: str, payload: bytes) -> bool:
     """Return whether a message has or gains so many values that the gate must admit its sender before it is decoded."""
     if payload.count(b",") + payload.count(b"[") + payload.count(b"{") > COSTLY.steps:
         return True
-    readings = _readings(program, channel, payload, COSTLY) if isinstance(program, DocumentProgram) else ()
-    return any(expansion.exceeds(values, COSTLY) for values in readings)
+    if not isinstance(program, DocumentProgram):
+        return False
+    return any(expansion.exceeds(values, COSTLY) for values in _readings(program, channel, payload, COSTLY))
 
 
 def checked_delivery(program: Program, payload: bytes, limits: Limits | None) -> bytes:
@@ -103,17 +105,24 @@ def _parameters(program: DocumentProgram, channel: str) -> dict[str, StateType]:
 
 
 def _members(types: dict[str, StateType], given: Any) -> Iterable[Typed]:
-    return [(kind, given.get(name)) for name, kind in types.items()] if isinstance(given, dict) else ()
+    if not isinstance(given, dict):
+        return ()
+    return [(kind, given.get(name)) for name, kind in types.items()]
 
 
 def _message_limit(program: DocumentProgram, limits: Limits | None) -> Expansion:
     if program.semantics < PARSING_STEPS:  # decoding is free, and no default has fewer bytes than half its steps
         return Expansion(2 * BYTES_MAX, BYTES_MAX)
-    return expansion.limit_for((program.settings if limits is None else limits.over(program.settings)).steps_max)
+    settings = program.settings
+    if limits is not None:
+        settings = limits.over(settings)
+    return expansion.limit_for(settings.steps_max)
 
 
 def _kinds(program: DocumentProgram, channel: str) -> Iterable[StateType]:
-    return program.body_types.all if channel == HTTP_CHANNEL else _parameters(program, channel).values()
+    if channel == HTTP_CHANNEL:
+        return program.body_types.all
+    return _parameters(program, channel).values()
 
 
 def _readings(program: DocumentProgram, channel: str, payload: bytes, limit: Expansion) -> list[Iterable[Typed]]:
@@ -130,10 +139,13 @@ def _readings(program: DocumentProgram, channel: str, payload: bytes, limit: Exp
             return []
         if channel != HTTP_CHANNEL:
             return [_members(_parameters(program, channel), given)]
+
         routes = program.declaration.routes
         request = routes.check(given, program.semantics)
         kinds = program.body_types.of(routes.route_of(request))
-        body = request._json_value(exact=False) if kinds else None
+        if not kinds:
+            return []
+        body = request._json_value(exact=False)
     except (RejectedError, BadRequest, UnicodeEncodeError):
         return []
     return [[(kind, body)] for kind in kinds]
@@ -143,13 +155,20 @@ def _type_at(program: DocumentProgram, path: str) -> StateType | None:
     """Return the declared type at a path of the state, or None if there is none."""
     name, *steps = steps_of(path)
     spec = program.declaration.fields.get(name)
-    kind = None if spec is None else spec.type
+    if spec is None:
+        return None
+
+    kind: StateType | None = spec.type
     for step in steps:
-        kind = None if kind is None else kind.without_none
+        if kind is None:
+            return None
+        kind = kind.without_none
         if isinstance(kind, MembersType):
             kind = kind.fields.get(step)
         elif isinstance(kind, DictType):
             kind = kind.value
+        elif isinstance(kind, TableType):
+            kind = kind.row
         else:
-            kind = kind.row if isinstance(kind, TableType) else item_type(kind, 0)
+            kind = item_type(kind, 0)
     return kind

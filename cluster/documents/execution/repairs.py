@@ -137,10 +137,19 @@ def write(parts: RepairTargets, settings: Settings, invocation: Invocation, *, s
     """
     root, journal, blobs, pending, stop, load = parts
     order = order_of(invocation.payload)
-    patch = order.patch if stop is None else [each for each in order.patch if not _stops(each)]
-    source = None if order.state is UNSET else _load(order.state, load)
-    restored = {} if source is None or order.state is UNSET else _changed_fields(root, source, order.state.kept)
-    METER.begin(settings.steps_max if order.state is UNSET else RESTORE_STEPS_MAX, settings.call_depth_max, semantics)
+    patch = order.patch
+    if stop is not None:
+        patch = [each for each in order.patch if not _stops(each)]
+
+    source = None
+    restored = {}
+    steps_max = settings.steps_max
+    if order.state is not UNSET:
+        source = _load(order.state, load)
+        restored = _changed_fields(root, source, order.state.kept)
+        steps_max = RESTORE_STEPS_MAX
+
+    METER.begin(steps_max, settings.call_depth_max, semantics)
     journal.begin(index=invocation.index, new_id=RowIds(invocation.seed))
     size_before = journal.size
     try:
@@ -161,6 +170,7 @@ def write(parts: RepairTargets, settings: Settings, invocation: Invocation, *, s
             pending.restore_alarms(source, invocation.index)
         if order.forgets_claims and root.is_set(IDENTITIES_FIELD):
             root.set(IDENTITIES_FIELD, {})
+
         write_operations(root, patch)
         if blobs is not None:
             blobs.settle()

@@ -56,8 +56,11 @@ def declared_handler(declaration: Declaration, call: Call) -> Channel:
     """Return the handler for an alarm, an answer or a disconnect. Raises LookupError if the call cannot be made."""
     if call.kind == DISCONNECT:
         found = declaration.disconnect
+    elif call.kind == ALARM:
+        found = declaration.alarms.get(call.channel)
     else:
-        found = (declaration.alarms if call.kind == ALARM else declaration.answers).get(call.channel)
+        found = declaration.answers.get(call.channel)
+
     if found is None:
         raise LookupError(f"the handler {call.channel.removeprefix('-')} no longer exists")
     if found.takes_files and uploads_in(call.arguments.encode()):

@@ -63,7 +63,11 @@ def upgrade(
     taken = plan_migration(old, new, run, renames)
     if taken.changes and old.version not in new.upgrades:
         return None, _refuse_upgrade(invocation, "; ".join(change.reason for change in taken.changes))
-    previous = (_with_new_classes(before, program) if new.semantics >= RECORD_UPGRADES else before).load(document, state)
+
+    reader = before
+    if new.semantics >= RECORD_UPGRADES:
+        reader = _with_new_classes(before, program)
+    previous = reader.load(document, state)
     instance = DocumentInstance(program, document)
     try:
         instance.take_over(state, {name: source for name, source in taken.sources.items() if name not in taken.conversions})
@@ -71,6 +75,7 @@ def upgrade(
         return None, _refuse_upgrade(invocation, error.message)
     if new.semantics >= CLAIMS_PER_DEPLOYMENT:
         instance.forget_claims()
+
     pending = previous.pending_handlers()
     gone = handlers_gone(pending, new)
     if old.flows:  # `deploy` does not check documents that revert to earlier code
@@ -96,10 +101,11 @@ def upgrade(
                 hook.function(document, ctx)
 
     outcome = instance.run_channel(program.upgrade_channel(run_all), invocation, NO_CALLER)
+    if outcome.code is Code.FAILED:
+        return None, outcome
     if outcome.code is not Code.OK:
-        return None, outcome if outcome.code is Code.FAILED else _refuse_upgrade(
-            invocation, _explain_failure(outcome), outcome.steps
-        )
+        return None, _refuse_upgrade(invocation, _explain_failure(outcome), outcome.steps)
+
     # Carried-over fields are not tracked writes, but replicas must agree on them, so the chain gets a digest of the state.
     outcome.writes = hashlib.blake2b(instance.dump(), digest_size=STATE_DIGEST_BYTES).digest()
     outcome.changes = None

@@ -137,10 +137,14 @@ class DocumentLinks:
         """See runtime.Links. The stored copies stand in for keys whose computation was aborted."""
         wanted = self.wanted
         is_aborted = self._revision != self._evaluator.revision
-        sources = sorted(
-            each for each in (self._received if is_aborted else wanted) if each.partition("/")[0] in self.uses.counted
-        )
-        return {each: b"" if (held := self._received.get(each)) is None else held.value for each in sources}
+        known = self._received if is_aborted else wanted
+        sources = sorted(each for each in known if each.partition("/")[0] in self.uses.counted)
+
+        values = {}
+        for source in sources:
+            held = self._received.get(source)
+            values[source] = b"" if held is None else held.value
+        return values
 
     def misfit(self, source: str) -> str:
         """Explain to operators why the document cannot decode the latest value from a source. Empty if it can."""

@@ -49,6 +49,7 @@ def _text(given: bytes, *, quoted: bool = True) -> str:
         text = given.decode("utf-8")
     except UnicodeDecodeError:
         raise ValueError("the form is not UTF-8") from None
-    for code, character in NAME_ESCAPES if quoted else ():
-        text = text.replace(code, character)
+    if quoted:
+        for code, character in NAME_ESCAPES:
+            text = text.replace(code, character)
     return text

@@ -214,11 +214,10 @@ class Request:
 
         charge(1 + len(self.body) // 4)
         try:
-            value = (
-                self._json_value(exact=plain)
-                if METER.semantics >= JSON_COERCION
-                else _json_before_format_5(self.body, typed=not plain)
-            )
+            if METER.semantics >= JSON_COERCION:
+                value = self._json_value(exact=plain)
+            else:
+                value = _json_before_format_5(self.body, typed=not plain)
         except (InvalidPayload, TooLarge):
             # Omit the parser's message: it may differ between Python versions, and the result must replay identically.
             raise BadRequest("the body is not JSON") from None

@@ -167,7 +167,9 @@ def _of_keyed(method: _Guard, name: str, index: int) -> _Guard:
     def hashing(*items: Any, **named: Any) -> Any:
         if items and index == 0 and name not in _QUERIES:  # every bundle format charges for this key, however small
             return method(charge_hash(items[0]), *items[1:], **named)
-        for key in named.values() if name in _QUERIES or len(items) <= index else (items[index],):
+        is_named = name in _QUERIES or len(items) <= index
+        keys = named.values() if is_named else (items[index],)
+        for key in keys:
             if key.__class__ not in SCALAR_TYPES and not is_small(key):
                 with_allowance(charge_hash, key)
         return method(*items, **named)

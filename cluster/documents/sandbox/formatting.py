@@ -119,16 +119,15 @@ def format_value(value: object, conversion: str = "", spec: str = "") -> str:
     if conversion:
         value = text_of(value) if conversion == "s" else repr_of(value)
         if conversion == "a":
-            value = (
-                ascii(value) if METER.semantics < VALUE_FORMATTING else str(value).encode("ascii", "backslashreplace").decode()
-            )
+            if METER.semantics < VALUE_FORMATTING:
+                value = ascii(value)
+            else:
+                value = str(value).encode("ascii", "backslashreplace").decode()
 
-    if (
-        METER.semantics >= VALUE_FORMATTING
-        and value.__class__ not in _PLAIN
-        and (own := own_method(value, "__format__")) is not None
-    ):
-        return _own_text(own(spec), "__format__")
+    if METER.semantics >= VALUE_FORMATTING and value.__class__ not in _PLAIN:
+        own = own_method(value, "__format__")
+        if own is not None:
+            return _own_text(own(spec), "__format__")
 
     if not spec:
         if value.__class__ is int:

@@ -75,7 +75,9 @@ def safe_bytes(kinds: Iterable[StateType], limit: Expansion, empty_bytes: int = 
     """
     growth = _largest(map(_growth, kinds))
     counts = [allowed // each for allowed, each in zip(limit, growth, strict=True) if each]
-    return min(counts) * empty_bytes if counts else sys.maxsize
+    if not counts:
+        return sys.maxsize
+    return min(counts) * empty_bytes
 
 
 def exceeds(values: Iterable[Typed], limit: Expansion) -> bool:
@@ -114,11 +116,14 @@ def check(what: str, values: Iterable[Typed], limit: Expansion) -> None:
 
 def _omitted(kind: StateType, value: Any) -> Expansion:
     """Return the cost of the defaults that one object or array takes. Subtracting visits only the members that were sent."""
-    if not isinstance(kind, MembersType if isinstance(value, dict) else FixedTupleType):
+    expected = MembersType if isinstance(value, dict) else FixedTupleType
+    if not isinstance(kind, expected):
         return NOTHING
+
     defaults = _defaults_of(kind)
     steps, size = defaults.total
-    for member in value if isinstance(value, dict) else range(len(value)):
+    sent = value if isinstance(value, dict) else range(len(value))
+    for member in sent:
         given = defaults.each.get(member, NOTHING)
         steps -= given.steps
         size -= given.size
@@ -135,7 +140,10 @@ def _parts(kind: StateType, value: Any) -> Iterator[Typed]:
         yield from zip(repeat(kind.row), value.values())
     elif isinstance(kind, DictType):
         yield from zip(repeat(kind.value), value.values())
-        yield from zip(repeat(kind.key), map(_tuple_key, value) if isinstance(kind.key, TupleType | FixedTupleType) else value)
+        keys: Iterable[Any] = value
+        if isinstance(kind.key, TupleType | FixedTupleType):
+            keys = map(_tuple_key, value)
+        yield from zip(repeat(kind.key), keys)
 
 
 def _name_size(kind: EnumType, value: Any) -> int:
@@ -163,7 +171,9 @@ def _growth(root: StateType) -> Expansion:
         pending = [root]
         while pending:
             kind = pending.pop()
-            inner = {*inner_types(kind), kind.key} if isinstance(kind, DictType) else set(inner_types(kind))
+            inner = set(inner_types(kind))
+            if isinstance(kind, DictType):
+                inner.add(kind.key)
             pending += inner - seen
             seen |= inner
         _growths[root] = _largest(map(_own_growth, seen))
@@ -174,7 +184,9 @@ def _own_growth(kind: StateType) -> Expansion:
     """Return the most that one value of this type grows by, apart from the values in it."""
     if isinstance(kind, EnumType) and kind.by_name:
         return Expansion(0, max([0, *(len(str(name)) - _SHORT_NAME for name in kind.members)]))
-    return _defaults_of(kind).total if isinstance(kind, MembersType | FixedTupleType) else NOTHING
+    if isinstance(kind, MembersType | FixedTupleType):
+        return _defaults_of(kind).total
+    return NOTHING
 
 
 def _largest(expansions: Iterable[Expansion]) -> Expansion:
@@ -193,7 +205,8 @@ def _defaults_of(kind: StateType) -> _Defaults:
             for index, default in enumerate(kind.defaults, len(kind.items) - len(kind.defaults)):
                 each[index] = _cost(kind.items[index], default, label=b"")
         total = Expansion(sum(cost.steps for cost in each.values()), sum(cost.size for cost in each.values()))
-        found = _defaults[kind] = _Defaults(each, total)
+        found = _Defaults(each, total)
+        _defaults[kind] = found
     return found
 
 

@@ -216,8 +216,10 @@ class Journal:
         log = self.log
         if len(log) > ITEMS_PER_POINT:
             writes = paced_msgpack.encode_container(list(map(_recorded, paced(log))))
+        elif log:
+            writes = _encode(list(map(_recorded, log)))
         else:
-            writes = _encode(list(map(_recorded, log))) if log else b""
+            writes = b""
         if self.unlogged:
             for index, write in reversed(self.unlogged):
                 log.insert(index, write)

@@ -90,7 +90,9 @@ def note_naming(policy: object, naming: Naming) -> None:
 def namings_of(policy: object) -> list[Naming]:
     """Return the ways in which the bundle that is loading has referred to a policy."""
     census = _CURRENT.get()
-    return [] if census is None else list(census.namings.get(policy, ()))
+    if census is None:
+        return []
+    return list(census.namings.get(policy, ()))
 
 
 def note_metadata(metadata: Iterable[object], owner: type) -> None:

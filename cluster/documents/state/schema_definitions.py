@@ -37,7 +37,10 @@ class Definitions(dict[str, Schema]):
         is_known = kind in self._tuples
         name = self._tuples.setdefault(kind, f"tuple-{len(self._tuples) + 1}")  # no record can have this name
         if self._shares_tuples:
-            return {"$ref": f"#/$defs/{name}"}, None if is_known else self.setdefault(name, {})
+            reference: Schema = {"$ref": f"#/$defs/{name}"}
+            if is_known:
+                return reference, None
+            return reference, self.setdefault(name, {})
 
         self._unfilled = [each for each in self._unfilled if not each]
         if is_known and self._unfilled:

@@ -84,7 +84,9 @@ def check_arguments(declaration: Declaration, raw: bytes) -> Arguments:
     canonical = canonical_json.encode(given)
     if len(canonical) > ARGUMENTS_BYTES_MAX:  # a view validates them again
         raise _too_large()
-    return Arguments(canonical, given) if given else NO_ARGUMENTS
+    if not given:
+        return NO_ARGUMENTS
+    return Arguments(canonical, given)
 
 
 def _too_large() -> TooLarge:

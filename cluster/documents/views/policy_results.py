@@ -88,7 +88,8 @@ class ResultsByKey(dict[Asked, tuple[bool, list[tuple[str, Key]]]]):
             readers = self._readers.get(str(write[1][0]))
             if readers:
                 written = key_written(write)
-                for key in list(readers) if written is WHOLE else (written, WHOLE):
+                keys = list(readers) if written is WHOLE else (written, WHOLE)
+                for key in keys:
                     for asked in list(readers.get(key, ())):
                         self.discard(asked)
 

@@ -90,5 +90,8 @@ class ScopedTotal(AggregateTotal):
 
 def changed_measures(old: Contribution | None, new: Contribution | None) -> list[str]:
     """Return the IDs of the groups and rankings, scoped or not, in which two contributions differ."""
-    before, after = ({*part.groups.items(), *part.ranks.items()} if part else set() for part in (old, new))
-    return sorted({measure for measure, _ in before ^ after})
+    differing: set[tuple[str, object]] = set()
+    for part in (old, new):
+        if part:
+            differing ^= {*part.groups.items(), *part.ranks.items()}
+    return sorted({measure for measure, _ in differing})

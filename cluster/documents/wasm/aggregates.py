@@ -48,6 +48,8 @@ def _measure(given: declared.Measure, policy_of: Callable[[str], Callable[..., b
 
     if (given.scope, given.allow) == (UNSET, UNSET):
         return unscoped
-    allow = UNSET if given.allow is UNSET else policy_of(given.allow)
+    allow: Any = UNSET
+    if given.allow is not UNSET:
+        allow = policy_of(given.allow)
     add = add_scope if isinstance(given, declared.Index) else scope_measure
     return add(unscoped, given.scope, allow, semantics)

@@ -53,7 +53,10 @@ def call(attempt: Callable[[int], CallOutcome], guest: object, request: bytes, f
     attempt: calls the guest on this thread, with the given fuel.
     """
     quick_fuel = LONG_CALLS.quick_fuel
-    if FIBERS.current is None or fuel <= quick_fuel or (call_fresh := getattr(guest, "call_fresh", None)) is None:
+    if FIBERS.current is None or fuel <= quick_fuel:
+        return _without_pauses(attempt, fuel)
+    call_fresh = getattr(guest, "call_fresh", None)
+    if call_fresh is None:
         return _without_pauses(attempt, fuel)
 
     allowed = METER.steps_allowed, METER.allowance_left
@@ -63,6 +66,7 @@ def call(attempt: Callable[[int], CallOutcome], guest: object, request: bytes, f
             return ended
     except TooLong:
         pass
+
     METER.steps_allowed, METER.allowance_left = allowed
     repeat = LONG_CALLS.repeat if may_pause(sys._getframe()) else repeat_here
     return repeat(partial(call_fresh, request, fuel), read)

@@ -148,10 +148,15 @@ def _find_constructions(nodes: list[ast.AST], known: BundleFacts) -> Iterator[_P
         if len(node.targets) == 1 and _dotted_name(node.value.func) in known.makers
     }
 
-    for node in nodes if found else ():
+    if not found:
+        return
+
+    for node in nodes:
         blocks: list[list[ast.stmt]] = [getattr(node, name) for name in ("body", "orelse") if name in node._fields]
         for block in blocks:
-            for statement in block if isinstance(block, list) else ():  # a lambda has one expression
+            if not isinstance(block, list):  # a lambda has one expression
+                continue
+            for statement in block:
                 if id(statement) in found:
                     yield _Part(found[id(statement)], (), _end(statement), _end(statement), _end(block[-1]), read=False)
 

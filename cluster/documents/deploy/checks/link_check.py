@@ -42,7 +42,9 @@ def sources_of(space: str, program: Program) -> set[str]:
 
 
 def _links_and_roles(program: Program) -> tuple[Linked | Role, ...]:
-    return (*program.declaration.links, *program.declaration.roles) if isinstance(program, DocumentProgram) else ()
+    if not isinstance(program, DocumentProgram):
+        return ()
+    return (*program.declaration.links, *program.declaration.roles)
 
 
 def broken_links(space: str, programs: Mapping[str, Program]) -> list[BrokenLink]:
@@ -52,7 +54,9 @@ def broken_links(space: str, programs: Mapping[str, Program]) -> list[BrokenLink
         for link in _links_and_roles(program):
             source, _, export = link.prefix.partition(".")
             source = source or name
-            if space in (name, source) and (why := _misfit(name, source, export, programs.get(source), link)):
+            if space not in (name, source):
+                continue
+            if why := _misfit(name, source, export, programs.get(source), link):
                 found.append(BrokenLink(name, link.name, f"{source}.{export}", why))
     return found
 
@@ -74,4 +78,6 @@ def _unshared(using: str, space: str, name: str, source: DocumentProgram) -> str
     policy = source.declaration.viewer_policies.get(name)
     if policy is None:
         return f"{space} has no policy {name}"
-    return "" if using in (space, *spaces_sharing(policy)) else f"{space} does not share {name} with {using}"
+    if using not in (space, *spaces_sharing(policy)):
+        return f"{space} does not share {name} with {using}"
+    return ""

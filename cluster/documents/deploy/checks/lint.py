@@ -154,8 +154,9 @@ class Linter(Visitor):
             return "for @on.identify, pin edition 0.7 or later and import it from moot"
         if allowed_modules.names(name, self._semantics) is not None:
             return f"write `import {name}`"
-        module = allowed_modules.module_with(name, self._semantics)
-        return f"write `from {module} import {name}`" if module else ""
+        if module := allowed_modules.module_with(name, self._semantics):
+            return f"write `from {module} import {name}`"
+        return ""
 
     def _refuse_unbound(self, tree: ast.Module) -> None:
         """Report each undefined name at its first use."""
@@ -174,8 +175,11 @@ class Linter(Visitor):
         """Return the standard library module that an expression refers to, or an empty string."""
         if isinstance(node, ast.Name):
             return self._imported.get(node.id, "")
-        owner = self._module_of(node.value) if isinstance(node, ast.Attribute) else ""
-        return f"{owner}.{node.attr}" if owner and isinstance(node, ast.Attribute) else ""
+        if not isinstance(node, ast.Attribute):
+            return ""
+        if owner := self._module_of(node.value):
+            return f"{owner}.{node.attr}"
+        return ""
 
     def _check_module(self, node: ast.AST, name: str) -> bool:
         if name in self._modules or allowed_modules.names(name, self._semantics) is not None:
@@ -291,7 +295,9 @@ class Linter(Visitor):
     def _check_constants(self, node: ast.FunctionDef) -> None:
         """Reject functions that mutate module-level objects."""
         local = frozenset(_bound_names(node)) - {node.name}
-        levels = self._decorators.get(node.name, 0) if self._new and not self._scopes else 0
+        levels = 0
+        if self._new and not self._scopes:
+            levels = self._decorators.get(node.name, 0)
         filling = frozenset(run_when_loading(node, levels))
 
         for inner in walk(node):
@@ -358,7 +364,9 @@ class Linter(Visitor):
 
     def _check_handlers(self, node: ast.ClassDef) -> None:
         """Reject a handler that a later method of the same name silently replaces."""
-        functions = [inner for inner in node.body if isinstance(inner, ast.FunctionDef)] if self._new else []
+        if not self._new:
+            return
+        functions = [inner for inner in node.body if isinstance(inner, ast.FunctionDef)]
         last = {function.name: function for function in functions}
         for function in functions:
             marks = {ast.unparse(mark).partition(".")[0] for mark in function.decorator_list}
@@ -369,15 +377,21 @@ class Linter(Visitor):
     def _check_presence(self, node: ast.ClassDef) -> None:
         """Reject code that reads a Presence field. Presence is not logged, so such code could not be replayed."""
         hidden = _fields_of(node, "Presence")
-        for inner in walk(node) if hidden else ():
+        if not hidden:
+            return
+        for inner in walk(node):
             if is_of_self(inner) and inner.attr in hidden:
                 reason = f"{inner.attr} is a Presence field, which is not logged and cannot be accessed here"
                 self.refuse(inner, "presence", reason, "have clients send the value in a message")
 
     def _check_tables(self, node: ast.ClassDef) -> None:
         """Reject list, dict and set methods that a Table does not have."""
-        tables = _fields_of(node, "Table") if self._new else ()
-        for inner in walk(node) if tables else ():
+        if not self._new:
+            return
+        tables = _fields_of(node, "Table")
+        if not tables:
+            return
+        for inner in walk(node):
             if (
                 isinstance(inner, ast.Attribute)
                 and inner.attr in INSTEAD
@@ -412,7 +426,10 @@ class Linter(Visitor):
             if not refused:
                 self.refuse(node, "top-level", "a module or class body may contain only declarations", instead)
 
-        if value is not None and (isinstance(value, ast.GeneratorExp) if self._new else self._is_mutable(value)):
+        if value is None:
+            return
+        is_mutable = isinstance(value, ast.GeneratorExp) if self._new else self._is_mutable(value)
+        if is_mutable:
             self.refuse(node, "module-mutable", "this mutable value would be shared by all documents", "use a tuple or a field")
 
     def _skips(self, node: ast.stmt) -> bool:
@@ -474,7 +491,9 @@ class Linter(Visitor):
         self.generic_visit(node)
 
     def _check_target(self, target: ast.expr) -> None:
-        for inner in walk(target) if not self._new else ():
+        if self._new:
+            return
+        for inner in walk(target):
             if isinstance(inner, ast.Starred):
                 self.refuse(inner, "starred-target", "a starred loop target bypasses metering", "unpack inside the loop")
 
@@ -559,7 +578,9 @@ class Linter(Visitor):
         self.generic_visit(node)
 
     def _check_written(self, node: ast.AST, template: str) -> None:
-        if self._new and (found := unwritten(template)):
+        if not self._new:
+            return
+        if found := unwritten(template):
             reason = f"{found} depends on the machine, or is not a strftime directive"
             self.refuse(node, "platform", reason, "use portable directives, such as %d, %-d or %Y")
 
@@ -583,13 +604,15 @@ class Linter(Visitor):
 def parse(path: str, source: bytes, semantics: int = SEMANTICS) -> tuple[ast.Module | None, list[Finding]]:
     """Parse one file as the oldest supported Python would. Returns the tree, or None if parsing failed, and the findings."""
     try:
-        tree = (
-            parsed(source, path) if semantics >= EXTENDED_SYNTAX else ast.parse(source, filename=path, feature_version=(3, 11))
-        )
+        if semantics >= EXTENDED_SYNTAX:
+            tree = parsed(source, path)
+        else:
+            tree = ast.parse(source, filename=path, feature_version=(3, 11))
         deepest, count = _extent(tree)
     except (SyntaxError, ValueError, RecursionError, MemoryError) as error:
         line = getattr(error, "lineno", None) or 1
         return None, [Finding(path, line, "syntax", f"invalid Python 3.11: {error}", "correct it")]
+
     if deepest > NESTING_MAX or count > NODES_MAX:
         reason = f"the file is nested deeper than {NESTING_MAX} levels or has more than {NODES_MAX} syntax nodes"
         return None, [Finding(path, 1, "syntax", reason, "split it")]
@@ -622,7 +645,7 @@ def private_names(trees: Iterable[ast.Module], semantics: int = SEMANTICS) -> fr
         for node in walk(tree):
             if isinstance(node, ast.ClassDef):
                 found.update(*map(declared_by, node.body))
-                fields.update(name for part in node.body if (name := assigned_name(part)))
+                fields.update(filter(None, map(assigned_name, node.body)))
         if semantics >= EXTENDED_SYNTAX:
             found |= set_on_self(tree)
 
@@ -697,13 +720,18 @@ def _lists_exports(node: ast.stmt) -> bool:
 
 def _value(node: ast.stmt) -> ast.expr:
     """Return the value that a statement assigns."""
-    found = node.value if isinstance(node, ast.Assign | ast.AnnAssign) else None
-    return found or ast.Constant(None)
+    if isinstance(node, ast.Assign | ast.AnnAssign) and node.value is not None:
+        return node.value
+    return ast.Constant(None)
 
 
 def assigned_name(node: ast.stmt) -> str:
     """Return the name that a statement assigns, or an empty string."""
-    target = node.targets[0] if isinstance(node, ast.Assign) else node.target if isinstance(node, ast.AnnAssign) else None
+    target = None
+    if isinstance(node, ast.Assign):
+        target = node.targets[0]
+    elif isinstance(node, ast.AnnAssign):
+        target = node.target
     return target.id if isinstance(target, ast.Name) else ""
 
 
@@ -724,12 +752,15 @@ def _extent(tree: ast.AST) -> tuple[int, int]:
     level, so the exact count is needed only near a limit.
     """
     depth, count = _extent_by(children, tree)
-    return (depth, count) if depth < NESTING_MAX and 3 * count <= NODES_MAX else _extent_by(ast.iter_child_nodes, tree)
+    if depth < NESTING_MAX and 3 * count <= NODES_MAX:
+        return depth, count
+    return _extent_by(ast.iter_child_nodes, tree)
 
 
 def _extent_by(below: Callable[[ast.AST], Iterable[ast.AST]], tree: ast.AST) -> tuple[int, int]:
     level = [tree]
-    depth = count = 0
+    depth = 0
+    count = 0
     while level:
         depth += 1
         count += len(level)

@@ -73,7 +73,10 @@ def _find_omitted(entry: Path, files: Set[Path], folders: Set[Path], *, is_built
         below = (each for child in sorted(entry.glob("*")) for each in _find_omitted(child, files, folders, is_built=is_built))
         if entry in folders or is_authors(entry.name):
             omitted = list(below)
-            yield from omitted if entry in folders or not omitted or any(map(_needs_pin, omitted)) else [entry]
+            if entry in folders or not omitted or any(map(_needs_pin, omitted)):
+                yield from omitted
+            else:
+                yield entry
         elif any(below):
             yield entry
     elif entry.exists() and entry not in files and not (is_built and _COMPILED.search(entry.name)):

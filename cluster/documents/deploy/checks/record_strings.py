@@ -28,7 +28,9 @@ def record_strings(tree: ast.Module, trees: Iterable[ast.Module], records: Itera
     trees: all modules of the bundle.
     """
     carriers = _Carriers([node for each in trees for node in walk(each)], set(records))
-    for function in walk(tree) if carriers.classes else ():
+    if not carriers.classes:
+        return
+    for function in walk(tree):
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
             nodes = walk(function)
             names = carriers.variables(function, nodes)

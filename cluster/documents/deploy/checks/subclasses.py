@@ -29,7 +29,8 @@ def stored_new(function: ast.FunctionDef) -> Iterator[ConstructorStore]:
     """Yield the lines of a function that store the result of a call in a field."""
     for node in walk(function):
         for target, value in stores(node):
-            for each in value.elts if isinstance(value, ast.List | ast.Tuple) else (value,):
+            stored = value.elts if isinstance(value, ast.List | ast.Tuple) else [value]
+            for each in stored:
                 if isinstance(each, ast.Call) and isinstance(each.func, ast.Name):
                     yield ConstructorStore(each.lineno, each.func.id, target)
 

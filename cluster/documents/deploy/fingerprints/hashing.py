@@ -66,6 +66,8 @@ def _flatten(tree: ast.Module) -> list[str]:
         elif isinstance(value, list):
             tokens.append(f"[{len(value)}")
             queue += value
+        elif type(value) is int:
+            tokens.append(hex(value))
         else:
-            tokens.append(hex(value) if type(value) is int else ascii(value))
+            tokens.append(ascii(value))
     return tokens

@@ -91,13 +91,16 @@ def _own_names(tree: ast.Module) -> set[str]:
                 names.update(each.asname or each.name.partition(".")[0] for each in aliases)
             case ast.Name(name, ast.Store()) | ast.FunctionDef(name) | ast.ClassDef(name) | ast.MatchAs(name=str(name)):
                 names.add(name)
-    return set(_HANDLERS) if "*" in names else names
+    if "*" in names:
+        return set(_HANDLERS)
+    return names
 
 
 def _names_in(node: ast.AST) -> Iterator[str]:
     """Yield a node's own identifiers, and the words of a string, which may be an annotation or a field's name."""
     for _, value in ast.iter_fields(node):
-        for each in value if isinstance(value, list) else [value]:
+        items = value if isinstance(value, list) else [value]
+        for each in items:
             if isinstance(each, str):
                 yield each
                 yield from _WORD.findall(each)

@@ -34,6 +34,7 @@ def roles_without_verdicts(program: DocumentProgram) -> Iterator[Finding]:
     declaration = program.declaration
     if not declaration.roles and "policy_of" not in program.text:
         return
+
     calls = _DeclaredCalls(program) if declaration.engine else _CallGraph(program)
     for name, entry in ENTRY_POINTS.items():
         if not isinstance(entry, Unattended):
@@ -54,8 +55,11 @@ def _asked_policies(declaration: Declaration) -> Iterator[tuple[type, object]]:
     for aggregate in declaration.aggregates.values():
         asked += [index.scope[:2] for index in aggregate.indexes.values() if index.scope]
         asked += [measure.scope[:2] for measure in aggregate.scoped.values()]
+
     for space, policy in asked:
-        classes = [each for each in declaration.documents if each._moot_space == space] if space else [declaration.cls]
+        classes = [declaration.cls]
+        if space:
+            classes = [each for each in declaration.documents if each._moot_space == space]
         for cls in classes:
             for name, member in inspect.getmembers_static(cls, inspect.isfunction):
                 if name == policy or any(mark.kind == "gate" for mark in marks_of(member)):
@@ -117,9 +121,13 @@ class _CallGraph:
         code = inspect.unwrap(function).__code__
         if code.co_filename in self._program.files:
             return self._program.files[code.co_filename], code.co_firstlineno
+
         owners = (cls, *self._program.declaration.classes.values())
-        places = [(owner, name) for owner in owners for name, member in vars(owner).items() if member is function]
-        return self._program.places(*next(iter(places), (cls, function.__name__)))
+        for owner in owners:
+            for name, member in vars(owner).items():
+                if member is function:
+                    return self._program.places(owner, name)
+        return self._program.places(cls, function.__name__)
 
     def _calls_of(self, cls: type, function: FunctionType, parameter: int | str, is_unattended: bool) -> Iterator[_Call]:
         code = function.__code__
@@ -190,4 +198,6 @@ def _awaits(node: ast.AST) -> bool:
 
 def _first_line(definition: _Definition) -> int:
     decorators: list[ast.expr] = getattr(definition, "decorator_list", [])
-    return (decorators[0] if decorators else definition).lineno
+    if decorators:
+        return decorators[0].lineno
+    return definition.lineno

@@ -53,7 +53,9 @@ def _record_policies(declaration: Declaration) -> Iterator[object]:
 
 def _shared_policies(declaration: Declaration) -> list[object]:
     shared = [each for each in declaration.viewer_policies.values() if spaces_sharing(each)]
-    return [*shared, declaration.gate] if shared else []
+    if not shared:
+        return []
+    return [*shared, declaration.gate]
 
 
 _EARLIER: Final = "check it in the message that leads here, and store the result in a field"

@@ -347,11 +347,9 @@ class DocumentFlows:
             results = {}
             for index, value in running.results.items():
                 # Results are restored separately, so they cannot refer to objects in the variables.
-                own = (
-                    VariableEncoder(self._document, self._declaration.classes)
-                    if self._declaration.semantics >= FLOW_VARIABLES
-                    else packing
-                )
+                own = packing
+                if self._declaration.semantics >= FLOW_VARIABLES:
+                    own = VariableEncoder(self._document, self._declaration.classes)
                 results[index] = own.pack({"": value})
                 packing.classes |= own.classes
         except (TypeError, ValueError) as error:
@@ -421,12 +419,11 @@ class DocumentFlows:
     def again(self, ctx: Command) -> None:
         """Retry a failed segment when its retry alarm fires."""
         charge(4)
-        if (
-            self._declaration.semantics >= HELD_ANSWERS
-            and (id := self._waits.get(ctx.cause, ""))
-            and not holds_answer(self._flows[id])
-        ):
-            self._catch_up(ctx, rivals(self._flows, id, ctx.cause))
+        if self._declaration.semantics >= HELD_ANSWERS:
+            id = self._waits.get(ctx.cause, "")
+            if id and not holds_answer(self._flows[id]):
+                self._catch_up(ctx, rivals(self._flows, id, ctx.cause))
+
         id = self._waits.pop(ctx.cause, "")
         if id:
             self._retry(ctx, id)
@@ -515,11 +512,15 @@ class DocumentFlows:
         flow = self._flows[id]
         if flow.how not in _ALL:
             return True
+
         below = self._continued_by(ctx).get(cause) or Sharing()  # a finished child returns the objects that it borrowed
         packing = VariableEncoder(self._document, self._declaration.classes, borrowed=below.borrowed)
-        result = packing.pack(
-            {"": value} | below.hidden_variables(), below.marks() if self._declaration.semantics >= FLOW_VARIABLES else None
-        )
+        variables = {"": value} | below.hidden_variables()
+        marks = None
+        if self._declaration.semantics >= FLOW_VARIABLES:
+            marks = below.marks()
+        result = packing.pack(variables, marks)
+
         flow.results.put(flow.waits.index(cause), result)  # type: ignore[attr-defined]
         if new := packing.classes.keys() - set(flow.classes):
             flow.classes = (*flow.classes, *sorted(new))
@@ -606,7 +607,8 @@ class DocumentFlows:
         flows = self._flows
         found = [id]
         for each in found:  # breadth-first: the list grows during iteration
-            found += [below for below in flows[each].waits if below in flows] if each in flows else []
+            if each in flows:
+                found += [below for below in flows[each].waits if below in flows]
         for each in reversed(found):
             tells = heard and each == id
             if each in self._running:

@@ -459,8 +459,18 @@ def _callee_name(value: ast.expr) -> str:
 
 def _set_by(node: ast.stmt) -> str:
     """Return the variables or document fields that a statement assigns, joined into a step name."""
-    targets = node.targets if isinstance(node, ast.Assign) else [node.target] if isinstance(node, ast.AnnAssign) else []
-    parts = [part for target in targets for part in (target.elts if isinstance(target, ast.Tuple | ast.List) else [target])]
+    targets: list[ast.expr] = []
+    if isinstance(node, ast.Assign):
+        targets = node.targets
+    elif isinstance(node, ast.AnnAssign):
+        targets = [node.target]
+
+    parts: list[ast.expr] = []
+    for target in targets:
+        if isinstance(target, ast.Tuple | ast.List):
+            parts += target.elts
+        else:
+            parts.append(target)
     return "_".join([part.attr if isinstance(part, ast.Attribute) else binding(part) for part in parts]).strip("_")
 
 

@@ -238,9 +238,12 @@ class _ResumeRewriter:
 
     def _note(self, node: ast.AST) -> frozenset[int]:
         """Record the steps inside each statement."""
-        found = frozenset((node.number,)) if isinstance(node, Step) else frozenset[int]()
-        for child in () if isinstance(node, Step | ast.expr) else children(node):
-            found |= self._note(child)
+        found = frozenset[int]()
+        if isinstance(node, Step):
+            found = frozenset((node.number,))
+        elif not isinstance(node, ast.expr):
+            for child in children(node):
+                found |= self._note(child)
         if found:
             self._inside[id(node)] = found
         return found
@@ -264,7 +267,9 @@ class _ResumeRewriter:
             found += self._unless_passing(skipped)
             skipped = []
             parts = self._statement(each)
-            found += [ast.If(_either(_fresh(), self._goes_into(self._inside[id(each)])), parts, [])] if may_pass else parts
+            if may_pass:
+                parts = [ast.If(_either(_fresh(), self._goes_into(self._inside[id(each)])), parts, [])]
+            found += parts
         return found + self._unless_passing(skipped)
 
     def _unless_passing(self, statements: list[ast.stmt]) -> list[ast.stmt]:

@@ -55,16 +55,21 @@ def apply_patch(view: Any, patch: Patch) -> Any:
 def _apply(holder: Any, steps: list[str], operation: dict[str, Any], owned: dict[int, Any]) -> None:
     parent = holder
     for step in steps[:-1]:
-        key: Any = _index(parent, step, False) if isinstance(parent, list) else step
+        key: Any = step
+        if isinstance(parent, list):
+            key = _index(parent, step, False)
         child = parent[key]
         if id(child) not in owned:
-            child = child.copy() if isinstance(child, list | dict) else child
+            if isinstance(child, list | dict):
+                child = child.copy()
             owned[id(child)] = child
             parent[key] = child
         parent = child
 
     name = operation["op"]
-    last: Any = _index(parent, steps[-1], name == "add") if isinstance(parent, list) else steps[-1]
+    last: Any = steps[-1]
+    if isinstance(parent, list):
+        last = _index(parent, last, name == "add")
     if not isinstance(parent, list | dict):
         raise TypeError("the path points inside a scalar value")
 
@@ -96,7 +101,8 @@ def _index(array: list[Any], step: str, append: bool) -> int:
     if not step.isascii() or not step.isdigit() or (len(step) > 1 and step[0] == "0"):
         raise TypeError(f"{step!r} is not a valid array index")
     index = int(step)
-    if index > len(array) - (0 if append else 1):
+    index_max = len(array) if append else len(array) - 1
+    if index > index_max:
         raise IndexError(f"index {index} is out of range for the array")
     return index
 

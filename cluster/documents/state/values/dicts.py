@@ -160,11 +160,10 @@ class Keyed(Node):
 
     def _moot_snapshot(self) -> Any:
         """Return the entries, and their sequence numbers if they have any."""
-        items = (
-            {key: snapshot(value) for key, value in paced(self._items.items())}
-            if self._moot_has_parts()
-            else self._items.copy()
-        )
+        if self._moot_has_parts():
+            items = {key: snapshot(value) for key, value in paced(self._items.items())}
+        else:
+            items = self._items.copy()
         return items, self._order and self._order.copy()
 
     def _moot_has_parts(self) -> bool:

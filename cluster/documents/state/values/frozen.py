@@ -205,7 +205,8 @@ def is_written(function: Any) -> bool:
 
 def _field_defaults(cls: type) -> Iterable[tuple[str, Any]]:
     """Yield (name, default or ABSENT) for each field. Raises TypeError for a default factory."""
-    for field in dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else msgspec.structs.fields(cls):
+    fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else msgspec.structs.fields(cls)
+    for field in fields:
         factory = field.default_factory
         if factory is not dataclasses.MISSING and factory is not msgspec.NODEFAULT:
             raise TypeError(f"{cls.__name__}.{field.name}: a default_factory would never be called: use a default value")

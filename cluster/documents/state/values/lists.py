@@ -304,9 +304,10 @@ class List(Node, MutableSequence[T]):
             check_affordable(len(values))
             charge_visited(stop - start - len(values))
 
-        new = (
-            list(map(item_type.admit, values)) if item_type.leaf else [admit_under(item_type, value, self) for value in values]
-        )
+        if item_type.leaf:
+            new = list(map(item_type.admit, values))
+        else:
+            new = [admit_under(item_type, value, self) for value in values]
         old = items[start:stop]
 
         if journal is not None:
@@ -318,7 +319,8 @@ class List(Node, MutableSequence[T]):
             writes: list[Any] = []
             at = start
             stop = start + len(old)
-            for plain in new if item_type.plain_is_value else map(item_type.to_plain, paced(new)):
+            plains = new if item_type.plain_is_value else map(item_type.to_plain, paced(new))
+            for plain in plains:
                 if at < stop:
                     writes.append((REPLACE, (at,), item_type, plain, snapshot(items[at])))
                 else:
@@ -410,7 +412,9 @@ class List(Node, MutableSequence[T]):
         return [(index, item) for index, item in enumerate(paced(self._items)) if item is not None]
 
     def _moot_snapshot(self) -> list[Any]:
-        return self._items.copy() if self._type.item.leaf else list(map(snapshot, paced(self._items)))
+        if self._type.item.leaf:
+            return self._items.copy()
+        return list(map(snapshot, paced(self._items)))
 
     def _clone(self, depth: int = 0) -> List[T]:
         check_depth(depth)

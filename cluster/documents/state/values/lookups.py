@@ -63,7 +63,9 @@ class Lookups:
     def keys_of(self, name: str) -> tuple[Key, ...]:
         """Return the keys on which the code depends in a field that it has read."""
         keys = self._keys.get(name)
-        return (WHOLE,) if not keys or WHOLE in keys else tuple(sorted(keys, key=str))
+        if not keys or WHOLE in keys:
+            return (WHOLE,)
+        return tuple(sorted(keys, key=str))
 
 
 def key_written(write: Write) -> Key:
@@ -75,7 +77,9 @@ def key_written(write: Write) -> Key:
         return path[1]
     if operation == ADD:  # the paths of a set hold positions
         return _text_of(plain)
-    return _text_of(old) if operation == REMOVE else WHOLE
+    if operation == REMOVE:
+        return _text_of(old)
+    return WHOLE
 
 
 def _text_of(key: object) -> Key:
@@ -111,7 +115,10 @@ class _Recorder:
 
     def _at(self, key: object) -> Any:
         if WHOLE not in self._keys:
-            self._keys.add(_text_of(key) if len(self._keys) < KEYS_MAX else WHOLE)
+            if len(self._keys) < KEYS_MAX:
+                self._keys.add(_text_of(key))
+            else:
+                self._keys.add(WHOLE)
         return self._target
 
     def _whole(self) -> Any:

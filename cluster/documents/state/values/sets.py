@@ -33,15 +33,16 @@ def refuse_builtin_set(values: object) -> None:
 def _charge_values(values: Iterable[T], *, changes: bool = False) -> Iterable[T]:
     """Charge for values that are about to be scanned or, with `changes`, added or discarded one at a time."""
     if not isinstance(values, Sized):
-        return values if METER.semantics < FULL_METERING else map(charge_key, metered(values))
+        if METER.semantics < FULL_METERING:
+            return values
+        return map(charge_key, metered(values))
+
     charge_copied(len(values) * (ITEMS_PER_STEP if changes else 2))
     kind: type = type(values)
     is_flat = kind in (list, tuple) and FLAT_TYPES.issuperset(map(type, values))
-    return (
-        values
-        if is_flat or METER.semantics < FULL_METERING or isinstance(values, OrderedSet | range | str)
-        else map(charge_key, values)
-    )
+    if is_flat or METER.semantics < FULL_METERING or isinstance(values, OrderedSet | range | str):
+        return values
+    return map(charge_key, values)
 
 
 def _collect_operand(values: Iterable[T]) -> list[T]:

@@ -58,7 +58,9 @@ class JavaScript(Program):
         try:
             left = first.run(text, globals, START_STEPS_MAX * PROGRAM_FUEL_PER_STEP)
         except Trapped as error:
-            cause = f"it takes more than {START_STEPS_MAX} steps or recurses too deeply" if error.limit else str(error)
+            cause = str(error)
+            if error.limit:
+                cause = f"it takes more than {START_STEPS_MAX} steps or recurses too deeply"
             raise UnfitModule(f"the program failed to start: {cause}") from None
         finally:
             first.close()  # the traceback of an error would keep its engine slot
