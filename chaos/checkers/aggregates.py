@@ -86,14 +86,15 @@ class Aggregates(WorkloadChecker):
     def turned(self, node: SimulatedNode) -> None:
         """Check the index of each shard for which the node answers queries."""
         for replica in node.core.replicas.values() if self._counted else ():
-            if replica.cache.totals is not None and replica.serves:
+            if replica.reader.totals is not None and replica.serves:
                 with suppress(CodeMissing, StorageError):
                     self._check(replica)
 
     def _check(self, replica: ShardReplica) -> None:
         cache = replica.cache
-        assert cache.totals is not None
-        state, progress = cache.totals._by_space.get(SPACE), cache.indexer.progress.get(SPACE)
+        totals = replica.reader.totals
+        assert totals is not None
+        state, progress = totals._by_space.get(SPACE), cache.indexer.progress.get(SPACE)
         if state is None or state.outdated is None or progress is None or progress.after is not None:
             return  # the leader must not serve this index, which `answered` verifies
         compared = (state, replica.applied, len(cache.busy), len(state.changed))

@@ -29,7 +29,7 @@ class Orphans(Checker):
             stream = self._stream(key)
             if self._hears(replica, key) and (stream is None or watch not in stream.watches):
                 yield f"watch {watch} of stream {key} on {name}, which has ended"
-        totals = replica.cache.totals
+        totals = replica.reader.totals
         asking = totals.standing if totals is not None else []
         for key in (*replica.fanout.streams, *replica.read_server.reader.waiting_watches.streams, *asking):
             if self._hears(replica, key) and self._stream(key) is None:

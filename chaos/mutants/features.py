@@ -168,7 +168,7 @@ def old_weights_kept(patch: Patch) -> None:
 @mutant("a follower does not update the entries in its index", only("score"), checker="indexes")
 def only_leaders_index(patch: Patch) -> None:
     def index(cache: DocumentCache, document: Any, live: Any, batch: Any) -> None:
-        if cache.totals is not None or document.space not in cache.indexer.progress:
+        if cache.listener is not None or document.space not in cache.indexer.progress:
             original(cache, document, live, batch)
 
     original = patch.set(DocumentCache, "index", index)

@@ -9,8 +9,7 @@ from cluster.documents.declaration import link_uses
 from cluster.documents.execution import instance
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.indexes.store import IndexStore
-from cluster.shard.model.link_freshness import LinkFreshness
-from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.model.link_freshness import AccessChecks, LinkFreshness
 from cluster.shard.proposals import batcher
 from cluster.shard.proposals.links import Links
 from cluster.shard.reads.fanout import Fanout
@@ -23,7 +22,7 @@ MUTANTS, mutant = collector()
     "the first read after loading does not wait for the links", checker="revocation", case="linked gate/read/healthy/evicted"
 )
 def first_read_trusts_the_copy(patch: Patch) -> None:
-    patch.set(DocumentCache, "check_links", lambda cache, live, operation: None)
+    patch.set(AccessChecks, "check_links", lambda checks, live, operation: None)
 
 
 @mutant("the first command after loading does not wait for the links", case="linked gate/deletion/healthy/restarted")

@@ -351,7 +351,7 @@ class Divergences(Checker):
     def _cannot_testify(self, leader: SimulatedNode, node: SimulatedNode, led: ShardReplica) -> bool:
         """Whether a voter has no valid vote: it is or was down, is unhealthy, holds a copied state or needs a snapshot."""
         replica = node.core.replicas.get(led.id) if node.up else None
-        if replica is not None and replica.cache.copied_through:
+        if replica is not None and replica.stored.copied_through:
             return True  # it repeats the state of a leader that may be wrong
         if node is leader:
             return False

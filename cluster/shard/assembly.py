@@ -26,9 +26,11 @@ from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import COMMANDS_MAX
 from cluster.shard.model.failures import HandlerFailure
+from cluster.shard.model.link_freshness import AccessChecks
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.damage import Damage
 from cluster.shard.persistence.history_truncation import HistoryTruncator
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
@@ -174,9 +176,12 @@ def open_replica(
     cache.lineage = raft.configuration_at(applied).lineage
     voters = _Voters(raft, members, around.programs.compilations, around.files)
     applier = Applier(shard.shard, cache, history, around.applier, around.on_failure, AppliedDigest(applied))
+    reads = ReadScheduler(around.services.scheduler, shard.shard)
     cache.observer = applier
-    cache.reads = ReadScheduler(around.services.scheduler, shard.shard)
-    fanout = Fanout(applier, shard.shard, around.watch_group_limits, around.reader.work, cache.reads)
+    cache.reads = reads
+    damage = Damage()
+    checks = AccessChecks()
+    fanout = Fanout(applier, shard.shard, around.watch_group_limits, around.reader.work, reads)
     # In a restored cluster, histories start at a base backup.
     begins_late = around.metadata.settings.cuts_history or raft.configuration.recovered
     if begins_late and shard.shard != SYSTEM_SHARD:  # its history is the audit trail of metadata changes
@@ -192,9 +197,11 @@ def open_replica(
         isolations=Isolations(records, log),
         amnesia=AppliedBound(records, around.power_lost_before) if around.power_lost_before else None,
         cache=cache,
-        batcher=Batcher(cache, around.batcher, around.commands_max, voters, voters),
+        damage=damage,
+        access_checks=checks,
+        batcher=Batcher(cache, damage, checks, around.batcher, around.commands_max, voters, voters),
         applier=applier,
-        reader=Reader(cache, fanout, around.reader, voters),
+        reader=Reader(cache, damage, checks, applier, fanout, around.reader, voters),
         fanout=fanout,
         services=around.services,
         compaction=around.compaction,

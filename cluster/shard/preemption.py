@@ -114,7 +114,8 @@ def _resume_use(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> N
         cache.save_soon(live, turn.batch)
     replica.fanout.note_change(live)
     replica.leader_tasks.on_applied(live, turn)
-    if cache.freshness is not None:
-        cache.freshness.changed[live.id] = None
+    freshness = replica.access_checks.freshness
+    if freshness is not None:
+        freshness.changed[live.id] = None
     if replica.leads:
         cache.touch_watched([live.id])

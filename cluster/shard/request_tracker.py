@@ -215,7 +215,7 @@ class RequestTracker:
         """Close the streams of a node's gateway that are numbered below `before`. They may reconnect."""
         replica = self._replica
         replica.read_server.queue_due_questions()
-        asking = replica.cache.totals.standing if replica.cache.totals is not None else NO_ITEMS
+        asking = replica.reader.totals.standing if replica.reader.totals is not None else NO_ITEMS
         for stream in dict.fromkeys((*replica.fanout.streams, *replica.read_server.reader.waiting_watches.streams, *asking)):
             if stream[0] == node and stream[1] < before:
                 self.close_stream(stream, lost=True)
@@ -288,7 +288,7 @@ class RequestTracker:
         ]
         refuse_all(never_taken, error, turn)
         redirect([*replica.read_server.take_all(), *waited], leader, turn)
-        replica.cache.totals = None
+        replica.reader.drop_totals()
         if len(replica.fanout) or replica.fanout.deferred:
             replica.fanout.end_all(error, turn)
 

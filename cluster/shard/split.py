@@ -199,7 +199,7 @@ def _create_child(
 
     end = min(entry.end, replica.cache.interval[1])  # this node may already host a shard from a later split of the child
     shard = Shard(split.child, split.at, end, 1, voters, index)
-    return Child(split, shard, heir, configuration, term, replica.leads, replica.cache.copied_through)
+    return Child(split, shard, heir, configuration, term, replica.leads, replica.stored.copied_through)
 
 
 def narrow(replica: ShardReplica, interval: Interval, heir: ShardId, turn: ReadyBuilder) -> None:

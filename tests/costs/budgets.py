@@ -23,7 +23,7 @@ BUDGETS = {
     "shard.persistence.cache": {"SAVED_AT_ONCE": ROWS, "TRUNCATION_SAVES_MAX": ROWS // 4, "TOUCHED_AT_ONCE": ROWS},
     "shard.persistence.history_scan": {"PAGE_ROWS": ROWS},
     "shard.persistence.housekeeping": {"IDLE_MS": 1_000},
-    "shard.persistence.pending_work": {"AT_ONCE": ROWS},
+    "shard.proposals.pending_work": {"AT_ONCE": ROWS},
     "shard.persistence.slice_budget": {"ROWS_MAX": ROWS},
     "shard.persistence.split_data": {"SLICE_BYTES": BYTES, "SLICE_ROWS": 3 * ROWS},
     "shard.proposals.asks": {"READ_KEYS": ROWS, "RETRIED_AT_ONCE": ROWS},

@@ -29,10 +29,13 @@ from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
 from cluster.shard.model.failures import HandlerFailure
+from cluster.shard.model.link_freshness import AccessChecks
 from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.read_observer import NO_OBSERVER
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.damage import Damage
 from cluster.shard.persistence.eviction import evict
 from cluster.shard.persistence.housekeeping import housekeep
 from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
@@ -104,8 +107,9 @@ class Parts:
         )
         self.applier = Applier(SHARD, self.cache, self.history, applying, self.failures.append, AppliedDigest(LogIndex(0)))
         self.fanout = Fanout()
-        self.reader = Reader(self.cache, self.fanout, reading)
-        self.batcher = Batcher(self.cache, batching)
+        self.damage, self.checks = Damage(), AccessChecks()
+        self.reader = Reader(self.cache, self.damage, self.checks, NO_OBSERVER, self.fanout, reading)
+        self.batcher = Batcher(self.cache, self.damage, self.checks, batching)
         self.index = 0
         self.now_ms = 1_000
 

@@ -13,7 +13,9 @@ from cluster.documents.runtime import NO_LINK_USES
 from cluster.foundation.session.operations import Delta, Kind
 from cluster.ids import DocumentId, Principal
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.link_freshness import LinkFreshness
+from cluster.shard.model.link_freshness import AccessChecks
+from cluster.shard.model.read_observer import NO_OBSERVER
+from cluster.shard.persistence.damage import Damage
 from cluster.shard.persistence.slice_budget import SliceBudget
 from cluster.shard.proposals import links as proposals
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, OPENED_AT_ONCE, PAUSE_MS, Links, pause_after
@@ -24,13 +26,9 @@ class Memory(dict[tuple[str, str], Any]):
     """A cache of documents of one space."""
 
     held = recovered = busy = ()
-    observer = SimpleNamespace(report_read_failures=lambda live, who: None)
 
-    def __init__(self) -> None:
-        self.freshness = LinkFreshness()
-
-    def get_freshness(self) -> LinkFreshness:
-        return self.freshness
+    def make_task(self) -> Links:
+        return Links(self, Damage(), AccessChecks(), NO_OBSERVER)
 
     def living(self) -> list[Any]:
         return list(self.values())
@@ -40,7 +38,7 @@ class Memory(dict[tuple[str, str], Any]):
 
     peek_even_if_busy = peek
 
-    find_or_halt = find = peek
+    find = peek
 
     def begin_slice(self) -> SliceBudget:
         return SliceBudget(lambda: 0)
@@ -73,7 +71,7 @@ def followed(links: Links) -> int:
 
 def test_a_document_that_freezes_with_two_updates_in_flight_stops_following_its_sources() -> None:
     memory: Any = Memory()
-    links = Links(memory)
+    links = memory.make_task()
     room = memory.add("a", ".card/b", ".card/c")
     links.on_change(room)
     assert links.take(0.0) == []
@@ -88,7 +86,7 @@ def test_a_document_that_freezes_with_two_updates_in_flight_stops_following_its_
 
 def test_evicted_documents_are_forgotten_while_others_are_loaded() -> None:
     memory: Any = Memory()
-    links = Links(memory)
+    links = memory.make_task()
     for number in range(1_000):
         links.on_change(memory.add(str(number), ".card/never-changes"))
         links.take(0.0)
@@ -98,7 +96,7 @@ def test_evicted_documents_are_forgotten_while_others_are_loaded() -> None:
 
 def test_an_update_that_went_around_a_cycle_waits_even_if_an_earlier_one_is_applied_meanwhile() -> None:
     memory: Any = Memory()
-    links = Links(memory)
+    links = memory.make_task()
     links.on_change(memory.add("a", ".card/b"))
     links.take(0.0)
     for index, hops in ((1, 0), (2, HOPS_AT_ONCE + 1)):
@@ -114,7 +112,7 @@ def test_an_update_that_went_around_a_cycle_waits_even_if_an_earlier_one_is_appl
 def test_a_newer_update_does_not_restart_the_backoff() -> None:
     """Otherwise a source that sends more often than the backoff lasts would never be heard."""
     memory: Any = Memory()
-    links = Links(memory)
+    links = memory.make_task()
     links.on_change(memory.add("a", ".card/b"))
     links.take(0.0)
     for index, now_ms in enumerate((0.0, PAUSE_MS - 1), 1):
@@ -127,7 +125,7 @@ def test_a_newer_update_does_not_restart_the_backoff() -> None:
 def test_a_source_that_is_followed_again_waits_for_the_update_in_flight() -> None:
     """The value returns to the one that the document still has, which the update in flight is about to overwrite."""
     memory: Any = Memory()
-    links = Links(memory)
+    links = memory.make_task()
     room = memory.add("a", ".card/b")
     older, newer = (msgspec.json.encode(Update(".card/b", 1, index, present=True)) for index in (2, 3))
     links.on_change(room)
@@ -149,7 +147,7 @@ def test_documents_that_take_turns_do_not_keep_their_leader_busy(monkeypatch: py
     """With one link each, a turn fills exactly the room that it has made."""
     monkeypatch.setattr(proposals, "FOLLOWS_MAX", 2 * OPENED_AT_ONCE)
     memory: Any = Memory()
-    links = Links(memory)
+    links = memory.make_task()
     links.take(0.0)
     for number in range(2 * OPENED_AT_ONCE + 1):
         links.on_change(memory.add(str(number), ".card/b"))
@@ -166,7 +164,7 @@ def test_every_link_gets_a_turn(documents: int, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(proposals, "FOLLOWS_MAX", 1)
     monkeypatch.setattr(proposals, "OPENED_AT_ONCE", 1)
     memory: Any = Memory()
-    links, sources = Links(memory), {str(number) for number in range(documents)}
+    links, sources = memory.make_task(), {str(number) for number in range(documents)}
     for key in sorted(sources):
         links.on_change(memory.add(key, f".card/{key}"))
     for turn in range(documents**2):
@@ -178,7 +176,7 @@ def test_a_turn_lasts_until_the_pause_of_an_update_is_over(monkeypatch: pytest.M
     """The pause would begin again with each turn, and the update would never come."""
     monkeypatch.setattr(proposals, "FOLLOWS_MAX", 1)
     memory: Any = Memory()
-    links, hops = Links(memory), HOPS_AT_ONCE + 8
+    links, hops = memory.make_task(), HOPS_AT_ONCE + 8
     links.on_change(memory.add("a", ".card/b"))
     links.take(0.0)
     update = msgspec.json.encode(Update(".card/b", 1, 1, hops, present=True))
@@ -195,7 +193,7 @@ def test_a_turn_lasts_until_the_pause_of_an_update_is_over(monkeypatch: pytest.M
 def test_no_turn_ends_more_follows_than_it_may_begin(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proposals, "FOLLOWS_MAX", 4 * OPENED_AT_ONCE)
     memory: Any = Memory()
-    links = Links(memory)
+    links = memory.make_task()
     for number in range(5 * OPENED_AT_ONCE):
         links.on_change(memory.add(str(number), ".card/b"))
     for _ in range(4):
@@ -209,7 +207,7 @@ def test_no_turn_ends_more_follows_than_it_may_begin(monkeypatch: pytest.MonkeyP
 
 def test_a_document_that_links_to_nothing_takes_no_memory() -> None:
     memory: Any = Memory()
-    links = Links(memory)
+    links = memory.make_task()
     room = memory.add("a", ".card/b")
     links.on_change(room)
     room.instance.links.wanted = {}
@@ -222,7 +220,7 @@ def test_a_document_that_links_to_nothing_takes_no_memory() -> None:
 def test_a_source_is_followed_again_if_its_value_was_dropped_while_the_link_was_briefly_gone() -> None:
     """Another source's update clears the value, while the leader sees the same links as before."""
     memory: Any = Memory()
-    links, room, live = Links(memory), Linked("Room", source=SOURCE.replace("next = link", "# ")), memory.add("a")
+    links, room, live = memory.make_task(), Linked("Room", source=SOURCE.replace("next = link", "# ")), memory.add("a")
     room.create()
     live.instance = room.instance
     room.answer("sit", host="", members=["ann", "bob"])

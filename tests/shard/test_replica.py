@@ -162,7 +162,7 @@ def test_a_malformed_message_is_counted_and_a_contradicted_log_silences_the_repl
 def test_faults_of_background_work_stop_the_replica_unless_they_are_transient(replica, in_housekeeping):
     for error, faults in (CodeMissing, ("", "")), (StorageDamaged, ("bad", "")), (ApplyHalted, ("", "bad")):
         replica.health, fail = WELL, raising(error("bad"))
-        replica.cache.totals = SimpleNamespace(busy=True, due=[], advance=fail, housekeep=fail, end=list)
+        replica.reader.totals = SimpleNamespace(busy=True, due=[], advance=fail, housekeep=fail, end=list)
         if in_housekeeping:
             assert replica.housekeep(0.0, ReadyBuilder(), lambda: False)
         else:
@@ -195,8 +195,8 @@ def test_any_unfinished_work_keeps_a_replica_from_resting(replica, monkeypatch):
         (replica, "split_staging", some, False, False),
         (replica, "snapshots_wanted", [2], False, False),
         (replica, "interval_changed", True, False, False),
-        (documents, "totals", SimpleNamespace(outdated=True), False, True),
-        (documents, "totals", SimpleNamespace(outdated=False), False, False),
+        (replica.reader, "totals", SimpleNamespace(outdated=True), False, True),
+        (replica.reader, "totals", SimpleNamespace(outdated=False), False, False),
         (documents, "purged", PurgeRecord(unswept=("tally",)), True, True),
         (documents.indexer, "is_busy", True, False, True),
         *[(documents, field, some, True, True) for field in ("unsaved", "ended", "moved")],
@@ -310,9 +310,9 @@ def test_a_replica_that_stops_serving_fails_its_waiting_reads(replica, event, mo
         replica.found_diverged("bad", name(LOW), turn)
         assert not replica.fanout.documents, "its viewers may have seen a wrong state"
     else:
-        setattr(replica.cache, event, "bad")
+        setattr(replica.damage, event, "bad")
         replica.step(0.0, 0, turn)
-        assert (getattr(replica.cache, event), replica.health.cause) == ("", "bad")
+        assert (getattr(replica.damage, event), replica.health.cause) == ("", "bad")
     assert (replica.serves, replica.due_ms, (2, "NOT_LEADER") in list_outcomes(turn)) == (False, math.inf, True)
 
 

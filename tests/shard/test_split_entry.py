@@ -25,8 +25,8 @@ def parent(monkeypatch):
     staging = Mock(split=SPLIT, superseded=False, ready=True, copied=True, awaited=False)
     replica = Mock(id=1, replica=1, node="n1", leads=False, health=WELL, child=None, interval_changed=False, split_staging=None)
     replica.shard, replica.staging, replica.log = Shard(1, 10, 90, 1, ()), staging, {0: MEMBERS}
-    replica.cache = SimpleNamespace(interval=(10, 90), copied_through=7)
-    replica.stored = Mock(clears=False, lacking=None, leaving=None, prepare=Mock(return_value=staging))
+    replica.cache = SimpleNamespace(interval=(10, 90))
+    replica.stored = Mock(copied_through=7, clears=False, lacking=None, leaving=None, prepare=Mock(return_value=staging))
     replica.proposer.proposals.has_split = False
     replica.raft.configuration = MEMBERS
     replica.raft.configuration_at = lambda index: replica.log[max(each for each in replica.log if each <= index)]

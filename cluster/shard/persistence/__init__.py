@@ -4,13 +4,13 @@ cache.py               the documents in memory, and when their checkpoints are w
 budget.py              the memory limit that all caches of a node share
 housekeeping.py        the periodic pass that writes due checkpoints and measures documents
 eviction.py            evicts the least recently used documents
+damage.py              reports unreadable state and unrunnable code to the replica
 holds.py               holds documents while their replicas are compared
 busy_documents.py      withdraws a document from the cache while its commands are paused
 loads.py               loads large documents in time slices
 slicing.py             spreads the encoding of a large checkpoint over many turns
 slice_budget.py        the rows and bytes that one slice of a task may read
 read_ahead.py          the sizes of a time slice's reads from the log
-pending_work.py        scans incrementally for documents with pending work
 failing_documents.py   finds the documents that have failed commands
 space_scan.py          scans the documents of a space in slices
 snapshot.py            a replica's stored state as a whole: sending, receiving and installing snapshots

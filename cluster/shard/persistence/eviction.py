@@ -53,8 +53,8 @@ def evict(
     """
     budget = cache.budget
     documents = cache.documents
-    if cache.totals is not None:
-        cache.totals.forget_groups(GROUPS_SHARE * kept_bytes)
+    if cache.listener is not None:
+        cache.listener.forget_groups(GROUPS_SHARE * kept_bytes)
     current = cache.eviction = cache.eviction or EvictionPass(least_recently_used(documents))
 
     while cache.size_bytes > kept_bytes and budget.used_bytes > budget.target_bytes:

@@ -111,6 +111,8 @@ class StoredShard:
     damaged: why the current set of checkpoints is unusable, or empty if it is usable.
     leaving: the remaining data of documents that a split has moved, if any.
     old_history: maintains the starting checkpoints of truncated histories. None if all histories are complete.
+    copied_through: the state up to this entry was copied from an unverified leader, so this replica cannot confirm it
+    independently.
     asked_in_vain: whether repeated requests to the peers for the missing history have failed.
     history_arrivals: a counter that increases whenever missing history may have arrived.
     inherits_until_ms: a time on the node's clock. After a split, this replica assumes until then that the local replica of the
@@ -130,6 +132,7 @@ class StoredShard:
         "_stale_after",
         "asked_in_vain",
         "changed",
+        "copied_through",
         "damaged",
         "history_arrivals",
         "inherits_until_ms",
@@ -163,6 +166,7 @@ class StoredShard:
         self.changed: ChangedDocuments | None = None
         self._collected: ChangedDocuments | None = None
         cache.awaits_history = self.lacking is not None
+        self.copied_through = LogIndex(0)
         self.asked_in_vain = False
         self.history_arrivals = 0
         self.inherits_until_ms = 0.0

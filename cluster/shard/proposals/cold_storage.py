@@ -24,6 +24,7 @@ from cluster.shard.apply.cold_storage import COLD_STORAGE_KINDS
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, LogCommand
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.damage import Damage
 from cluster.shard.proposals.leader_task import LeaderTask
 from cluster.shard.proposals.waiting_operations import WaitingOperations
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
@@ -48,8 +49,10 @@ class ColdStorageQueue(LeaderTask):
 
     __slots__ = ("_coming", "_retry", "_waiting", "commands")
 
-    def __init__(self, cache: DocumentCache, watches: WaitingWatches, retry: Callable[[list[Waiting]], None]) -> None:
-        super().__init__(cache)
+    def __init__(
+        self, cache: DocumentCache, damage: Damage, watches: WaitingWatches, retry: Callable[[list[Waiting]], None]
+    ) -> None:
+        super().__init__(cache, damage)
         self._retry = retry
         self._waiting = WaitingOperations(watches, WAITING_MAX)
         self._coming: set[Name] = set()
@@ -59,7 +62,7 @@ class ColdStorageQueue(LeaderTask):
     @classmethod
     def begin(cls, replica: ShardReplica) -> ColdStorageQueue:
         """See LeaderTask."""
-        return cls(replica.cache, replica.read_server.reader.waiting_watches, replica.request_tracker.retry)
+        return cls(replica.cache, replica.damage, replica.read_server.reader.waiting_watches, replica.request_tracker.retry)
 
     @property
     def urgent(self) -> bool:
@@ -163,7 +166,8 @@ def is_used(replica: ShardReplica, name: Name, since_ms: float) -> bool:
     live = replica.cache.peek_even_if_busy(*name)
     if live is not None and (live.touched_ms > since_ms or live.first_unsaved or name in cache.busy):
         return True
-    if cache.totals is not None and cache.totals.awaits_upgrade(*name):
+    totals = replica.reader.totals
+    if totals is not None and totals.awaits_upgrade(*name):
         return True
     permits = replica.proposer.proposals.permits
     return name in cache.held or replica.fanout.shows(name) or (permits is not None and name in permits.jobs)

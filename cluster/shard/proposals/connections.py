@@ -37,8 +37,9 @@ from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.persistence.pending_work import PendingWorkScanner, names_any
+from cluster.shard.persistence.damage import Damage
 from cluster.shard.proposals.leader_task import PREPARED_AT_ONCE, LeaderTask, Occasion
+from cluster.shard.proposals.pending_work import PendingWorkScanner, names_any
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.presence import connection_name
 from cluster.shard.reads.viewers import Viewer
@@ -136,12 +137,13 @@ class Connections(LeaderTask):
     def __init__(
         self,
         cache: DocumentCache,
+        damage: Damage,
         fanout: Fanout,
         watches: WaitingWatches,
         grace_ms: int,
         resume: Callable[[StreamKey, Operation, ReadyBuilder], None],
     ) -> None:
-        super().__init__(cache)
+        super().__init__(cache, damage)
         self._grace_ms = grace_ms
         self._resume = resume
         self._fanout = fanout
@@ -172,7 +174,7 @@ class Connections(LeaderTask):
         """See LeaderTask."""
         reader = replica.read_server.reader
         resume = replica.read_server.await_confirmation
-        return cls(replica.cache, replica.fanout, reader.waiting_watches, reader.connection_grace_ms, resume)
+        return cls(replica.cache, replica.damage, replica.fanout, reader.waiting_watches, reader.connection_grace_ms, resume)
 
     @staticmethod
     def concerns(live: LiveDocument) -> bool:
@@ -343,7 +345,7 @@ class Connections(LeaderTask):
             cache = self._cache
             due_ms = now_ms + self._grace_ms if self.waits(cache) else _NEVER
             connected = partial(_connected_unsaved, cache)
-            self._sweep = PendingWorkScanner(cache, cache.list_connected, connected, due_ms)
+            self._sweep = PendingWorkScanner(cache, self._damage, cache.list_connected, connected, due_ms)
 
         if self.deadline_ms > now_ms:
             return []
@@ -397,7 +399,7 @@ class Connections(LeaderTask):
         """Return a list with the disconnect command for a connection, or an empty list if none is needed."""
         live = self._find(key[:2])
         if live is None or key[:2] in self._cache.held:
-            if not self._cache.unreadable:
+            if not self._damage.unreadable:
                 self._look_later(key, now_ms)
             return []
 
@@ -435,10 +437,10 @@ class Connections(LeaderTask):
         except CodeMissing:
             return None
         except ApplyHalted as error:
-            self._cache.unfit = error.message
+            self._damage.unfit = error.message
             return None
         except StorageDamaged as error:
-            self._cache.unreadable = error.message
+            self._damage.unreadable = error.message
             return None
 
     # -- connections from before this replica led --------------------------------------------------------------------

@@ -21,6 +21,7 @@ from cluster.shard.model.causes import newest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.damage import Damage
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.scheduling.permits import Job
 
@@ -50,15 +51,16 @@ class LeaderTask:
     causes: the causal dependencies of the commands from the last `take` (`cluster.shard.model.causes`).
     """
 
-    __slots__ = ("_cache", "causes", "grants", "operations")
+    __slots__ = ("_cache", "_damage", "causes", "grants", "operations")
 
     occasion: ClassVar[Occasion] = Occasion.LOADED
     """The lowest occasion on which `concerns` and `on_change` are called."""
     restarts: ClassVar[bool] = False
     """Whether a new instance starts right after `end` if the replica is still the leader."""
 
-    def __init__(self, cache: DocumentCache) -> None:
+    def __init__(self, cache: DocumentCache, damage: Damage) -> None:
         self._cache = cache
+        self._damage = damage
         self.operations: list[Operation] = NO_ITEMS
         self.causes: list[Cause] = NO_ITEMS
         self.grants: list[tuple[int, int]] = NO_ITEMS
@@ -66,7 +68,7 @@ class LeaderTask:
     @classmethod
     def begin(cls, replica: ShardReplica) -> Self:
         """Create the task for this leader."""
-        return cls(replica.cache)
+        return cls(replica.cache, replica.damage)
 
     @staticmethod
     def concerns(live: LiveDocument) -> bool:

@@ -17,12 +17,14 @@ from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Operation
 from cluster.ids import Name
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
-from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, SHARED, Freshness, has_links, stale_link
+from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, SHARED, AccessChecks, Freshness, has_links, stale_link
 from cluster.shard.persistence.cache import DocumentCache, DocumentCold
+from cluster.shard.persistence.damage import Damage, find_or_halt
 from cluster.shard.proposals.leader_task import LeaderTask, Occasion
 from cluster.shard.proposals.links import LATER_MS, OPENED_AT_ONCE, Links
 from cluster.shard.proposals.waiting_operations import WaitingOperations
 from cluster.shard.reads.fanout import Fanout
+from cluster.shard.reads.totals import Totals
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.refusals import not_leader, redirect, refuse
 
@@ -35,27 +37,42 @@ WAITING_MAX: Final = 16_384
 
 
 class LinkGuard(LeaderTask):
-    """Enforces the freshness of links on one shard. It runs once the cache has a `freshness`.
+    """Enforces the freshness of links on one shard. It runs once `AccessChecks.freshness` exists.
 
     retry: requeues operations whose wait is over.
+    get_totals: returns the shard's aggregates, if any have been queried.
     waiting: the operations whose documents are being confirmed.
     """
 
-    __slots__ = ("_absent", "_fanout", "_freshness", "_leader_tasks", "_retry", "_retry_ms", "_unloaded", "waiting")
+    __slots__ = (
+        "_absent",
+        "_fanout",
+        "_freshness",
+        "_get_totals",
+        "_leader_tasks",
+        "_retry",
+        "_retry_ms",
+        "_unloaded",
+        "waiting",
+    )
 
     def __init__(
         self,
         cache: DocumentCache,
+        damage: Damage,
+        checks: AccessChecks,
         fanout: Fanout,
         leader_tasks: LeaderTasks,
         watches: WaitingWatches,
         retry: Callable[[list[Waiting]], None],
+        get_totals: Callable[[], Totals | None],
     ) -> None:
-        super().__init__(cache)
+        super().__init__(cache, damage)
         self._retry = retry
+        self._get_totals = get_totals
         self._fanout = fanout
         self._leader_tasks = leader_tasks
-        self._freshness = cache.get_freshness()
+        self._freshness = checks.get_freshness()
         self._freshness.keeps = self._is_needed
         self._freshness.hurry = self._hurry
         self.waiting = WaitingOperations(watches, WAITING_MAX)
@@ -69,7 +86,16 @@ class LinkGuard(LeaderTask):
     def begin(cls, replica: ShardReplica) -> LinkGuard:
         """See LeaderTask."""
         watches = replica.read_server.reader.waiting_watches
-        return cls(replica.cache, replica.fanout, replica.leader_tasks, watches, replica.request_tracker.retry)
+        return cls(
+            replica.cache,
+            replica.damage,
+            replica.access_checks,
+            replica.fanout,
+            replica.leader_tasks,
+            watches,
+            replica.request_tracker.retry,
+            lambda: replica.reader.totals,
+        )
 
     def wait(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder) -> None:
         """Queue an operation until its document's links are confirmed or stale. Raises Overloaded."""
@@ -135,7 +161,7 @@ class LinkGuard(LeaderTask):
 
     def _is_needed(self, name: Name) -> bool:
         """Return whether an operation, an ask, another document or an aggregate may depend on a document's links."""
-        totals = self._cache.totals
+        totals = self._get_totals()
         subscribers = self._fanout.subscribers
         links = None if totals is None else totals.counted_links(name[0])
         if name[1].startswith(SHARED):
@@ -157,13 +183,13 @@ class LinkGuard(LeaderTask):
 
         self._absent.add(name)
         try:
-            if (live := self._cache.find_or_halt(*name)) is not None:
+            if (live := find_or_halt(self._cache, name, self._damage)) is not None:
                 self._absent.remove(name)
                 self._leader_tasks.on_change(live, Occasion.LOADED, turn)
         except StaleRoute:
             pass
         except StorageDamaged as error:
-            self._cache.unreadable = error.message
+            self._damage.unreadable = error.message
         except CodeMissing as error:
             self._unloaded[name] = None
             if isinstance(error, DocumentCold):
@@ -179,7 +205,7 @@ class LinkGuard(LeaderTask):
         if subscribers is not None and subscribers.depends_on_links(name):
             subscribers.note_change(name)
 
-        totals = self._cache.totals
+        totals = self._get_totals()
         key = name[1]
         if totals is None:
             return

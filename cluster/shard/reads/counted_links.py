@@ -14,9 +14,8 @@ from collections.abc import Iterator, Mapping
 from itertools import chain, islice
 from typing import Final
 
-from cluster.shard.indexes.store import Entry
-from cluster.shard.model.link_freshness import EMPTY_COPY, SHARED, Freshness
-from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.indexes.store import Entry, IndexStore
+from cluster.shard.model.link_freshness import EMPTY_COPY, SHARED, AccessChecks, Freshness
 from cluster.shard.storage.engine import Batch
 
 AT_ONCE = 64
@@ -32,10 +31,10 @@ class CountedLinks:
     confirmed_at: the log index up to which changes must be indexed so that the index reflects the confirmed links.
     """
 
-    def __init__(self, space: str, cache: DocumentCache) -> None:
+    def __init__(self, space: str, store: IndexStore, checks: AccessChecks) -> None:
         self._space = space
-        self._cache = cache
-        self._store = cache.indexer.store(space)
+        self._checks = checks
+        self._store = store
         self.sources: dict[str, tuple[Freshness, bytes]] = {}
         self.followed: dict[str, Freshness] = {}
         self.confirmed_at = 0
@@ -133,7 +132,7 @@ class CountedLinks:
         """Return the state of a source, and request its watch if it has none. An unknown source confirms no copy."""
         if link not in self.sources and "/" in link:
             self.sources[link] = Freshness.CONFIRMING, b""
-            self._cache.get_freshness().requested[self._space, SHARED + link] = None
+            self._checks.get_freshness().requested[self._space, SHARED + link] = None
         return self.sources.setdefault(link, (Freshness.CURRENT, b""))
 
     def _affected_by(self, link: str) -> Iterator[str]:
@@ -145,7 +144,7 @@ class CountedLinks:
     def _check(self, key: str, copies: Mapping[str, bytes]) -> Freshness:
         """Return the state of a document's copies, and have it followed if a source that responds does not confirm one."""
         name = (self._space, key)
-        freshness = self._cache.get_freshness()
+        freshness = self._checks.get_freshness()
         doubted = {link: self.sources[link][0] for link, digest in copies.items() if self._watch(link)[1] != digest}
         for link in filter(doubted.get, doubted):
             self._blocked.setdefault(link, {})[key] = None

@@ -95,13 +95,12 @@ class PausedReads:
     def finish(self, busy: BusyRead, turn: ReadyBuilder) -> None:
         """Return a document to use once its read has finished, and call the read's task."""
         assert self.replica is not None, "only the reads of a replica pause"
-        cache = self.replica.cache
-        busy_documents.end_run(cache, busy)
-        cache.observer.report_read_failures(busy.live, busy.who)
+        busy_documents.end_run(self.replica.cache, busy)
+        self.replica.applier.report_read_failures(busy.live, busy.who)
         if all(who != busy.who for who, _ in busy.withdrawn):
             self._finished = busy
         try:
-            cache.reads.end_pause(busy, turn)
+            self.replica.fanout.reads.end_pause(busy, turn)
         finally:
             self._finished = None
         with suppress(ClusterError):  # if the result was not taken, its viewer has left or repeats the work

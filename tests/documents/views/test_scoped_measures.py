@@ -121,8 +121,8 @@ def test_a_query_reads_nothing_of_other_scopes(variant, monkeypatch):
     def cost():
         ask(score, "played")  # indexes the new documents
         for replica in score.node.core.replicas.values():
-            if replica.cache.totals is not None:
-                replica.cache.totals.forget_groups()
+            if replica.reader.totals is not None:
+                replica.reader.totals.forget_groups()
         read.clear()
         for name in ("played", "total", "best", "per_number"):
             ask(score, name)

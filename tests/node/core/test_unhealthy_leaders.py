@@ -169,8 +169,7 @@ def test_a_leader_that_cannot_run_the_code_of_an_aggregate_hands_over(work: str,
     leader = world.leader("a")
     replica = disable(leader)
     monkeypatch.setattr(Totals, work, lambda totals, *given: totals._state_of(leader.core.metadata.space("tally")))
-    replica.cache.totals = Totals(replica.cache, replica.services.metadata, replica.services.programs, float, set())
-    replica.cache.totals._awaited = work == "advance"
+    replica.reader._get_totals()._awaited = work == "advance"
     leader.core._schedule.ready[SHARD] = leader.core._schedule.untidy[SHARD] = None
     world.run_until(lambda: leads(world) not in ([], [leader.name]))
     assert "a package is missing" in replica.health.halted

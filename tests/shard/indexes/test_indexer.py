@@ -56,7 +56,7 @@ def corrupt(node, kind):
     prefix = indexes._root._prefix + b"\0" if kind == "progress" else indexes.store("score")._prefix + kind.encode()
     pairs = list(node.engine.scan(Family.WAITS, prefix, prefix + b"\xff"))
     assert pairs
-    node.core.replicas[SHARD].cache.totals.forget_groups()
+    node.core.replicas[SHARD].reader.totals.forget_groups()
     for key, value in pairs:
         node.engine.corrupt(Family.WAITS, key, value + b"!")
 

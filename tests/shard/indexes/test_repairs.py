@@ -47,7 +47,7 @@ def test_only_corruption_after_a_rebuild_damages_the_replica():
 
 def test_a_query_does_not_poll_forever_for_a_rebuild_that_cannot_run():
     _, _, replica = indexed()
-    queries, space = replica.cache.totals, replica.services.metadata.space("score")
+    queries, space = replica.reader.totals, replica.services.metadata.space("score")
     query = Operation(0, Kind.QUERY, "score", "", "ann@acme")
     replica.cache.indexer.note_damage()  # a write finds corruption, and the disk is too full for a build
 

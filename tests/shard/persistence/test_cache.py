@@ -20,14 +20,15 @@ from cluster.raft.lineage import Lineage
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.document import DOCUMENT_MEMORY_BYTES, FREEZE_AFTER_POISON, LiveDocument
 from cluster.shard.model.entries import CommandKind
+from cluster.shard.model.read_observer import NO_OBSERVER
 from cluster.shard.persistence.cache import CHECKPOINT_BYTES_MIN
 from cluster.shard.persistence.eviction import WEIGHED_AT_ONCE, evict
 from cluster.shard.persistence.housekeeping import IDLE_MS, IDLE_MS_MAX, housekeep
-from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.asks import Asks, _Queue
 from cluster.shard.proposals.connections import GRACE_MS, Connections
 from cluster.shard.proposals.links import Links
+from cluster.shard.proposals.pending_work import PendingWorkScanner
 from cluster.shard.reads.waiting_watches import WaitingWatches
 from cluster.shard.storage.engine import Batch, Family
 from cluster.tools.local.examples import example
@@ -278,14 +279,30 @@ def test_a_state_that_does_not_load_is_corruption() -> None:
     "look_at",
     [
         lambda parts: Alarms(
-            parts.cache, parts.metadata, parts.programs, parts.usage, parts.fanout, parts.batcher.upgrades, lambda space: 0
+            parts.cache,
+            parts.damage,
+            parts.metadata,
+            parts.programs,
+            parts.usage,
+            parts.fanout,
+            parts.batcher.upgrades,
+            lambda space: 0,
         )._of(("tally", "a"), 0, 1),
         lambda parts: Asks(
-            parts.cache, parts.metadata, parts.usage, parts.traces, parts.batcher.admits_recipient, int
+            parts.cache,
+            parts.damage,
+            parts.checks,
+            parts.metadata,
+            parts.usage,
+            parts.traces,
+            parts.batcher.admits_recipient,
+            int,
         )._available(("tally", "bob@acme"), _Queue(OrderedDict(a=None)), parts.cache.begin_slice()),
-        lambda parts: Connections(parts.cache, parts.fanout, WaitingWatches(), GRACE_MS, lambda *_: None)._find(("tally", "a")),
-        lambda parts: Links(parts.cache)._find(("tally", "a"), 0.0),
-        lambda parts: PendingWorkScanner(parts.cache, lambda after, most: [], lambda: [("tally", "a")]).take(0.0),
+        lambda parts: Connections(parts.cache, parts.damage, parts.fanout, WaitingWatches(), GRACE_MS, lambda *_: None)._find(
+            ("tally", "a")
+        ),
+        lambda parts: Links(parts.cache, parts.damage, parts.checks, NO_OBSERVER)._find(("tally", "a"), 0.0),
+        lambda parts: PendingWorkScanner(parts.cache, parts.damage, lambda after, most: [], lambda: [("tally", "a")]).take(0.0),
         lambda parts: (parts.cache.touch(("tally", "a")), parts.make_entries()),
     ],
     ids=["alarms", "asks", "connections", "links", "a walk", "upgrades"],
@@ -298,7 +315,7 @@ def test_background_work_of_the_leader_skips_and_reports_a_document_that_this_no
     monkeypatch.setattr(TallyLoader, "load", refuse)
     parts = Parts(first.engine)
     look_at(parts)
-    assert "a package is missing" in parts.cache.unfit
+    assert "a package is missing" in parts.damage.unfit
 
 
 def refuse(loader: TallyLoader, bundle: bytes) -> None:

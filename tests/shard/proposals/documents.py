@@ -8,7 +8,8 @@ from cluster.documents.runtime import NO_LINK_USES
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId, NodeId
 from cluster.raft.lineage import UNFORKED
-from cluster.shard.model.link_freshness import LinkFreshness
+from cluster.shard.model.link_freshness import AccessChecks
+from cluster.shard.persistence.damage import Damage
 from cluster.shard.persistence.slice_budget import SliceBudget
 from cluster.shard.storage.keys import checkpoint_name, due_name, due_of
 
@@ -20,6 +21,7 @@ class Documents:
     """A stand-in for `DocumentCache`. Its on-disk indexes cover only the saved documents.
 
     errors: what loading a document raises. Under the key `index`, what reading an index raises.
+    damage, checks: what a replica passes to its tasks together with the cache.
     used: the documents that were checked for newer code.
     """
 
@@ -27,10 +29,8 @@ class Documents:
         self.all, self.unsaved, self.saved_due_ms, self.errors, self.offloading, self.wanted = {}, {}, {}, {}, {}, {}
         self.evicted, self.held, self.cold, self.used, self.touched = set(), set(), set(), [], []
         self.busy = set()
-        self.unreadable = self.unfit = ""
-        self.freshness = self.totals = None
+        self.damage, self.checks = Damage(), AccessChecks()
         self.interval, self.lineage = (0, 1), UNFORKED
-        self.observer = SimpleNamespace(report_read_failures=lambda live, who: None)
 
     def add(self, key, space="shop", *, saved=True, pending=None, links=None, connections=None, **fields):
         instance = SimpleNamespace(pending=pending, links=links, connections=connections, has_debts=False)
@@ -51,13 +51,13 @@ class Documents:
 
     peek_even_if_busy = peek
 
-    def find_or_halt(self, *name):
+    def find(self, *name):
         if name in self.errors:
             raise self.errors[name]
         self.evicted.discard(name)
         return self.all.get(name)
 
-    get = find_or_halt
+    get = find
 
     def living(self):
         return [live for name, live in self.all.items() if name not in self.evicted]
@@ -79,10 +79,6 @@ class Documents:
 
     def begin_slice(self):
         return SliceBudget(lambda: 0)
-
-    def get_freshness(self):
-        self.freshness = self.freshness or LinkFreshness()
-        return self.freshness
 
     def due(self, after, until_ms, limit):
         names = [due_name(due_ms, name) for name, due_ms in self.saved_due_ms.items() if due_ms is not None]

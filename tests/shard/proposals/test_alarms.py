@@ -38,7 +38,9 @@ class Leader:
     def elect(self):
         usage = SimpleNamespace(closed=self.closed.__contains__)
         upgrades = SimpleNamespace(awaits_reports=lambda live: live.id in self.reporting)
-        self.task = Alarms(self.documents, self.metadata, None, usage, self.fanout, upgrades, self.backlog.__getitem__)
+        self.task = Alarms(
+            self.documents, self.documents.damage, self.metadata, None, usage, self.fanout, upgrades, self.backlog.__getitem__
+        )
 
     def add(self, key, *times, space="shop", **fields):
         """Add a document with alarms. The task is not told."""
@@ -173,7 +175,7 @@ def test_damaged_storage_is_reported(damaged):
     leader = Leader()
     leader.add("a", 10)
     leader.documents.errors[damaged] = StorageDamaged("bad checksum")
-    assert (leader.task.take(0.0, 10), leader.documents.unreadable) == ([], "bad checksum")
+    assert (leader.task.take(0.0, 10), leader.documents.damage.unreadable) == ([], "bad checksum")
 
 
 def test_a_space_pauses_at_a_full_backlog_and_resumes_at_half():

@@ -63,7 +63,16 @@ class Leader:
         self.documents, self.turn, self.closed, self.numbers = Documents(), ReadyBuilder(), set(), count(1)
         self.current, self.admitted, self.now_ms = SimpleNamespace(held_alarms=HeldAlarms()), True, 100_000
         metadata, usage = SimpleNamespace(current=self.current), SimpleNamespace(closed=self.closed.__contains__)
-        self.task = Asks(self.documents, metadata, usage, Traces("n1"), lambda live, who: self.admitted, lambda: self.now_ms)
+        self.task = Asks(
+            self.documents,
+            self.documents.damage,
+            self.documents.checks,
+            metadata,
+            usage,
+            Traces("n1"),
+            lambda live, who: self.admitted,
+            lambda: self.now_ms,
+        )
 
     def ask(self, *ids, who=MAILER, space="shop", saved=True, announced=True, request=b"{}"):
         """Open asks. The first letter of each ID is the key of its document."""
@@ -314,9 +323,9 @@ def test_a_waiting_worker_is_told_once_a_poll_finds_the_obstacle_gone(obstacle):
 
     leader.closed.clear()
     leader.admitted, leader.documents.errors = True, {}
-    leader.documents.get_freshness().asking.add(A)
+    leader.documents.checks.get_freshness().asking.add(A)
     assert (leader.advance(LATER_MS - 1), leader.advance(1), leader.task.due_ms) == ({}, {ONE: "more"}, math.inf)
-    assert obstacle != "gate" or not leader.documents.freshness.asking
+    assert obstacle != "gate" or not leader.documents.checks.freshness.asking
     assert leader.take() == ["a1"]
 
 
@@ -369,7 +378,7 @@ def test_damaged_and_archived_documents_are_not_polled(where):
     leader.ask("a1", announced=False)
     leader.documents.cold.add(A)
     leader.documents.errors = {A: DocumentCold("cold")} if where == "archive" else {where: StorageDamaged("bad checksum")}
-    assert (leader.take(), leader.documents.unreadable) == ([], "" if where == "archive" else "bad checksum")
+    assert (leader.take(), leader.documents.damage.unreadable) == ([], "" if where == "archive" else "bad checksum")
     if where != "index":
         leader.wait(TWO)
     assert leader.task.due_ms == math.inf

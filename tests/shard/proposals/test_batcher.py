@@ -45,7 +45,7 @@ from cluster.shard.model.entries import (
     decode_entry,
 )
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
-from cluster.shard.model.link_freshness import Unconfirmed
+from cluster.shard.model.link_freshness import AccessChecks, Unconfirmed
 from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.persistence import slice_budget
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, DocumentCold
@@ -353,7 +353,7 @@ def test_a_refusal_waits_for_a_document_that_cannot_be_loaded(error: ClusterErro
     assert [reply.failure and reply.failure.retryable for reply in refused] == [True]
     assert (refused[0].epoch, refused[0].index) == (0, 0)
     assert entries == []
-    assert bool(parts.cache.unreadable) == isinstance(error, StorageDamaged)
+    assert bool(parts.damage.unreadable) == isinstance(error, StorageDamaged)
 
 
 def test_operations_wait_for_the_next_step_if_their_documents_are_slow_to_load(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -536,8 +536,8 @@ def test_an_operation_whose_document_is_not_usable_is_set_aside(error, outcome: 
 
     found = {"cold": made.cold, "unconfirmed": made.unconfirmed, "replies": turn.replies.get(STREAM), "left": made.left}
     assert ({name: len(each) for name, each in found.items() if each}, made.entries) == ({outcome: 2}, [])
-    assert bool(parts.cache.get_freshness().queued) == (outcome == "unconfirmed")
-    assert parts.cache.unreadable == ("damaged" if outcome == "replies" else "")
+    assert bool(parts.checks.get_freshness().queued) == (outcome == "unconfirmed")
+    assert parts.damage.unreadable == ("damaged" if outcome == "replies" else "")
 
 
 @pytest.mark.parametrize("error", [StorageError("the disk has failed"), AssertionError("the state is inconsistent")])
@@ -554,11 +554,11 @@ def test_a_fault_of_the_node_is_not_blamed_on_the_operation(error: Exception, mo
 @pytest.mark.parametrize("error", [DocumentCold("cold"), CodeMissing("fetching"), StorageDamaged("damaged")])
 def test_a_document_that_cannot_be_loaded_gets_no_upgrade(error: ClusterError, monkeypatch: pytest.MonkeyPatch) -> None:
     parts, (key,) = with_many(1)
-    make_loading_fail(monkeypatch, "find_or_halt", error)
+    make_loading_fail(monkeypatch, "find", error)
     parts.cache.touch(("tally", key))
     assert (parts.batcher.upgrade_jobs(), parts.batcher.upgrades_pending) == ([], False)
     assert bool(parts.cache.wanted) == isinstance(error, DocumentCold)
-    assert bool(parts.cache.unreadable) == isinstance(error, StorageDamaged)
+    assert bool(parts.damage.unreadable) == isinstance(error, StorageDamaged)
 
 
 @pytest.mark.parametrize("ending", ["withdrawn", "rejected", "deposed", "deposed in flight"])
@@ -628,7 +628,7 @@ def test_an_invalid_answer_reveals_nothing_to_a_principal_without_an_ask() -> No
 
 def test_a_gate_that_reads_unconfirmed_links_cannot_admit_a_recipient_yet(monkeypatch: pytest.MonkeyPatch) -> None:
     parts = ready()
-    live, freshness = parts.live("a"), parts.cache.get_freshness()
+    live, freshness = parts.live("a"), parts.checks.get_freshness()
     assert [parts.batcher.admits_recipient(live, who) for who in ("alice@acme", "eve@outside")] == [True, False]
 
     links = SimpleNamespace(uses=LinkUses(gate=frozenset([".card"])), wanted={".card/x": None})
@@ -791,7 +791,7 @@ def test_similar_messages_share_one_check_unless_it_depends_on_the_payload(chann
     parts, check_links = ready(), Mock()
     accept_any_payload(monkeypatch)
     monkeypatch.setattr(TallyProgram, "link_uses", LinkUses(access=frozenset([".card"] * reads_links)))
-    monkeypatch.setattr(DocumentCache, "check_links", check_links)
+    monkeypatch.setattr(AccessChecks, "check_links", check_links)
     sends = [parts.operation(Kind.SEND, "a", channel, session=session) for session in (b"", b"", session_id(1))]
     _, (commands,) = parts.make_entries(*sends)
     assert (len(commands), check_links.call_count) == (3, checks)

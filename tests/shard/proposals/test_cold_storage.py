@@ -25,7 +25,9 @@ class Replica:
 
     def __init__(self):
         self.cache, self.watches, self.turn, self.retried = Documents(), WaitingWatches(), ReadyBuilder(), []
-        self.read_server = SimpleNamespace(reader=SimpleNamespace(waiting_watches=self.watches))
+        self.damage, self.access_checks = self.cache.damage, self.cache.checks
+        self.reader = SimpleNamespace(waiting_watches=self.watches, totals=None)
+        self.read_server = SimpleNamespace(reader=self.reader)
         self.request_tracker = SimpleNamespace(retry=lambda waiting: self.retried.extend(each.id for _, each in waiting))
         self.leader_tasks = LeaderTasks(self)
         self.queue = self.leader_tasks.get(ColdStorageQueue)
@@ -110,7 +112,7 @@ def test_any_use_keeps_a_document_from_being_offloaded(use):
     replica.cache.add("a", touched_ms=10 + (use == "touched"), first_unsaved=int(use == "unsaved"))
     replica.cache.held, replica.cache.evicted = {A if use == "held" else B}, {A if use == "evicted" else B}
     if use != "evicted":
-        replica.cache.totals = SimpleNamespace(awaits_upgrade=lambda *name: name == (A if use == "outdated" else B))
+        replica.reader.totals = SimpleNamespace(awaits_upgrade=lambda *name: name == (A if use == "outdated" else B))
     replica.fanout = SimpleNamespace(shows=lambda name: use == "shown")
     permits = None if use == "evicted" else SimpleNamespace(jobs={A if use == "jobs" else B})
     replica.proposer = SimpleNamespace(proposals=SimpleNamespace(permits=permits))

@@ -45,7 +45,12 @@ class Room:
         self.live.waiting = SimpleNamespace(connected=bool(connected))
         self.open, self.resumed, self.flying, self.ended, self.now_ms = {}, [], [], {}, 1_000.0
         self.task = Connections(
-            self.documents, self, self.watches, GRACE_MS, lambda _, watch, turn: self.resumed.append(watch.id)
+            self.documents,
+            self.documents.damage,
+            self,
+            self.watches,
+            GRACE_MS,
+            lambda _, watch, turn: self.resumed.append(watch.id),
         )
         assert self.propose() == []
 
@@ -304,7 +309,7 @@ def test_a_disconnect_that_is_impossible_now_is_retried(obstacle):
         room.documents.held.add(room.live.id)
     assert room.propose() == ([-1] if obstacle == "rejected" else [])
     room.reject()
-    assert room.documents.unfit == ("too old" if obstacle == "halted" else "")
+    assert room.documents.damage.unfit == ("too old" if obstacle == "halted" else "")
 
     room.documents.errors, room.documents.held = {}, set()
     assert (room.propose(LATER_MS - 1), room.propose(1)) == ([], [-1])
@@ -316,7 +321,7 @@ def test_a_damaged_document_is_reported_and_not_retried():
     room.close(1)
     room.documents.errors[room.live.id] = StorageDamaged("bad checksum")
     room.assert_idle()
-    assert room.documents.unreadable == "bad checksum"
+    assert room.documents.damage.unreadable == "bad checksum"
 
 
 def test_a_frozen_document_is_disconnected_when_it_is_thawed():

@@ -36,7 +36,7 @@ class Sender:
         self.documents, self.first, self.now_ms = Documents(), {}, 1_000.0
         outbox = {"first_items": lambda: self.first, "items_news": lambda: None, "sends": False}
         self.live = self.documents.add("a", heard=None, ended_ms=0, applied_through=2, **outbox)
-        self.relay = OutboxRelay(self.documents, 1)
+        self.relay = OutboxRelay(self.documents, self.documents.damage, 1)
         self.run()
 
     def send(self, *targets, index=2, **fields):

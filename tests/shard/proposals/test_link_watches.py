@@ -17,6 +17,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.causes import UNKNOWN
 from cluster.shard.model.entries import SUBSCRIBER, CommandKind, LogCommand
 from cluster.shard.model.link_freshness import DOUBT_MAX, GRACE_MS, SHARED, Freshness, digest_of
+from cluster.shard.model.read_observer import NO_OBSERVER
 from cluster.shard.persistence.cache import DocumentCold
 from cluster.shard.proposals import link_guard, links
 from cluster.shard.proposals.link_guard import LinkGuard, await_links
@@ -38,8 +39,10 @@ class Leader:
         self.documents, self.turn, self.now_ms, self.retried, self.ended = Documents(), ReadyBuilder(), 1_000.0, [], []
         self.watches, self.leader_tasks = {}, self
         fanout = SimpleNamespace(subscribers=None, end_viewers=lambda name, *_, lost: self.ended.append((name, lost)))
-        self.links, self.freshness = Links(self.documents, lambda: may_overdraw), self.documents.get_freshness()
-        self.guard = LinkGuard(self.documents, fanout, self, WaitingWatches(), self.retried.extend)
+        parts = (self.documents, self.documents.damage, self.documents.checks)
+        self.freshness, self.totals = self.documents.checks.get_freshness(), None
+        self.links = Links(*parts, NO_OBSERVER, lambda: may_overdraw)
+        self.guard = LinkGuard(*parts, fanout, self, WaitingWatches(), self.retried.extend, lambda: self.totals)
         self.run()
 
     def get(self, kind):
@@ -244,7 +247,7 @@ def test_an_update_loads_an_evicted_document_only_if_it_has_link_handlers(error)
     leader.documents.errors = {A: error} if isinstance(error, Exception) else {}
     leader.receive("x", 2)
     assert (list_indexes(leader.run()), leader.sent) == (([], ["-x"]) if error else ([2], []))
-    assert leader.documents.unreadable == ("bad" if isinstance(error, StorageDamaged) else "")
+    assert leader.documents.damage.unreadable == ("bad" if isinstance(error, StorageDamaged) else "")
 
     leader.documents.errors = {}
     leader.run(LATER_MS)
@@ -282,7 +285,7 @@ def test_a_shared_watch_reports_its_value_to_the_aggregates_until_none_needs_it(
     monkeypatch.setattr(links, "FOLLOWS_MAX", 2)
     leader, noted = Leader(), []
     counted = SimpleNamespace(sources={".card/x"}, followed={}, note_source=lambda *report: noted.append(report[:3]))
-    leader.documents.totals = SimpleNamespace(counted_links=lambda space: counted, last_change=0)
+    leader.totals = SimpleNamespace(counted_links=lambda space: counted, last_change=0)
     leader.freshness.requested[CARD] = None
     assert (leader.run(), leader.sent, noted) == ([], ["+x"], [(".card/x", Freshness.CONFIRMING, b"")])
     assert msgspec.json.decode(leader.operations[0].payload) == {"by": "shop/aggregates", "export": "card", "link": ""}
@@ -306,7 +309,7 @@ def test_a_shared_watch_reports_its_value_to_the_aggregates_until_none_needs_it(
 def test_a_counted_document_that_cannot_be_loaded_is_stale_until_a_retry_succeeds(error):
     leader, noted, is_transient = Leader(), [], isinstance(error, CodeMissing)
     counted = SimpleNamespace(sources={".card/x"}, followed={"a": None}, note_document=lambda key, _: noted.append(key))
-    leader.documents.totals = SimpleNamespace(counted_links=lambda space: counted, last_change=0)
+    leader.totals = SimpleNamespace(counted_links=lambda space: counted, last_change=0)
     for key in "ab":
         leader.freshness.requested[leader.add(key, "x", followed=False).id] = None
     leader.documents.errors[A] = error
@@ -314,7 +317,7 @@ def test_a_counted_document_that_cannot_be_loaded_is_stale_until_a_retry_succeed
     assert (leader.sent, counted.followed) == ([], {"a": Freshness.STALE if is_transient else Freshness.CURRENT})
     assert noted == ["a"], "no aggregate needs the other document"
     assert (A in leader.documents.wanted) == isinstance(error, DocumentCold)
-    assert bool(leader.documents.unreadable) == isinstance(error, StorageDamaged)
+    assert bool(leader.documents.damage.unreadable) == isinstance(error, StorageDamaged)
     assert leader.guard.step_ms == (leader.now_ms + LATER_MS if is_transient else math.inf)
 
     leader.documents.errors.clear()
@@ -393,7 +396,7 @@ def test_a_rotation_closes_one_batch_and_reopens_at_once_what_viewers_depend_on(
 def test_a_new_leader_finds_the_documents_with_link_handlers_and_pauses_between_batches():
     leader = Leader()
     leader.documents.evicted.add(leader.add("a", "x", wakes=True, followed=False).id)
-    task = Links(leader.documents)
+    task = Links(leader.documents, leader.documents.damage, leader.documents.checks, NO_OBSERVER)
     assert (Links.waits(leader.documents), task.urgent) == (True, True)
     task.take(0.0)
     assert ([each.key for each in task.operations], task.deadline_ms) == (["x"], links.WAKING_PAUSE_MS)

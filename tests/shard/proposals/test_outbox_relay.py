@@ -14,9 +14,9 @@ from cluster.foundation.session.operations import Reply
 from cluster.ids import DocumentId, Term
 from cluster.raft.lineage import UNFORKED
 from cluster.shard.model.outbox_queries import DedupState, TargetStatus, encode
-from cluster.shard.persistence import pending_work
+from cluster.shard.persistence.damage import Damage
 from cluster.shard.persistence.slice_budget import BYTES_MAX, SliceBudget
-from cluster.shard.proposals import outbox_relay
+from cluster.shard.proposals import outbox_relay, pending_work
 from cluster.shard.proposals.outbox_relay import LATER_MS, PAUSE_MS_MAX, OutboxRelay
 from cluster.shard.storage.keys import checkpoint_name
 
@@ -34,7 +34,7 @@ class Purses:
         self.without_code: set[str] = set()
         self.stored = {key: self.purse(key, frozen) for key in keys}
         self.memory: dict[str, Any] = {}
-        self.relay = OutboxRelay(self, Term(1))  # type: ignore[arg-type]
+        self.relay = OutboxRelay(self, Damage(), Term(1))  # type: ignore[arg-type]
         self.now_ms = 0.0
         self.document_bytes = 0
 
@@ -51,7 +51,7 @@ class Purses:
 
     peek_even_if_busy = peek
 
-    def find_or_halt(self, space: str, key: str) -> Any:
+    def find(self, space: str, key: str) -> Any:
         if key in self.without_code:
             raise CodeMissing("it is being fetched")
         self.memory[key] = self.stored[key]

@@ -29,7 +29,7 @@ class Task(LeaderTask):
     due_ms, deadline_ms = 77, math.inf
 
     def __init__(self):
-        super().__init__(None)
+        super().__init__(None, None)
         self.barrier, self.rejected, self.concluded, self.stale = [], [], [], False
         self.due = []
 
@@ -64,12 +64,14 @@ class Replica:
 
     def __init__(self):
         self.parts, self.turn, self.task, self.released = with_tally(), ReadyBuilder(), Task(), []
+        self.damage, self.access_checks = self.parts.damage, self.parts.checks
         self.cache, self.leader_tasks = self.parts.cache, LeaderTasks(self)
         self.leader_tasks.running, self.leader_tasks.alarms = (self.task,), SimpleNamespace(unread=False, at_rest=False)
         self.health = SimpleNamespace(halted="", failed="", stalled="", no_room="", may_vote=True)
         self.raft = SimpleNamespace(commit_index=0, last_index=0, transfer_refusal=None, next_proposal_ms=math.inf)
         self.request_tracker = SimpleNamespace(led_term=1)
         self.fanout = SimpleNamespace(documents=set(), lags=lambda name: False, is_slow=lambda name: False)
+        self.fanout.reads = self.cache.reads
         waiting = SimpleNamespace(release_all=lambda: self.released.append("all"))
         self.read_server = SimpleNamespace(waiting=waiting, release=self.released.extend, on_applied=lambda *_: None)
         self.services = SimpleNamespace(scheduler=Scheduler(clock=lambda: self.now_ms), traces=self.parts.traces)

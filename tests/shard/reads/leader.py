@@ -16,7 +16,10 @@ class Leader(Authored):
     def __init__(self, keys="abc", source=COUNTER):
         super().__init__(source, keys)
         self.watched, self.due = set(), []
-        self.totals = self.cache.totals = Totals(self.cache, self.metadata, self.programs, lambda: self.now_ms, self.watched)
+        self.totals = Totals(
+            self.cache, self.checks, self.reads, self.metadata, self.programs, lambda: self.now_ms, self.watched
+        )
+        self.reader.totals = self.cache.listener = self.totals
 
     def make_query(self, aggregate="Lines", page=b"", end=HASH_SPACE):
         return Operation(1, Kind.QUERY, "tally", "", "alice@acme", aggregate, page, self.code_hash, index=end)

@@ -17,13 +17,13 @@ class Leader(Disk):
 
     def __init__(self, **copies):
         super().__init__()
-        self.store, self.freshness = self.cache.indexer.store("tally"), self.cache.get_freshness()
+        self.store, self.freshness = self.cache.indexer.store("tally"), self.checks.get_freshness()
         with self.batch() as batch:
             for key, digest in copies.items():
                 self.store.replace(
                     batch, NO_ENTRY, Entry(key, self.store.take_number(batch), 1, bytes(32), links={LINK: digest})
                 )
-        self.links = CountedLinks("tally", self.cache)
+        self.links = CountedLinks("tally", self.store, self.checks)
         self.advance()
 
     def amend(self, key, index=0, **changes):

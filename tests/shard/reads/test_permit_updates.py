@@ -14,6 +14,7 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import Principal
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SUBSCRIBER
+from cluster.shard.model.read_observer import NO_OBSERVER
 from cluster.shard.reads.subscribers import Subscribers
 from tests.counting import count_lines
 from tests.seeds import seeds
@@ -159,7 +160,9 @@ class Team(Authored):
     def __init__(self, policies, writes=WRITES):
         handlers = [HANDLER.format(*each) for each in enumerate(writes)]
         super().__init__("".join([SOURCE, *[POLICY.format(*each) for each in enumerate(policies)], *handlers]), "a")
-        self.fanout.subscribers = Subscribers(self.cache, self.metadata, self.cache.observer)
+        self.fanout.subscribers = Subscribers(
+            self.cache, self.damage, self.checks, self.fanout.reads, self.metadata, NO_OBSERVER
+        )
         self.permits, self.decisions = [], {}
 
     def open(self, policy, who):

@@ -103,7 +103,7 @@ def test_a_deleted_space_answers_only_other_documents():
 def test_a_corrupt_checkpoint_stops_the_replica_and_is_hidden_from_the_client():
     shard = Disk("a").restart()
     shard.corrupt(Family.RECORDS, lambda *_: True)
-    assert (run(shard, Kind.READ), bool(shard.cache.unreadable)) == ("UNAVAILABLE", True)
+    assert (run(shard, Kind.READ), bool(shard.damage.unreadable)) == ("UNAVAILABLE", True)
 
 
 def test_exports_and_imports_of_moved_documents_are_redirected():
@@ -126,7 +126,7 @@ def test_the_caller_learns_of_reads_that_may_be_slow(monkeypatch):
 
 def test_only_reads_that_run_code_wait_for_the_scheduler_or_a_backoff(monkeypatch):
     gated, plain = Authored(GATED, "a"), Disk("a")
-    plain.cache.reads = gated.reads
+    plain.cache.reads = plain.fanout.reads = gated.reads
     gated.reads.saturated = True
     assert [run(each, Kind.READ) for each in (gated, plain)] == ["deferred", "ok"]
     assert run(plain, Kind.WATCH, who=SUBSCRIBER) == "deferred"

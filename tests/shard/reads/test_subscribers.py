@@ -10,6 +10,7 @@ from cluster.foundation.access import Access, Grant, Role
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SUBSCRIBER
+from cluster.shard.model.read_observer import NO_OBSERVER
 from cluster.shard.reads import subscribers as subscribing
 from cluster.shard.reads.subscribers import Subscribers
 from tests.seeds import chance
@@ -23,7 +24,9 @@ STREAMS = [("n1", 1), ("n2", 1)]
 @pytest.fixture
 def shard():
     shard = Authored(COUNTER, "ab")
-    shard.fanout.subscribers = Subscribers(shard.cache, shard.metadata, shard.cache.observer)
+    shard.fanout.subscribers = Subscribers(
+        shard.cache, shard.damage, shard.checks, shard.fanout.reads, shard.metadata, NO_OBSERVER
+    )
     return shard
 
 

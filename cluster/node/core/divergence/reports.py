@@ -178,7 +178,7 @@ class DivergenceReports:
     ) -> Mapping[ReplicaId, bytes]:
         """Return the chains of the replicas that did not copy another's state after the divergence. Raises StorageDamaged."""
         copied = {sender: answer.copied_through for sender, answer in answers.items()}
-        copied[replica.replica] = replica.cache.copied_through
+        copied[replica.replica] = replica.stored.copied_through
         if not any(copied.values()):
             return chains
         return divergence.first_hand_chains(chains, copied, self.parted_at(replica, name, answers.values()))

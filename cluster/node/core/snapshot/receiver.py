@@ -217,7 +217,7 @@ class SnapshotReceiver:
         if whole_until < ends:
             narrow(replica, (start, whole_until), NO_HEIR, turn)
         if end.doubted or partial.doubted:
-            replica.cache.copied_through = max(replica.cache.copied_through, partial.through)
+            replica.stored.copied_through = max(replica.stored.copied_through, partial.through)
         replica.handle(SnapshotInstalled(chunk.sender, end.meta), now_ms, turn)
         self.installed += 1
         return True

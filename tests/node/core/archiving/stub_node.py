@@ -118,7 +118,6 @@ class Cache(dict):
         self.interval, self.generation, self.written_through, self.newest_saved = interval, 0, 0, 0
         self.wanted, self.offloading, self.held, self.parked, self.busy = {}, {}, {}, {}, {}
         self.doubts, self.purged = SimpleNamespace(documents={}), SimpleNamespace(through=0, changed=0)
-        self.totals = None
 
     def owns(self, space, key):
         return self.interval[0] <= key_hash(space, key) < self.interval[1]
@@ -201,6 +200,7 @@ class Replica:
         self.request_tracker = SimpleNamespace(led_term=1)
         self.isolations = SimpleNamespace(unsafe_at=0, for_archive=lambda run: run)
         self.fanout = SimpleNamespace(shows=lambda name: False)
+        self.reader = SimpleNamespace(totals=None)
         self.proposer = SimpleNamespace(proposals=SimpleNamespace(permits=None))
         self.cold = ColdQueue()
         self.leader_tasks = SimpleNamespace(find=lambda kind: self.cold, get=lambda kind: self.cold)

@@ -13,6 +13,7 @@ from cluster.raft.events import Transfer
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
+from cluster.shard.persistence.damage import Damage
 from cluster.shard.proposals import alarms
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.storage.engine import Batch
@@ -197,7 +198,14 @@ def test_a_heap_refilled_from_the_index_loses_no_alarm(monkeypatch: pytest.Monke
     leader.engine.write(batch)
     upgrades = Upgrades(leader.core.metadata, leader.core.programs, lambda code_hash: True, float)
     leader_task = alarms.Alarms(
-        cache, leader.core.metadata, leader.core.programs, leader.core.context.usage, Fanout(), upgrades, lambda space: 0
+        cache,
+        Damage(),
+        leader.core.metadata,
+        leader.core.programs,
+        leader.core.context.usage,
+        Fanout(),
+        upgrades,
+        lambda space: 0,
     )
     late_ms = world.wall_ms + 120_000
     rung = [command.key for _ in range(3) for command in leader_task.take(world.now_ms, late_ms)]

@@ -35,8 +35,8 @@ class Tickets(Office):
         self.client = self.world.client()
 
     @property
-    def cache(self):
-        return self.world.leader(self.ticket, SPACE).core.replicas[1].cache
+    def replica(self):
+        return self.world.leader(self.ticket, SPACE).core.replicas[1]
 
     def count(self):
         found = self.client.result(Kind.QUERY, "", "Lines", b"", space=SPACE)
@@ -46,11 +46,11 @@ class Tickets(Office):
 def test_documents_are_followed_only_while_their_copies_differ():
     office = Tickets()
     assert office.count() == (TICKETS, True)
-    assert not office.cache.freshness.follows((SPACE, office.ticket))
+    assert not office.replica.access_checks.freshness.follows((SPACE, office.ticket))
     office.employ(AL, DI)
     office.world.run(200)
     assert office.count() == (2 * TICKETS, True)
-    assert not office.cache.totals.counted_links(SPACE).followed
+    assert not office.replica.reader.totals.counted_links(SPACE).followed
 
 
 def test_a_document_that_has_no_more_links_does_not_depend_on_their_sources():
@@ -79,7 +79,7 @@ def test_a_source_of_an_older_release_confirms_each_document(monkeypatch):
     monkeypatch.setattr("cluster.shard.reads.subscribers._encode", encode)
     office = Tickets()
     assert office.count() == (TICKETS, True)
-    assert len(office.cache.totals.counted_links(SPACE).followed) == TICKETS
+    assert len(office.replica.reader.totals.counted_links(SPACE).followed) == TICKETS
 
 
 @pytest.mark.extended
@@ -89,7 +89,7 @@ def test_a_silent_source_withholds_its_documents_until_a_later_leader_hears_it(m
         patch.setattr("cluster.shard.reads.subscribers.Subscribers._serve", lambda *given: None)
         for _ in range(4):  # so that the last leader has probably led before
             assert office.count() == (0, False)
-            assert not office.cache.freshness.follows((SPACE, office.ticket))
+            assert not office.replica.access_checks.freshness.follows((SPACE, office.ticket))
             office.restart()
     assert office.count() == (TICKETS, True)
 

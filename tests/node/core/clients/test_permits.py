@@ -152,7 +152,7 @@ def test_a_stranger_causes_no_search():
     desk = Desk()
     for kind in (Kind.QUERY, Kind.WATCH):
         assert desk.ask(EVE, kind=kind).failure.reason == "PERMISSION_DENIED"
-    assert not any(replica.cache.totals for node in desk.world.others() for replica in node.core.replicas.values())
+    assert not any(replica.reader.totals for node in desk.world.others() for replica in node.core.replicas.values())
 
 
 def test_a_revocation_during_a_slow_query_withholds_its_rows(monkeypatch):

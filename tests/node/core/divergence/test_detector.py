@@ -48,7 +48,8 @@ class Leader:
     def __init__(self, monkeypatch):
         self.live = live = Stub(id=NAME, chain=b"A", epoch=1, index=9, uncut_epoch=1, record=bytes)
         self.replica = replica = make_replica(serves=True, leads=True, applied=50, time_ms=0, leader_node="n1")
-        replica.cache = Stub(get=lambda *name: live, owns=lambda *name: True, doubts=NO_DOUBTS, copied_through=0)
+        replica.cache = Stub(get=lambda *name: live, owns=lambda *name: True, doubts=NO_DOUBTS)
+        replica.stored = Stub(copied_through=0)
         replica.__class__, replica.cache.busy = _Replica, {}
         replica.cache.held, replica.cache.parked, replica.cache.touch_watched = {}, {}, len
         replica.digest = Stub(first=0, through=lambda index: 0, retell=bool)

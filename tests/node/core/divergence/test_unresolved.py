@@ -90,7 +90,7 @@ def test_a_voter_without_evidence_of_its_own_is_not_waited_for() -> None:
     world.run_until(lambda: report_on(leader).remedy is Resolution.FROZEN, within_ms=4_000)
     assert report_on(leader).right == ()
     world.run_until(lambda: replica_of(third).applied == replica_of(leader).applied, within_ms=4_000)
-    assert replica_of(third).cache.copied_through == 0, "nothing is in doubt any more when it is sent"
+    assert replica_of(third).stored.copied_through == 0, "nothing is in doubt any more when it is sent"
     assert replica_of(leader).cache.doubts.withheld == frozenset()
     assert beside(world.client(third.name), 99).failure is None, "its neighbours go on"
 

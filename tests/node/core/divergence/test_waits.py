@@ -59,7 +59,7 @@ def test_a_decision_stands_when_a_member_of_the_majority_has_become_a_copy() -> 
     world.run_until(lambda: bool(leader.core.replica_set.divergences.reports.all()) and bool(report_on(leader).right))
     victim.crash()
     world.run(2_000)
-    replica_of(third).cache.copied_through = replica_of(third).applied
+    replica_of(third).stored.copied_through = replica_of(third).applied
     lead(world, third)
     world.run(3_000)
     assert not replica_of(third).cache.held

@@ -56,7 +56,7 @@ def test_a_child_opens_with_its_waiting_request_and_campaigns_on_the_leader_of_i
 
     replica = node.replicas[1]
     assert replica.receive.mock_calls == [call(2, "n2", VOTE)] * (not withholds)
-    assert (bool(node.schedule.ready), replica.cache.copied_through, node.lifecycle.busy) == (not withholds, 17, False)
+    assert (bool(node.schedule.ready), replica.stored.copied_through, node.lifecycle.busy) == (not withholds, 17, False)
     assert [type(each.args[0]) for each in replica.handle.mock_calls] == [Campaign] * leads
     assert node.replica_changed.call_count == 1 + leads
     node.liveness.floor_term.assert_called_once_with(1, 4)

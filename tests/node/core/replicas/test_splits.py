@@ -288,9 +288,9 @@ def test_history_is_handed_over_after_a_truncation_point_received_from_a_peer() 
 def test_a_copy_made_during_a_dispute_has_no_vote_in_the_new_shard_either() -> None:
     world, _ = started()
     node = world.others(world.leader_of(PARENT))[0]
-    copied_through = node.core.replicas[PARENT].cache.copied_through = node.core.replicas[PARENT].applied
+    copied_through = node.core.replicas[PARENT].stored.copied_through = node.core.replicas[PARENT].applied
     split(world)
-    assert node.core.replicas[CHILD].cache.copied_through == copied_through > 0
+    assert node.core.replicas[CHILD].stored.copied_through == copied_through > 0
 
 
 def damage_history(node: SimulatedNode, key: str) -> None:

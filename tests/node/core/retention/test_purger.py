@@ -207,7 +207,7 @@ def test_a_feed_that_missed_a_purged_document_must_start_over() -> None:
     for _ in range(2):  # the second erasure changes no export
         erase(client, space="score")
         assert KEY not in prompt.catch_up()
-    totals = world.leader(KEY, "score").core.replicas[world.shard_of(KEY, "score")].cache.totals
+    totals = world.leader(KEY, "score").core.replicas[world.shard_of(KEY, "score")].reader.totals
     state = totals._by_space["score"]
     await_purge(world)
     assert totals._by_space.get("score") is state, "a tombstone is in no index, so its purge needs no rescan"

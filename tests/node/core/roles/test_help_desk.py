@@ -67,7 +67,7 @@ def test_a_watch_obtains_verdicts_when_an_upgrade_adds_the_first_role():
     desk = HelpDesk(re.sub(r"(\w+) = read.policy_of.*", local, SOURCE).replace("visible(is_agent,", "private("), nodes=1)
     desk.employ(CUSTOMER)
     watch = desk.watch(CUSTOMER)
-    assert desk.replica.cache.roles is None
+    assert desk.replica.access_checks.roles is None
     desk.client.deploy(TICKETS, code_of("Ticket", SOURCE))
     desk.world.run(500)
     assert ["notes" in view for view in desk.deltas(watch)] == [False, True]
@@ -144,7 +144,7 @@ def test_unused_permits_are_closed():
     desk = HelpDesk(nodes=1)
     desk.read(AGENT)
     desk.world.run(2 * IDLE_MS + 1_000)
-    assert desk.replica.cache.roles.at_rest
+    assert desk.replica.access_checks.roles.at_rest
 
 
 @pytest.mark.parametrize(("kind", "function"), [(Kind.READ, "_show"), (Kind.WATCH, "_project")])

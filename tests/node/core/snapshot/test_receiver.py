@@ -42,7 +42,7 @@ def encode_checkpoint(entry, owner=""):
 def make_follower(shard=1):
     """Return a follower that has applied its whole log of 8 entries. Its store is real, but it only records an installation."""
     follower = make_replica(shard, leads=False, wants_snapshot=False, settled=8, applied=8, catching_up=(), leader_node="n2")
-    follower.cache = Stub(generation=0, interval=(10, 99), written_through=0, copied_through=0, owns=lambda *name: True)
+    follower.cache = Stub(generation=0, interval=(10, 99), written_through=0, owns=lambda *name: True)
     follower.cache.purged, follower.events = Stub(floors={}), []
     follower.cache.note_purged = lambda purged, batch: follower.events.append("floors")
     follower.engine, log = MemoryEngine(), Stub(last_index=8)
@@ -104,7 +104,7 @@ def test_each_chunk_is_stored_once_and_the_last_one_installs_the_snapshot(doubte
 
     assert node.finish(A, doubted=doubted == "trailer") == DONE
     assert node.follower.events == [(9, True), "floors", SnapshotInstalled(2, META)]
-    assert (node.transfers.installed, node.follower.cache.copied_through) == (1, 0 if doubted == "nothing" else 25)
+    assert (node.transfers.installed, node.follower.stored.copied_through) == (1, 0 if doubted == "nothing" else 25)
     assert (node.is_idle, node.send(A, B)) == (True, REFUSED)
 
 

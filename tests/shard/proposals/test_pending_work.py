@@ -9,8 +9,8 @@ import pytest
 from cluster.errors import CodeMissing, StaleRoute, StorageDamaged
 from cluster.ids import DocumentId
 from cluster.shard.model.parked import DocumentBusy
-from cluster.shard.persistence import pending_work as walk_module
-from cluster.shard.persistence.pending_work import LATER_MS, PendingWorkScanner
+from cluster.shard.proposals import pending_work as walk_module
+from cluster.shard.proposals.pending_work import LATER_MS, PendingWorkScanner
 from tests.shard.parts import Parts
 
 KEYS = ["a", "b", "c", "d", "e"]
@@ -35,13 +35,13 @@ def keys(found: list[object]) -> str:
 
 
 def test_documents_in_memory_come_first_and_then_those_of_the_index(parts: Parts) -> None:
-    walk = PendingWorkScanner(parts.cache, index, lambda: [("tally", "b"), ("tally", "a")])
+    walk = PendingWorkScanner(parts.cache, parts.damage, index, lambda: [("tally", "b"), ("tally", "a")])
     assert [keys(walk.take(0.0)) for _ in range(4)] == ["ab", "cd", "e", ""]
     assert walk.due_ms == math.inf
 
 
 def test_there_is_a_pause_between_two_batches(parts: Parts) -> None:
-    walk = PendingWorkScanner(parts.cache, index, list)
+    walk = PendingWorkScanner(parts.cache, parts.damage, index, list)
     assert keys(walk.take(100.0, pause_ms=10.0)) == "cd"
     assert (walk.due_ms, walk.take(109.0)) == (110.0, [])
     assert keys(walk.take(110.0)) == "e"
@@ -53,9 +53,9 @@ def test_a_scan_restarts_if_a_document_was_skipped(parts: Parts, monkeypatch: py
             raise CodeMissing("not yet")
         return found(space, key)
 
-    found = parts.cache.find_or_halt
-    monkeypatch.setattr(type(parts.cache), "find_or_halt", lambda cache, space, key: find(space, key))
-    walk = PendingWorkScanner(parts.cache, index, list)
+    found = parts.cache.find
+    monkeypatch.setattr(type(parts.cache), "find", lambda cache, space, key: find(space, key))
+    walk = PendingWorkScanner(parts.cache, parts.damage, index, list)
     assert [keys(walk.take(0.0)) for _ in range(3)] == ["c", "e", ""]
     assert walk.due_ms == LATER_MS
     monkeypatch.undo()
@@ -63,7 +63,7 @@ def test_a_scan_restarts_if_a_document_was_skipped(parts: Parts, monkeypatch: py
 
 
 def test_a_finished_scan_can_be_resumed(parts: Parts) -> None:
-    walk = PendingWorkScanner(parts.cache, lambda after, most: [], lambda: [("tally", "a")])
+    walk = PendingWorkScanner(parts.cache, parts.damage, lambda after, most: [], lambda: [("tally", "a")])
     assert [keys(walk.take(0.0)) for _ in range(2)] == ["a", ""]
     walk.again(50.0)
     assert walk.due_ms == 50.0 + LATER_MS
@@ -74,8 +74,8 @@ def test_documents_that_left_with_a_split_are_skipped(parts: Parts, monkeypatch:
     def gone(*_: object) -> None:
         raise StaleRoute("it left", shard_map_version=1, split=None)
 
-    monkeypatch.setattr(type(parts.cache), "find_or_halt", gone)
-    walk = PendingWorkScanner(parts.cache, index, list)
+    monkeypatch.setattr(type(parts.cache), "find", gone)
+    walk = PendingWorkScanner(parts.cache, parts.damage, index, list)
     assert [walk.take(0.0) for _ in range(3)] == [[], [], []]
     assert walk.due_ms == math.inf
 
@@ -84,9 +84,9 @@ def test_corruption_is_recorded_and_the_scan_continues_later(parts: Parts) -> No
     def damaged(after: bytes, most: int) -> list[bytes]:
         raise StorageDamaged("a page of the index")
 
-    walk = PendingWorkScanner(parts.cache, damaged, list)
+    walk = PendingWorkScanner(parts.cache, parts.damage, damaged, list)
     assert walk.take(0.0) == []
-    assert (parts.cache.unreadable, walk.due_ms) == ("a page of the index", LATER_MS)
+    assert (parts.damage.unreadable, walk.due_ms) == ("a page of the index", LATER_MS)
 
 
 def test_only_a_busy_document_is_visited_again(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -95,9 +95,9 @@ def test_only_a_busy_document_is_visited_again(parts: Parts, monkeypatch: pytest
             raise DocumentBusy(DocumentId(space, key))
         return found(space, key)
 
-    found = parts.cache.find_or_halt
-    monkeypatch.setattr(type(parts.cache), "find_or_halt", find)
-    walk = PendingWorkScanner(parts.cache, index, list)
+    found = parts.cache.find
+    monkeypatch.setattr(type(parts.cache), "find", find)
+    walk = PendingWorkScanner(parts.cache, parts.damage, index, list)
     assert [keys(walk.take(0.0)) for _ in range(3)] == ["c", "e", ""]
     monkeypatch.undo()
     assert [keys(walk.take(now_ms)) for now_ms in (LATER_MS, 2 * LATER_MS)] == ["d", ""]

@@ -15,6 +15,7 @@ from cluster.ids import Name
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.parked import DocumentBusy
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.damage import Damage, find_or_halt
 from cluster.shard.storage.keys import document_of
 
 AT_ONCE: Final = 64
@@ -47,16 +48,18 @@ class PendingWorkScanner:
     due_ms: when `take` next has work. Negative infinity means immediately, and infinity means that the scan has finished.
     """
 
-    __slots__ = ("_again", "_busy", "_cache", "_cursor", "_first", "_index", "_names", "due_ms")
+    __slots__ = ("_again", "_busy", "_cache", "_cursor", "_damage", "_first", "_index", "_names", "due_ms")
 
     def __init__(
         self,
         cache: DocumentCache,
+        damage: Damage,
         index: Index,
         first: Callable[[], list[Name]],
         due_ms: float = -_NEVER,
     ) -> None:
         self._cache = cache
+        self._damage = damage
         self._index = index
         self._first = first
         self._names: list[Name] = []
@@ -86,7 +89,7 @@ class PendingWorkScanner:
         while self._names and len(documents) < AT_ONCE and budget.take_row():
             name = self._names.pop()
             try:
-                live = self._cache.find_or_halt(*name)
+                live = find_or_halt(self._cache, name, self._damage)
             except DocumentBusy:
                 self._busy.append(name)
             except CodeMissing:
@@ -94,7 +97,7 @@ class PendingWorkScanner:
             except StaleRoute:
                 pass  # a split moved it, so the child shard handles it
             except StorageDamaged as error:
-                self._cache.unreadable = error.message
+                self._damage.unreadable = error.message
                 break
             else:
                 if live is not None:
@@ -112,7 +115,7 @@ class PendingWorkScanner:
         try:
             stored = self._index(self._cursor, AT_ONCE)
         except StorageDamaged as error:
-            self._cache.unreadable = error.message
+            self._damage.unreadable = error.message
             self.due_ms = now_ms + LATER_MS
             return
 
