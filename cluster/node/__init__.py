@@ -10,14 +10,14 @@ transport/          connections between nodes
 membership/         finds the cluster at startup, and tracks its members
 backend.py          implements the gateway's interface to the node
 admin/              implements the admin API
-router/             a stateless node that only serves clients
-archive/            reads and writes the archive's object store
-restore/            rebuilds a node's data from the archive of a lost cluster
+router/             (optional) a stateless node that only serves clients
+archive/            (optional) reads and writes the archive's object store
+restore/            (optional) rebuilds a node's data from the archive of a lost cluster
 watchdogs/          protects the process from runaway code, crashes, stalls and resource exhaustion
 monitoring/         measures and logs the node's health
 telemetry/          exports metrics and traces
 code_analysis.py    does most of the compilation of document code in a thread
-native_code.py      compiles WebAssembly modules in a child process, and caches the result
+native_code.py      (optional) compiles WebAssembly modules in a child process, and caches the result
 security.py         holds the credentials and TLS state of a node in a secure cluster
 issuer_keys.py      fetches the signing keys of OpenID Connect issuers
 system_document.py  sends the node's own commands, mostly to the system document

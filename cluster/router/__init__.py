@@ -11,7 +11,7 @@ server.py        the gRPC server; start here
 backend.py       the interface to the node
 routing.py       finds a document's shard and that shard's leader
 grpc/            the gRPC services and session streams
-http/            the HTTP and WebSocket API
+http/            (optional) the HTTP and WebSocket API
 sessions/        the sessions, single operations and watches that all transports share
 auth/            authentication and authorization
 port_state.py    the state that gRPC, WebSockets and HTTP share on one port
@@ -19,9 +19,9 @@ calls.py         helpers for all gRPC handlers: decoding, authentication, errors
 grpc_errors.py   maps errors to gRPC statuses
 rejection.py     error responses for plaintext clients on a TLS port, and for excess connections
 limits.py        the gateway's resource limits
-http_port.py     serves HTTP on the gRPC port
-http_service.py  assembles the HTTP and WebSocket handlers
-http_server.py   the HTTP/1.1 server
+http_port.py     (optional) serves HTTP on the gRPC port
+http_service.py  (optional) assembles the HTTP and WebSocket handlers
+http_server.py   (optional) the HTTP/1.1 server
 static/          the JavaScript client for browsers
 """
 

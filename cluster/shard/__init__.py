@@ -30,7 +30,7 @@ system/              shard 0, which stores the cluster metadata
 map/                 the mapping from key hashes to shards, and the node registry
 placement/           replica placement: repair, draining, rebalancing and splitting
 recovery/            plans a recovery from quorum loss
-archive/             the format of backups in an object store
+archive/             (optional) the format of backups in an object store
 assembly.py          opens a replica from storage
 members.py           maps the shard's replicas to their nodes
 removal.py           detects that a replica was removed or has lost its log

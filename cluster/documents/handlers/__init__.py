@@ -4,7 +4,7 @@ context.py         Command (`ctx`): the sender, time, random numbers, ids, and t
 alarms.py          alarms (`ctx.after`, `at`, `every`) and asks (`ctx.ask`): pending handler calls
 cron_calls.py      the stored form of an alarm with a cron schedule (`ctx.cron`)
 flow_calls.py      the methods that start flows and wait in them (`ctx.start`, `ctx.sleep`, `ctx.all`)
-flows/             the runtime of flows (durable workflows)
+flows/             (optional) the runtime of flows (durable workflows)
 obligations.py     a document's outstanding obligations: held answers, undo asks and messages
 open_asks.py       an index of the open asks by principal, and their total size
 connections.py     the document's open connections (`@on.connect`, `@on.disconnect`)

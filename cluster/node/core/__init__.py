@@ -14,9 +14,9 @@ clients/            client streams, and routing from the gateway to shard leader
 replicas/           creates, removes, splits, wakes and replaces local replicas
 placement/          configuration changes and automatic placement
 snapshot/           transfers a shard's state and history
-files/              replicates large files to the nodes that need them
+files/              (optional) replicates large files to the nodes that need them
 retention/          keeps caches, logs and history within their limits
-archiving/          ships logs, checkpoints and code to the archive
+archiving/          (optional) ships logs, checkpoints and code to the archive
 deploy/             distributes cluster metadata and deployed code
 divergence/         detects and repairs documents whose replicas have diverged
 peers/              frames, traffic classes and node-level heartbeats

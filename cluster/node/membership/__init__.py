@@ -10,7 +10,7 @@ credentials.py        loads or obtains the credentials of a node in a secure clu
 shared_secrets.py     the rules for distributing rotated secrets
 data_directory.py     opens the data directory, and replaces a corrupt store
 cluster_file.py       the file CLUSTER: the initial configuration and the last known members
-restored.py           creates the data directory for a restored cluster
+restored.py           (optional) creates the data directory for a restored cluster
 join_client.py        introduces this node to a member
 join_server.py        handles introductions from other nodes, and registers them
 router_server.py      attaches routers to this node

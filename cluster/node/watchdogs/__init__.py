@@ -2,7 +2,7 @@
 
 runaway_guard.py     interrupts document code that uses too much time or memory
 preemption.py        pauses long work on a document, so that the node serves others in between
-wasm_threads.py      runs long WebAssembly calls while their fibers pause
+wasm_threads.py      (optional) runs long WebAssembly calls while their fibers pause
 last_resort.py       ends the process if a command does not finish
 poison.py            detects commands that crash the process
 stuck_reads.py       detects and quarantines reads that hang the process

@@ -1,7 +1,7 @@
 """The scheduler for author code, which keeps one document from delaying the others.
 
-The meter bounds one run of author code. This package bounds the number of runs that another document can wait for. A run
-cannot be preempted, and its cost is unknown until it ends, so three rules apply to every run, whatever triggered it:
+The meter bounds one run of author code. This package bounds the number of runs that another document can wait for. Not
+every run can pause, and its cost is unknown until it ends, so three rules apply to every run, whatever triggered it:
 
 1. **Slow start.** A handler may have one command in flight at first, and twice as many each time that they were all cheap.
 2. **One slow lane per node.** Runs that are expected to be expensive take turns, and leave time for other work between them.
