@@ -1,4 +1,4 @@
-"""Measures real nodes that are spread over regions: `moot bench regions`. docs/internals/benchmarks.md describes the method.
+"""Measures real nodes that are spread over regions: `moot bench regions`. ../README.md describes the method.
 
 run.py       runs the selected parts, each on new clusters
 clusters.py  Moot and etcd behind relays, and their clients

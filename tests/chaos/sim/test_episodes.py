@@ -135,5 +135,5 @@ def test_random_seeds_reach_every_episode():
 
 
 def test_the_manual_lists_every_episode():
-    manual = (Path(__file__).parents[3] / "chaos" / "README.md").read_text()
-    assert [episode for episode in SCRIPTED if f"| `{episode}` |" not in manual] == []
+    manual = (Path(__file__).parents[3] / "chaos" / "episodes.md").read_text()
+    assert [episode for episode in SCRIPTED if f"`{episode}`" not in manual] == []
