@@ -40,7 +40,8 @@ def _changed_methods(old: Api, new: Api) -> Iterator[str]:
 def _changed_refusals(old: Api, new: Api) -> Iterator[str]:
     """An error detail carries the name of its message."""
     for name, was in old.refusals.items():
-        if (now := new.refusals.get(name, was)).name != was.name:
+        now = new.refusals.get(name, was)
+        if now.name != was.name:
             yield f"{was.name} is now {now.name}, {_NEEDS_FILE}"
 
 
@@ -53,17 +54,19 @@ def _changed_fields(old: Api, new: Api) -> Iterator[str]:
 
     seen = set()
     while pairs:
-        was, now = pair = pairs.popleft()
-        if pair not in seen and isinstance(was, Composite) and isinstance(now, Composite):
-            seen.add(pair)
-            by_number = {each.number: each for each in now.fields}
-            names = {each.name for each in now.fields}
-            for field in was.fields:
-                subject = f"{was.name}.{field.name}"
-                if (same := by_number.get(field.number)) is not None:
-                    pairs.append((field.shape, same.shape))
-                    if same.name != field.name:
-                        reuse = f", and {field.name} means another member" if field.name in names else ""
-                        yield f"{subject} is now {same.name}{reuse}: update typed gRPC clients, or set grpc_names"
-                elif field.name in names:
-                    yield f"{subject} has changed, {_NEEDS_FILE}"
+        was, now = pairs.popleft()
+        if (was, now) in seen or not isinstance(was, Composite) or not isinstance(now, Composite):
+            continue
+        seen.add((was, now))
+
+        by_number = {each.number: each for each in now.fields}
+        names = {each.name for each in now.fields}
+        for field in was.fields:
+            subject = f"{was.name}.{field.name}"
+            if (same := by_number.get(field.number)) is not None:
+                pairs.append((field.shape, same.shape))
+                if same.name != field.name:
+                    reuse = f", and {field.name} means another member" if field.name in names else ""
+                    yield f"{subject} is now {same.name}{reuse}: update typed gRPC clients, or set grpc_names"
+            elif field.name in names:
+                yield f"{subject} has changed, {_NEEDS_FILE}"

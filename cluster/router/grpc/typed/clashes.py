@@ -134,7 +134,8 @@ def clashes(api: Api) -> Iterator[Clash]:
         yield from _reserved(rpc.channel, method, _METHODS)
     for message, name in api.classes.items():
         yield from _reserved(name, message, _MESSAGES)
-        if message.endswith("OrBuilder") and (other := message.removesuffix("OrBuilder")) in api.messages:
+        other = message.removesuffix("OrBuilder")
+        if other != message and other in api.messages:
             yield Clash(name, "Java", f"clashes with the message {other} in {{}} stubs")
     for each in api.messages.values():
         yield from (clash for clash in _field_clashes(api, each) if clash.name not in unspelled)
@@ -151,15 +152,21 @@ def _reserved(name: str, derived: str, table: dict[str, frozenset[str]]) -> Iter
 
 
 def _field_clashes(api: Api, message: Composite) -> Iterator[Clash]:
-    origins = {field.name: api.origins[key] for field in message.fields if (key := (message.name, field.name)) in api.origins}
-    fixed = {field.name for field in message.fields} - origins.keys()
+    names = [field.name for field in message.fields]
+    origins = {name: api.origins[message.name, name] for name in names if (message.name, name) in api.origins}
+    fixed = set(names) - origins.keys()
+
     for field, origin in origins.items():
         yield from _reserved(origin.name, field, _FIELDS)
         # A fixed field, such as `key`, always comes first, so it displaces a member in the same way in every deployment.
-        if field != origin.wanted + "_field" * (origin.wanted in fixed):
+        expected = origin.wanted
+        if expected in fixed:
+            expected += "_field"
+        if field != expected:
             yield Clash(origin.name, "", f"has the field {field}, because an earlier member took {origin.wanted}")
 
     for each in message.fields:
         for language, pattern, applies in _ACCESSORS:
-            if (other := origins.get(pattern.format(each.name))) is not None and applies(each):
+            other = origins.get(pattern.format(each.name))
+            if other is not None and applies(each):
                 yield Clash(other.name, language, f"clashes with the field {each.name} in {{}} stubs")

@@ -100,7 +100,8 @@ class RequestParser:
 
     def _varint_at(self, position: int, end: int) -> tuple[int, int]:
         """Return a number and the position after it."""
-        number = shift = 0
+        number = 0
+        shift = 0
         while position < end and shift < 70:
             byte = self._data[position]
             position += 1
@@ -167,7 +168,10 @@ class _Repeated:
     def __iter__(self) -> Iterator[Any]:
         empty = self._class()
         for start, end in _pairs(self._bounds):
-            yield empty if start == end else self._parser.parse_nested(self._class, array("I", (start, end)), self._depth)
+            if start == end:
+                yield empty
+            else:
+                yield self._parser.parse_nested(self._class, array("I", (start, end)), self._depth)
 
 
 def _pairs(bounds: array[int]) -> Iterator[tuple[int, int]]:

@@ -28,7 +28,12 @@ class FairQueue(Generic[JobT]):
     @property
     def first(self) -> JobT | None:
         """The job whose turn it is."""
-        return next((job for documents in self._spaces.values() for jobs in documents.values() for job in jobs), None)
+        if not self._spaces:
+            return None
+        documents = next(iter(self._spaces.values()))
+        jobs = next(iter(documents.values()))
+        assert jobs, "a document leaves the queue with its last job"
+        return next(iter(jobs))
 
     def add(self, space: str, key: str, job: JobT, size: int) -> None:
         """Queue a job. Raises Overloaded, but never for a size of 0."""
@@ -47,7 +52,9 @@ class FairQueue(Generic[JobT]):
         if not documents[key]:
             del documents[key]
         if not documents:
-            del self._spaces[space], self._bytes[space]
+            assert self._bytes[space] == 0, "each job returns the bytes that it was charged"
+            del self._spaces[space]
+            del self._bytes[space]
 
 
 class WatchPacer:

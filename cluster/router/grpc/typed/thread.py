@@ -26,6 +26,7 @@ class FairThread:
         try:
             if self._queue.first is not turn:
                 await turn.wait()
+            assert self._queue.first is turn, "a job stays first until it is removed"
             return await asyncio.get_running_loop().run_in_executor(self._executor, work)
         finally:
             self._queue.remove(space, key, turn)

@@ -21,7 +21,8 @@ class Translator:
     """Converts between the messages of one version of a space and JSON. It does no I/O."""
 
     def __init__(self, schema: Schema, space: str) -> None:
-        self.api = api = Api(schema, space)
+        api = Api(schema, space)
+        self.api = api
         self.pool = pool_of(api)
         find = self.pool.FindMessageTypeByName
         self.classes: dict[str, Any] = {
@@ -52,6 +53,7 @@ class Translator:
 
     def change(self, before: bytes, deltas: list[Delta]) -> tuple[bytes, bytes]:
         """Return the view after some deltas, as JSON and as a response. A decoded view would need several times the memory."""
+        assert deltas, "a response has the position of its last delta"
         response = self.classes[self.api.methods["Watch"].response.name]()
         patch: list[Any] = []
         for delta in deltas:
@@ -62,6 +64,7 @@ class Translator:
                 patch += msgspec.json.decode(delta.body)
             for event in delta.emitted or ():
                 self.api.event.fill(response.events.add(), {event.name: msgspec.json.decode(event.payload)})
+
         view = apply_patch(msgspec.json.decode(before), patch)
         response.position.epoch = deltas[-1].epoch
         response.position.index = deltas[-1].index
@@ -73,7 +76,9 @@ class Translator:
         shape = self.api.refusals.get(failure.details.get("name", ""))
         if failure.reason != HandlerRefused.reason or shape is None:
             return []
-        names, values = (msgspec.json.decode(failure.details.get(part, "[]")) for part in ("names", "arguments"))
+
+        names = msgspec.json.decode(failure.details.get("names", "[]"))
+        values = msgspec.json.decode(failure.details.get("arguments", "[]"))
         detail = self.classes[shape.name]()
         shape.fill(detail, dict(zip(names, values, strict=False)))
         return [detail]
