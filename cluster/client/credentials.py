@@ -124,7 +124,9 @@ class Credentials:
 
     def tls(self) -> ssl.SSLContext | None:
         """Return the TLS context, or None for plaintext connections."""
-        return _trusting(self.trust).context if self.secure else None
+        if not self.secure:
+            return None
+        return _trusting(self.trust).context
 
     def note_handshake(self, address: str, connection: ssl.SSLObject) -> None:
         """See Verifier.note_handshake."""
@@ -259,10 +261,17 @@ def credentials_of(
     for address in addresses:
         check_no_url(address)
 
-    trust = ca if isinstance(ca, Trust) else Trust(certificate_of(ca) if ca else "")
+    if isinstance(ca, Trust):
+        trust = ca
+    elif ca:
+        trust = Trust(certificate_of(ca))
+    else:
+        trust = Trust("")
+
     if context is not None:
         addresses = addresses or context.addresses
-        trust = trust if trust.ca else context.trust
+        if not trust.ca:
+            trust = context.trust
         if token is None and context.token_command:
             token = from_command(context.token_command)
         elif token is None and context.token:

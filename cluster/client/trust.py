@@ -44,7 +44,9 @@ class Trust:
 
     def bundle(self) -> str:
         """Return the trusted certificates (PEM), for a runtime such as Node.js that ignores the system's trust store."""
-        system = ssl.create_default_context().get_ca_certs(binary_form=True) if self.includes_system() else []
+        system = []
+        if self.includes_system():
+            system = ssl.create_default_context().get_ca_certs(binary_form=True)
         return plain_pem(self.ca) + "".join(map(ssl.DER_cert_to_PEM_cert, system))
 
 

@@ -1177,12 +1177,16 @@ def _convert(name: str, value: Any, source: str) -> Any:
             parts = value.split(",") if isinstance(value, str) else value
             return tuple(part if isinstance(part, InitialNode) else InitialNode.parse(part) for part in parts if part)
         if name in _LISTS:
-            return tuple(part.strip() for part in (value.split(",") if isinstance(value, str) else value) if part.strip())
+            parts = value.split(",") if isinstance(value, str) else value
+            return tuple(part.strip() for part in parts if part.strip())
         if name == "processes":
             word = str(value).lower()
             return "off" if word == "false" else word
         if name == "labels":
-            labels = dict(part.split("=", 1) for part in value.split(",") if part) if isinstance(value, str) else dict(value)
+            pairs = value
+            if isinstance(value, str):
+                pairs = [part.split("=", 1) for part in value.split(",") if part]
+            labels = dict(pairs)
             # A template cannot omit a label that its platform lacks. An unknown label stays, so that it is rejected.
             return {label: text for label, text in labels.items() if text != "" or label not in LABELS}
         legal = NodeConfig.__dataclass_fields__[name].metadata["legal"]

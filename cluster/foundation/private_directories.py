@@ -52,5 +52,7 @@ def tighten(path: Path) -> None:
 
 def _inside(path: Path) -> Iterator[Path]:
     yield path
-    for folder, folders, files in os.walk(path) if not path.is_symlink() else ():
+    if path.is_symlink():
+        return
+    for folder, folders, files in os.walk(path):
         yield from (Path(folder, name) for name in (*folders, *files))

@@ -53,6 +53,7 @@ class Window:
         """Record that the oldest chunk has arrived. round_trip_ms: the path's round trip without queues, or 0 if unknown."""
         chunk = self._chunks.popleft()
         self._flying_bytes -= chunk.size
+        assert self._chunks or self._flying_bytes == 0, "only chunks in flight are counted"
         self._delivered_bytes += chunk.size
         if round_trip_ms < NEAR_MS:
             self._allowed_bytes = 0.0

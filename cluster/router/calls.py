@@ -151,7 +151,10 @@ def end(call: Call, error: Exception, description: str, amend: Callable[[Failure
         failure = failure_of(error)
     else:
         failure = internal_failure(error, description, call.metadata)
-    call.finish(*status_of(amend(failure) if amend else failure))
+
+    if amend:
+        failure = amend(failure)
+    call.finish(*status_of(failure))
     drop_frames(error)
 
 

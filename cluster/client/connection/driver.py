@@ -185,7 +185,9 @@ class Connection:
                 await asyncio.shield(self._first)
         except TimeoutError:
             await self.stop()
-            cause = self._dial.slow_lookup or (self._last_error.message if self._last_error else "")
+            cause = self._dial.slow_lookup
+            if not cause and self._last_error:
+                cause = self._last_error.message
             why = f": {cause}" if cause else ""
             raise Unavailable(f"none of {self._gateways} responded within {self._open_timeout_ms} ms{why}") from (
                 self._last_error and self._last_error.__cause__

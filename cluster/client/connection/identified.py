@@ -34,7 +34,8 @@ class IdentifiedDocuments:
         # The session treats it like a read: it has no sequence number, and is safe to retry.
         reply = submit(Intent(0, Kind.READ.value, document.space, document.key, IDENTIFY_CHANNEL, payload))
         reply.add_done_callback(partial(self._forget_if_rejected, document, is_repeat=not payload))
-        self._documents = [*(each for each in self._documents if each != document), document][-IDENTIFIED_MAX:]
+        others = [each for each in self._documents if each != document]
+        self._documents = [*others, document][-IDENTIFIED_MAX:]
         return reply
 
     def repeat(self, submit: Submit, expires_ms: int) -> None:
@@ -46,7 +47,9 @@ class IdentifiedDocuments:
                 self.identify(submit, document)
 
     def _forget_if_rejected(self, document: DocumentId, reply: asyncio.Future[Reply], *, is_repeat: bool) -> None:
-        failure = None if reply.cancelled() else reply.result().failure
+        if reply.cancelled():
+            return
+        failure = reply.result().failure
         if failure is not None and not failure.retryable and failure.applied != Applied.UNKNOWN.value:
             self._documents = [each for each in self._documents if each != document]
             if is_repeat:

@@ -30,7 +30,9 @@ def unmap_address(address: Any) -> tuple[str, int] | None:
     if not isinstance(address, tuple):
         return None
     host, port = address[:2]
-    return host.removeprefix(MAPPED_PREFIX) if "." in host else host, port
+    if "." in host:
+        host = host.removeprefix(MAPPED_PREFIX)
+    return host, port
 
 
 async def create_server(

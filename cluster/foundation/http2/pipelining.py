@@ -81,6 +81,7 @@ async def pipelined(
                     calls[0].is_alone = False
                 calls.append(_Call(chunk, asyncio.ensure_future(call(chunk)), loop_ms(), is_alone=not calls))
                 window.note_sent(chunk_bytes, loop_ms())
+            assert len(window) == len(calls), "the window has one chunk for each call"
             if not calls:
                 return
 

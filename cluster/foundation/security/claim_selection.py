@@ -25,8 +25,9 @@ def select_email(claims: Mapping[str, object], selection: ClaimSelection) -> str
         return ""
     if any(name in claims and str(claims[name]).lower() not in ("true", "1") for name in _VERDICTS):
         return ""
-    is_verified = all(_is_affirmative(_find(claims, _path_of(name))) for name in selection.email_if)
-    return normalize_email(email) if is_verified else ""
+    if not all(_is_affirmative(_find(claims, _path_of(name))) for name in selection.email_if):
+        return ""
+    return normalize_email(email)
 
 
 def select_groups(claims: Mapping[str, object], selection: ClaimSelection) -> list[str]:
@@ -41,12 +42,16 @@ def select_groups(claims: Mapping[str, object], selection: ClaimSelection) -> li
             limit="issuer_groups_max",
         )
 
-    found = _find(claims, path)
-    groups = [] if found is None else [found] if isinstance(found, str) else found
-    if isinstance(groups, dict) and all(map(_is_organizations, groups.values())):
+    groups = _find(claims, path)
+    if groups is None:
+        groups = []
+    elif isinstance(groups, str):
+        groups = [groups]
+    elif isinstance(groups, dict) and all(map(_is_organizations, groups.values())):
         groups = list(groups)
     if not isinstance(groups, list) or not all(isinstance(each, str) for each in groups):
         raise InvalidRequest(f"the claim {selection.groups_claim!r} of this token must be a string or a list of strings")
+
     wanted = re.compile("|".join(map(fnmatch.translate, selection.groups)))
     return [each for each in groups if wanted.match(each)]
 
@@ -68,12 +73,16 @@ def _is_withheld(claims: Mapping[str, object], name: str) -> bool:
 
 def _path_of(name: str) -> list[str]:
     """Split a JSON Pointer into member names. Any other name is literal, because it may be a URL."""
-    return [step.replace("~1", "/").replace("~0", "~") for step in name.split("/")[1:]] if name.startswith("/") else [name]
+    if not name.startswith("/"):
+        return [name]
+    return [step.replace("~1", "/").replace("~0", "~") for step in name.split("/")[1:]]
 
 
 def _find(value: object, path: list[str]) -> object:
     for step in path:
         if isinstance(value, list):
             value = {str(index): each for index, each in enumerate(value)}
-        value = value.get(step) if isinstance(value, dict) else None
+        if not isinstance(value, dict):
+            return None
+        value = value.get(step)
     return value

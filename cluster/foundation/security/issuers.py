@@ -98,8 +98,9 @@ class IssuerTokenVerifier:
     def counts(self, token: Token) -> bool:
         """Whether a verified token's authority still has its issuer, its audience and the key that signed it."""
         authority = self._by_name.get(token.principal.authority)
-        if authority is None or (issuer := authority.issuer) is None:
+        if authority is None or authority.issuer is None:
             return False
+        issuer = authority.issuer
         is_published = any(key.id == token.key for key in issuer.keys)
         return is_published and token.issuer == issuer.url and token.audience in issuer.audiences
 

@@ -28,9 +28,11 @@ class SiteCertificate:
         chain = x509.load_pem_x509_certificates(certificate.certificate)
         self.roots = _roots_of(chain)
 
-        listed = [
-            name for each in chain[0].extensions if isinstance(each.value, x509.SubjectAlternativeName) for name in each.value
-        ]
+        listed: list[x509.GeneralName] = []
+        for extension in chain[0].extensions:
+            if isinstance(extension.value, x509.SubjectAlternativeName):
+                listed.extend(extension.value)
+
         names = [each.value for each in listed if isinstance(each, x509.DNSName)]
         common = [str(each.value) for each in chain[0].subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
         self._names = {name.lower() for name in names or common}  # OpenSSL also falls back to the common name

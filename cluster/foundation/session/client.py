@@ -167,7 +167,8 @@ class ClientSession:
     def step(self, event: Event, now_ms: float) -> Effects:
         """Handle one event. `now_ms` may come from any monotonic clock."""
         self._now_ms = now_ms
-        effects = self._effects = Effects()
+        effects = Effects()
+        self._effects = effects
         match event:
             case Submitted():
                 self._on_submitted(event.intents)
@@ -250,7 +251,12 @@ class ClientSession:
         if watch is None:
             return  # the watch has ended
 
-        version, payload = (event.version, event.arguments) if isinstance(event, ArgumentsChanged) else (0, event.value)
+        if isinstance(event, ArgumentsChanged):
+            version = event.version
+            payload = event.arguments
+        else:
+            version = 0
+            payload = event.value
         error = excess(payload, self._limits.payload_bytes_max)
         if error is not None:
             self._effects.happened.append(ArgumentsRefused(watch.watch, version, failure_of(error)))
@@ -284,6 +290,7 @@ class ClientSession:
         watch = self._watches.pop(name, None)
         if watch is None:
             return  # the watch has already ended
+        assert watch.document.watches > 0, "a document counts each of its open watches"
         watch.document.watches -= 1
         self._to_watch.pop(watch, None)
         self._close_subscription(watch)
@@ -293,7 +300,8 @@ class ClientSession:
         if document is None:
             if len(self._documents) >= self._forget_at:
                 self._forget_idle_documents()
-            document = self._documents[space, key] = DocumentWrites(space, key, self.session)
+            document = DocumentWrites(space, key, self.session)
+            self._documents[space, key] = document
         return document
 
     def _forget_idle_documents(self) -> None:
@@ -367,7 +375,9 @@ class ClientSession:
                 sent.popleft()
             else:
                 sent.remove(pending)
-            self._conclude(pending, after_lost_attempt(reply) if pending.ambiguous else reply)
+            if pending.ambiguous:
+                reply = after_lost_attempt(reply)
+            self._conclude(pending, reply)
         else:
             self._block(document, reply.failure, verdict)
         self._ready[document] = None
@@ -554,7 +564,10 @@ class ClientSession:
         under_way = bool(pending.wire_id) or pending.ambiguous
         if pending.intent.kind != _READ and not under_way:
             document = pending.document
-            (document.sent if pending.attempts else document.waiting).remove(pending)
+            if pending.attempts:
+                document.sent.remove(pending)
+            else:
+                document.waiting.remove(pending)
             self._ready[document] = None
         reply = Reply(0, failure=failure)
         if under_way:
@@ -605,7 +618,8 @@ class ClientSession:
 
         sent = document.sent
         waiting = document.waiting
-        end = (sent[0].sequence if sent else document.next_sequence) + self._settings.window
+        oldest = sent[0].sequence if sent else document.next_sequence
+        end = oldest + self._settings.window
         while waiting and document.next_sequence < end:
             if len(self._in_flight) >= room:
                 self._ready[document] = None
@@ -622,18 +636,25 @@ class ClientSession:
 
     def _resend(self, document: DocumentWrites) -> None:
         """Resend the unanswered writes in order. When only the first is sent, as a probe, the document stays blocked."""
+        assert document.blocked, "new writes would overtake those that are resent"
         for pending in document.renumber(self._make_session):
             error = OutcomeUnknown("the write may have been applied, but the document no longer has its result")
             self._conclude(pending, Reply(0, failure=failure_of(error)))
+
         sent = document.sent
         probing = document.probing and len(sent) > 1
         document.probing = False
         document.blocked = probing
         document.failed = False
         document.resend_at_ms = 0.0
-        if sent:
-            acked_through = sent[0].sequence - 1
-            for pending in [sent[0]] if probing else sent:
+        if not sent:
+            return
+
+        acked_through = sent[0].sequence - 1
+        if probing:
+            self._send_write(sent[0], acked_through)
+        else:
+            for pending in sent:
                 self._send_write(pending, acked_through)
 
     def _send_write(self, pending: PendingOperation, acked_through: int) -> None:
@@ -645,7 +666,8 @@ class ClientSession:
 
     def _send(self, pending: PendingOperation, operation: Operation, session: bytes) -> None:
         self._last_wire_id += 1
-        operation.id = pending.wire_id = self._last_wire_id
+        operation.id = self._last_wire_id
+        pending.wire_id = self._last_wire_id
         pending.attempts += 1
         pending.sent_ms = self._now_ms
         self._in_flight[pending.wire_id] = pending
@@ -688,7 +710,8 @@ class OutgoingFrames:
         """Return the last frame if `size` more bytes for this session fit into it, or else start a new frame."""
         name = b""
         if session and session != self._session:
-            name = self._session = session
+            name = session
+            self._session = session
         elif self._frames:
             last = self._frames[-1]
             if (

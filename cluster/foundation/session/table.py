@@ -195,8 +195,8 @@ class SessionTable:
     )
 
     def __init__(self, stored: StoredTable | None = None) -> None:
-        self.forgotten_before_ms = stored.forgotten_before_ms if stored else 0
-        self.forgotten_keys = ForgottenKeys(stored.keys) if stored and stored.keys else None
+        self.forgotten_before_ms = 0
+        self.forgotten_keys: ForgottenKeys | None = None
         self.now_ms = 0
         self.answers = 0
         self.answers_bytes = 0
@@ -213,6 +213,9 @@ class SessionTable:
         """Eviction candidates: the oldest sessions of `_rested`, in reverse order. Some may have written since."""
 
         if stored:
+            self.forgotten_before_ms = stored.forgotten_before_ms
+            if stored.keys:
+                self.forgotten_keys = ForgottenKeys(stored.keys)
             for entry in stored.sessions:
                 self._rested[entry.session] = _encode(entry)
                 self.answers += len(entry.answers)
@@ -261,12 +264,16 @@ class SessionTable:
         offset = sequence - state.answers[0].sequence if state.answers else -1
         if 0 <= offset < len(state.answers):
             answer = state.answers[offset]
-            return (Verdict.REPEAT if answer.digest == digest else Verdict.REUSED), answer, expected
+            if answer.digest != digest:
+                return Verdict.REUSED, answer, expected
+            return Verdict.REPEAT, answer, expected
         if sequence > 0 and state.last == 0:
             return Verdict.REUSED, None, expected  # an idempotency key has no later numbers
         if sequence > expected:
             return Verdict.GAP, None, expected
-        return (Verdict.UNKNOWN if sequence or state.last else Verdict.FORGOTTEN), None, expected
+        if sequence or state.last:
+            return Verdict.UNKNOWN, None, expected
+        return Verdict.FORGOTTEN, None, expected
 
     def record(self, session: bytes, acked_through: int, answer: Answer, window: int, sessions_max: int, keys_max: int) -> None:
         """Store the reply to an executed command, and drop the replies that the client has acknowledged.
@@ -339,7 +346,8 @@ class SessionTable:
             state = _Session(session, 0, []) if rested is None else _decode_session(rested)
         while len(self) >= sessions_max:
             self._drop_oldest()
-        self._sessions[session] = self._newest = state
+        self._sessions[session] = state
+        self._newest = state
         return state
 
     def _drop_oldest(self) -> None:
@@ -379,11 +387,15 @@ class SessionTable:
     def to_stored(self) -> StoredTable:
         """The table as stored in the checkpoint. The result is deterministic."""
         self._rest()
-        keys = None if self.forgotten_keys is None else self.forgotten_keys.to_stored()
+        keys = None
+        if self.forgotten_keys is not None:
+            keys = self.forgotten_keys.to_stored()
         return StoredTable(self.forgotten_before_ms, list(map(_decode, self._rested.values())), keys)
 
     def encodable(self) -> tuple[object, ...]:
         """A value that encodes to the same bytes as `to_stored()`. Without evicted keys, it has the format used before 0.2."""
         self._rest()
         table = (self.forgotten_before_ms, list(map(msgspec.Raw, self._rested.values())))
-        return table if self.forgotten_keys is None else (*table, self.forgotten_keys.to_stored())
+        if self.forgotten_keys is None:
+            return table
+        return (*table, self.forgotten_keys.to_stored())

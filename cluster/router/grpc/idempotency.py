@@ -22,7 +22,9 @@ def find_key(field: bytes, call: Call) -> bytes:
     for name, value in call.metadata:
         if name == "idempotency-key" and not field:
             key = str(value).encode("latin-1")
-            return key if len(key) <= IDEMPOTENCY_KEY_BYTES_MAX else sha256(key).digest()
+            if len(key) > IDEMPOTENCY_KEY_BYTES_MAX:
+                return sha256(key).digest()
+            return key
     return field
 
 

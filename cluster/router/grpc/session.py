@@ -38,7 +38,9 @@ class GrpcSession(GrpcStream):
         self._session = Session(entrance.backend, entrance.limits, caller, entrance.clock_ms)
         self._backlog = call.backlog if isinstance(call, QueuedCall) else None
         """The response budget, if the caller has no account."""
-        self._throttle = None if self._backlog is None else AnonymousSessionThrottle(self._session, self._backlog)
+        self._throttle: AnonymousSessionThrottle | None = None
+        if self._backlog is not None:
+            self._throttle = AnonymousSessionThrottle(self._session, self._backlog)
 
         self._reading_done = False
         self._goodbye: wire.SessionResponse | None = None
@@ -93,7 +95,8 @@ class GrpcSession(GrpcStream):
             raise nobody_reads() from None
 
     async def _serve(self, first: wire.SessionRequest) -> None:
-        tasks = self._tasks = [asyncio.ensure_future(self._read(first)), asyncio.ensure_future(self._write())]
+        tasks = [asyncio.ensure_future(self._read(first)), asyncio.ensure_future(self._write())]
+        self._tasks = tasks
         if self._backlog is not None:
             self._backlog.wakes.add(self._drained.set)
         try:
@@ -133,7 +136,9 @@ class GrpcSession(GrpcStream):
                 first: wire.SessionRequest | None = await self._call.read()
         except TimeoutError:
             raise InvalidRequest("the session was not opened in time") from None
-        return wire.SessionRequest() if first is None else first
+        if first is None:
+            return wire.SessionRequest()
+        return first
 
     async def _read(self, first: wire.SessionRequest) -> None:
         frame: wire.SessionRequest | None = first
@@ -187,6 +192,7 @@ class GrpcSession(GrpcStream):
                     self._throttle.count()
                 if not session.crowded:
                     self._drained.set()
+
             if self._renewed and self._proof is not None:
                 self._renewed = False
                 await self._write_frame(session.build_opened(self._dependencies(), self._proof))

@@ -511,9 +511,11 @@ def _split_path(raw_path: bytes) -> tuple[str, str, str | None]:
     if len(raw_path) > PATH_BYTES_MAX:
         raise TooLarge(f"the path must be at most {PATH_BYTES_MAX} bytes", limit="request_path_bytes_max")
 
-    quoted = raw_path.split(b"/")[1:]
+    segments = raw_path.split(b"/")[1:]
+    if b"%" in raw_path:
+        segments = [unquote_to_bytes(segment) for segment in segments]
     try:
-        parts = [part.decode() for part in (map(unquote_to_bytes, quoted) if b"%" in raw_path else quoted)]
+        parts = [segment.decode() for segment in segments]
     except UnicodeDecodeError:
         raise InvalidRequest("the path is not valid UTF-8") from None
     if len(parts) < 2:

@@ -355,9 +355,9 @@ class Guard:
     async def _body(self, scope: Scope, receive: Receive, anonymous_client: Client | None) -> bytes:
         most = max(self._rules.body_bytes_max, self._body_limit(scope))
         lengths = [value for name, value in scope["headers"] if name == b"content-length"]
-        size = (
-            int(lengths[0]) if lengths and lengths[0].isdigit() and len(lengths[0]) < 16 else 0
-        )  # the parser rejects malformed values
+        size = 0
+        if lengths and lengths[0].isdigit() and len(lengths[0]) < 16:  # the parser rejects malformed values
+            size = int(lengths[0])
         if size > most:
             raise _too_large(most)
 

@@ -40,7 +40,8 @@ def hosted_file(scope: Scope, space: str, key: str, request: Request, headers: M
     """Serve a public file at a space's host name. A request for a missing file never reaches a document."""
     target: OriginalUrl = scope[HOSTED_FILE]
     file: Outcome = NOT_FOUND
-    for path in _candidates(request.path, target.path) if has_page else ():
+    paths = _candidates(request.path, target.path) if has_page else ()
+    for path in paths:
         file = yield public_read(space, key, replace(request, path=path))
         if isinstance(file, Reply):
             if path == f"/{STATIC}{target.path}/":  # relative links need the slash

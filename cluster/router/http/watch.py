@@ -175,7 +175,9 @@ class SseWatches:
     async def _send(self, texts: list[bytes], send: Send) -> None:
         """Write events in chunks. Raises TimeoutError if the client stops reading."""
         held_bytes = sum(map(len, texts))
-        for text in texts if held_bytes > PART_BYTES else [b"".join(texts)]:
+        if held_bytes <= PART_BYTES:
+            texts = [b"".join(texts)]
+        for text in texts:
             for start in range(0, len(text), PART_BYTES):
                 async with asyncio.timeout(self._limits.write_timeout_ms / 1000):
                     part = text[start : start + PART_BYTES]

@@ -143,7 +143,8 @@ class FairBackend:
                     if each.streams or each.operations_until > now or each.bytes_until > now
                 }
                 self._tidy_at = max(KNOWN_MIN, 2 * len(self._uses))
-            use = self._uses[principal] = _PrincipalUsage()
+            use = _PrincipalUsage()
+            self._uses[principal] = use
         return use
 
     def charge(self, principal: str, use: _PrincipalUsage, operations: int, size: int, weight: int = 1) -> Overloaded | None:

@@ -185,6 +185,10 @@ class Session:
         """Build the response that is sent when the session opens and after each token renewal. `proof` is the token, if any."""
         limits = self._limits
         now_ms = self._clock_ms()
+        expires_ms = 0
+        if proof is not None:
+            expires_ms = proof.expires_ms(now_ms)
+
         opened = wire.Opened(
             frame_bytes_max=limits.frame_bytes_max,
             operations_max=limits.operations_max,
@@ -197,7 +201,7 @@ class Session:
             gateways=dependencies.gateways,
             cluster_id=dependencies.cluster_id,
             principal=self._principal,
-            token_expires_ms=0 if proof is None else proof.expires_ms(now_ms),
+            token_expires_ms=expires_ms,
         )
         return wire.SessionResponse(opened=opened)
 
@@ -227,7 +231,9 @@ class Session:
             self._stream = None
         self._outgoing = []
         self.write_through = None
-        self._arrived = self._failed = _nobody  # break the reference cycle with the connection
+        # Break the reference cycle with the connection.
+        self._arrived = _nobody
+        self._failed = _nobody
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
@@ -252,9 +258,13 @@ class Session:
             )
             if count > self._limits.open_operations_max:
                 raise error  # a frame can hold millions, and rejecting each would take a minute
-            for identifier in [operation.id for operation in operations] + [id for run in frame.sends for id in _ids_of(run)]:
-                self._refuse(identifier, error)
+            for operation in operations:
+                self._refuse(operation.id, error)
+            for run in frame.sends:
+                for identifier in _ids_of(run):
+                    self._refuse(identifier, error)
             return
+
         principal = self._principal
         limited = self._caller.spaces or self._caller.guests
         identity = self._identity
@@ -299,6 +309,7 @@ class Session:
                 if identifier in self._watches:
                     submitted.append(self._end(identifier))  # the watch is still open from the previous connection
                 self._refuse(identifier, error)
+
         for run in frame.sends:
             submitted += self._take_run(run)
         if submitted:
@@ -311,7 +322,8 @@ class Session:
             self._grant(grant.id, grant.grant.credit_bytes)
 
     def _identify(self, sent: bytes) -> bytes:
-        return write_claims(sent, self._principal, None if self._proof is None else self._proof.claims, self._clock_ms())
+        claims = None if self._proof is None else self._proof.claims
+        return write_claims(sent, self._principal, claims, self._clock_ms())
 
     def take_send(self, request: Send) -> bool:
         """Submit a single message. If it must be rejected, change nothing and return False; `take` reports the cause."""
@@ -420,8 +432,9 @@ class Session:
     def _end(self, identifier: int) -> Operation:
         """Mark a watch as ending, and return the operation that ends it."""
         watch = self._watches[identifier]
-        self._ending += not watch.ending
-        watch.ending = True
+        if not watch.ending:
+            watch.ending = True
+            self._ending += 1
         self._open.add(identifier)
         return unwatch_operation(identifier, watch.space, watch.key, self._principal)
 
@@ -429,6 +442,7 @@ class Session:
         """Remove a watch that has ended. Does nothing if the ID is not a watch."""
         watch = self._watches.pop(identifier, None)
         if watch is not None and watch.ending:
+            assert self._ending > 0, "a watch is counted when it starts to end"
             self._ending -= 1
 
     def _grant(self, identifier: int, credit_bytes: int) -> None:

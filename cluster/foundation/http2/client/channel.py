@@ -158,7 +158,9 @@ class Http2Channel:
             async with asyncio.timeout(CONNECT_S):
                 await self._dial(lambda: link)
         except OSError as error:
-            return OSError(self.progress.slow_lookup) if self.progress.resolving else error
+            if self.progress.resolving:
+                return OSError(self.progress.slow_lookup)
+            return error
         except asyncio.CancelledError:  # by `close`
             link.given_up()
             return OSError("the connection attempt was cancelled")
