@@ -83,6 +83,6 @@ def _subject(chunk: Chunk) -> object:
 def _fold(earlier: Chunk, later: Chunk) -> Chunk:
     if member := DELTAS.get(later["type"]):
         return earlier | {member: earlier[member] + later[member]} | members(later, "providerMetadata")
-    return (
-        dict(merge_metadata(earlier, later)) if later["type"] == "message-metadata" else earlier | {"data": later.get("data")}
-    )
+    if later["type"] == "message-metadata":
+        return dict(merge_metadata(earlier, later))
+    return earlier | {"data": later.get("data")}

@@ -90,13 +90,16 @@ async def _write(
     producer = asyncio.create_task(produce())
     try:
         skipped: list[Chunk] = []
-        sent_bytes = stored_bytes = 0
+        sent_bytes = 0
+        stored_bytes = 0
         while waiting or not producer.done():
             if not waiting:
                 with suppress(TimeoutError):
                     await asyncio.wait_for(arrived.wait(), HEARTBEAT_S)
             arrived.clear()
-            shown = batch = _take_batch(waiting)
+
+            batch = _take_batch(waiting)
+            shown = batch
             longer = _stored_form(stored + batch)
             if is_saving := sent_bytes > PREVIEW_BYTES_MAX:
                 shown = [chunk for chunk in batch if not _is_preview(chunk) and not _replaces_data(chunk, stored)]

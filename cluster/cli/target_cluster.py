@@ -63,7 +63,8 @@ def _access_from_context(context: Context, listed: Sequence[str], ca: str) -> Na
             listed or context.addresses, lambda who: {"principal": who or context.principal or principal_of("")}
         )
     token = from_command(context.token_command) if context.token_command else context.token
-    return NamedCluster(listed or context.addresses, _by_token(token, certificate_of(ca) if ca else context.trust))
+    trust = certificate_of(ca) if ca else context.trust
+    return NamedCluster(listed or context.addresses, _by_token(token, trust))
 
 
 def _access_from_options(listed: Sequence[str], target: Target) -> NamedCluster:

@@ -87,7 +87,7 @@ def regained(
             return RecoveredValues([])
         raise InvalidRequest("the document's retained history contains no upgrade that dropped one of its fields")
 
-    done = {reason for row in rows[upgrades[0].place :] if (reason := _finished_reason(row))}
+    done = {_finished_reason(row) for row in rows[upgrades[0].place :]} - {""}
     upgrades = list(itertools.dropwhile(lambda upgrade: upgrade.reason in done, upgrades))
     now = present.load(replay.live.id, state).state()
     left_out: list[str] = []
@@ -106,7 +106,9 @@ def regained(
                 return RecoveredValues(patch, upgrade.reason, tuple(left_out))
         # An earlier upgrade can only have dropped older values of these fields.
         superseded.update(change["path"] for change in _changes(lost, (wanted, left, left), []))
-    return RecoveredValues([], upgrades[-1].reason if upgrades else "", tuple(left_out))
+
+    reason = upgrades[-1].reason if upgrades else ""
+    return RecoveredValues([], reason, tuple(left_out))
 
 
 def _finished_reason(row: dict[str, Any]) -> str:
@@ -144,8 +146,9 @@ def _lossy_upgrades(
         assert isinstance(after, DocumentProgram), "only user documents are replayed"
 
         logged = renames_in(row["payload"].encode())
-        # Before log version 8, a rollback undoes no renames.
-        missed = [] if logged else moved_fields(renames_of(before.code_hash, after.code_hash))
+        missed = []
+        if not logged:  # before log version 8, a rollback undoes no renames
+            missed = moved_fields(renames_of(before.code_hash, after.code_hash))
         lost = {*find_lost_fields(before.declaration, after.declaration, logged), *(old for _, old in missed if old)}
         renames = renames_of(before.code_hash, present.code_hash)
         absent = plan_migration(before.declaration, present.declaration, renames=renames).dropped

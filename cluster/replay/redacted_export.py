@@ -55,9 +55,16 @@ def instance_of(document: DocumentId, program: Program, seen: dict[str, Any], in
         if name not in seen["view"]:
             continue
         shown = seen["view"][name]
-        rows = isinstance(spec.type, TableType)
-        for path, value in {(name, row): each for row, each in shown.items()}.items() if rows else [((name,), shown)]:
-            operation = {"op": "add" if rows else "replace", "path": pointer(path), "value": value}
+        values: dict[tuple[str, ...], Any]
+        if isinstance(spec.type, TableType):
+            op = "add"
+            values = {(name, row): each for row, each in shown.items()}
+        else:
+            op = "replace"
+            values = {(name,): shown}
+
+        for path, value in values.items():
+            operation = {"op": op, "path": pointer(path), "value": value}
             try:
                 order = check_order(msgspec.json.encode({"patch": [operation], "reason": REASON}), program.settings)
                 written = Invocation(REPAIR_CHANNEL, order, who, seen["time_ms"], NO_SEED, index)

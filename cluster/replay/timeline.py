@@ -153,7 +153,9 @@ def at(exported: dict[str, Any], index: int, epoch: int = 0) -> tuple[Position, 
 
 def beginning(exported: dict[str, Any]) -> Position | None:
     """Return the position at which a truncated or erased history begins, or None if it begins with the creation."""
-    return _begin_replay(exported).live.position if "record" in exported else None
+    if "record" not in exported:
+        return None
+    return _begin_replay(exported).live.position
 
 
 def _no_position(exported: dict[str, Any], epoch: int, index: int) -> UnknownDocument:
@@ -248,7 +250,10 @@ def shown(
     """
     if who is None:
         return instance.state()
-    missed = set() if roles is None else roles.apply(instance, who)
+
+    missed: set[str] = set()
+    if roles is not None:
+        missed = roles.apply(instance, who)
     if not instance.admits(who):
         unknown = ", ".join(sorted(missed))
         why = f", but it depends on {unknown}, and the history has no verdicts of viewers" if unknown else ""
@@ -267,7 +272,8 @@ def role_names(exported: dict[str, Any]) -> list[str]:
     """Return the names under which any code in a history uses other documents' policies."""
     with reading():
         programs = list(map(Replay(exported).program, exported["bundles"]))
-    return sorted({role.name for each in programs if isinstance(each, DocumentProgram) for role in each.declaration.roles})
+    declarations = [each.declaration for each in programs if isinstance(each, DocumentProgram)]
+    return sorted({role.name for declaration in declarations for role in declaration.roles})
 
 
 def views_of(
@@ -277,10 +283,13 @@ def views_of(
 
     Propagates errors from `steps`.
     """
-    return {
-        position: shown(instance, who) if instance is not None and _admits(instance, who, roles) else None
-        for position, instance in states(exported)
-    }
+    views: dict[Position, dict[str, Any] | None] = {}
+    for position, instance in states(exported):
+        if instance is not None and _admits(instance, who, roles):
+            views[position] = shown(instance, who)
+        else:
+            views[position] = None
+    return views
 
 
 def difference(

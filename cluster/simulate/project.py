@@ -131,11 +131,13 @@ class Project:
         ]
         self._check_settings(taken | {other._moot_space for _, other in others})
 
-        return named + [
-            ProjectClass(main.path, choose(replace(self.code[main.path], entry=f"{inside(other)}:{other.__name__}"), load))
-            for main, other in others
-            if (includes(other._moot_space, main) if includes else not self.is_explicit)
-        ]
+        included = []
+        for main, other in others:
+            is_included = includes(other._moot_space, main) if includes else not self.is_explicit
+            if is_included:
+                code = replace(self.code[main.path], entry=f"{inside(other)}:{other.__name__}")
+                included.append(ProjectClass(main.path, choose(code, load)))
+        return named + included
 
     def _check_settings(self, spaces: set[str]) -> None:
         """Raise InvalidBundle if the project's own file has settings for a space that it lacks."""

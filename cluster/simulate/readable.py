@@ -87,7 +87,8 @@ class Reader:
             for scoped in aggregate.scoped.values():
                 yield f"result of {scoped.name}", self._scoped_results(space, scoped)
             for order in aggregate.indexes.values():
-                yield f"rows of {order.name}", (rows := self._index(space, order))
+                rows = self._index(space, order)
+                yield f"rows of {order.name}", rows
                 if order.search.names:
                     keys = [row["document"] for row in rows]
                     terms = {key: self._terms(DocumentId(space, key), aggregate.export, order.search) for key in keys}
@@ -130,7 +131,8 @@ class Reader:
 
         Repeated searches reveal all of these, but not the order of the words in the text.
         """
-        exports = instance.exports if (instance := self._node.document(document).instance) is not None else None
+        instance = self._node.document(document).instance
+        exports = None if instance is None else instance.exports
         assert exports is not None, "the document has a row"
         value = msgspec.json.decode(exports.shown())[export]
         packed = search.pack(value)

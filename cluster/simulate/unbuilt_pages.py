@@ -33,9 +33,13 @@ def local_bundle(path: Path, *, entry: str = "") -> Bundle:
 def _declared_pages(bundle: Bundle) -> Iterator[str]:
     """Yield the option `page` of each class. It is read from the source, because the code does not load without the file."""
     for _, _, source in bundle.modules():
+        if b"page" not in source:
+            continue
         with suppress(SyntaxError, ValueError, RecursionError, MemoryError):  # the loader reports these
-            for statement in parsed(source).body if b"page" in source else ():
-                for option in statement.keywords if isinstance(statement, ast.ClassDef) else ():
+            for statement in parsed(source).body:
+                if not isinstance(statement, ast.ClassDef):
+                    continue
+                for option in statement.keywords:
                     match option:
                         case ast.keyword(arg="page", value=ast.Constant(value=str(page))) if page:
                             yield page

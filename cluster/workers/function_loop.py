@@ -44,8 +44,13 @@ class _RemoteTask:
         self._task.add_done_callback(self._end)
 
     def _end(self, task: asyncio.Future[Any]) -> None:
-        error = asyncio.CancelledError() if task.cancelled() else task.exception()
-        self.outcome.set_result(ThreadOutcome(task.result()) if error is None else ThreadOutcome(error=error))
+        if task.cancelled():
+            outcome = ThreadOutcome(error=asyncio.CancelledError())
+        elif (error := task.exception()) is not None:
+            outcome = ThreadOutcome(error=error)
+        else:
+            outcome = ThreadOutcome(task.result())
+        self.outcome.set_result(outcome)
 
     async def wait(self, timeout_s: float | None = None) -> bool:
         """Return whether the task ends in time. Cancelling the wait cancels the task, and waits for its cleanup."""
@@ -77,6 +82,7 @@ class _Call:
     has_ended: bool = False
 
     async def run(self, step: Callable[[Client], Awaitable[T]]) -> T:
+        assert asyncio.get_running_loop() is self.loop, "only the pool's thread changes a call"
         if self.has_ended:
             raise TimeoutError("the worker function was cancelled or has exceeded its time limit")
         task = asyncio.ensure_future(step(self.client))
@@ -98,7 +104,9 @@ _current_call: ContextVar[_Call] = ContextVar("current_call")
 async def run_in_pool(ask: Ask, step: Callable[[Client], Awaitable[T]]) -> T:
     """Run a step of a worker function on the pool's loop and with the pool's client, where no function can block it."""
     current = _current_call.get(None)
-    return await (step(ask.client) if current is None else run_on(current.loop, partial(current.run, step)))
+    if current is None:
+        return await step(ask.client)
+    return await run_on(current.loop, partial(current.run, step))
 
 
 class FunctionLoop:
@@ -130,7 +138,8 @@ class FunctionLoop:
         task = _RemoteTask(self._loop, partial(call, function, arguments, limit))
         _current_call.reset(token)
 
-        timeout_s = limit_s = limit.total_seconds()
+        limit_s = limit.total_seconds()
+        timeout_s = limit_s
         try:
             while not await task.wait(timeout_s):
                 if not await self.responds(OVERDUE_S):

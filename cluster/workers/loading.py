@@ -69,7 +69,10 @@ def load(path: Path, files: Iterable[Path] | None = None) -> Project:
     root = _root(path)
     if not (root / "__init__.py").is_file() and str(root) not in sys.path:
         sys.path.insert(0, str(root))  # files in subdirectories import top-level modules
-    modules = [_module(file) for file in (worker_files(path) if files is None else files)]
+
+    if files is None:
+        files = worker_files(path)
+    modules = [_module(file) for file in files]
     functions = {
         id(value): value
         for module in modules

@@ -86,11 +86,18 @@ def _trim_to_limit(state: str) -> str:
     if _size(state) <= STATE_BYTES_MAX:
         return state
     fields = parse_json(state)
-    members = [json.dumps({name: fields[name]}, separators=(",", ":"))[1:-1] for name in fields] if type(fields) is dict else []
+    if type(fields) is not dict:
+        return "{}"
+
+    members = [json.dumps({name: fields[name]}, separators=(",", ":"))[1:-1] for name in fields]
     bytes_left = STATE_BYTES_MAX - _size("{}")
-    return (
-        "{" + ",".join(member for member in sorted(members, key=_size) if (bytes_left := bytes_left - _size(member)) >= 0) + "}"
-    )
+    kept = []
+    for member in sorted(members, key=_size):
+        bytes_left -= _size(member)
+        if bytes_left < 0:
+            break
+        kept.append(member)
+    return "{" + ",".join(kept) + "}"
 
 
 def _size(text: str) -> int:

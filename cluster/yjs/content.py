@@ -69,15 +69,23 @@ async def read_text(document: Document, name: str = "default") -> str:
 def _text(node: object) -> str:
     if _kind(node) in LINE_BREAKS:
         return "\n"
+    if isinstance(node, str):
+        return node
     if not isinstance(node, Text | XmlText | XmlElement):
-        return node if isinstance(node, str) else ""
+        return ""
     children = list(node.children) if isinstance(node, XmlElement) else [part for part, _ in node.diff()]
 
     # Yjs does not record which nodes are blocks. The siblings of text are taken to be inline, except for a nested list.
     text_type = XmlText if isinstance(node, XmlElement) else str
     has_text = any(isinstance(child, text_type) or _kind(child) in INLINE for child in children)
     is_block = [not has_text or _kind(child) == "list" for child in children]
-    return "".join(("\n" if at and any(is_block[at - 1 : at + 1]) else "") + _text(child) for at, child in enumerate(children))
+
+    parts = []
+    for at, child in enumerate(children):
+        if at and (is_block[at - 1] or is_block[at]):
+            parts.append("\n")
+        parts.append(_text(child))
+    return "".join(parts)
 
 
 def _kind(node: object) -> object:
@@ -86,7 +94,9 @@ def _kind(node: object) -> object:
         return node.tag
     if isinstance(node, XmlText):
         return node.attributes.get("__type")
-    return node.get("__type") if isinstance(node, Map) else None
+    if isinstance(node, Map):
+        return node.get("__type")
+    return None
 
 
 @asynccontextmanager

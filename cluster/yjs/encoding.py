@@ -105,10 +105,15 @@ class Outline(Reader):
     def _item(self, info: int, client: int, clock: int) -> int:
         """Read one item, and return the number of clock values that it occupies."""
         origins = [offset for flag, offset in ((HAS_ORIGIN, 1), (HAS_RIGHT_ORIGIN, 0)) if info & flag]
-        in_root = not origins and self.number() == 1
-        if in_root:
+        if origins:
+            offsets = origins
+        elif self.number() == 1:  # the parent is a root, which has a name
             self.string()
-        for offset in [] if in_root else origins or [0]:  # the origins, or else the parent
+            offsets = []
+        else:  # the parent is another item
+            offsets = [0]
+
+        for offset in offsets:
             other = self.number()
             at = self.number()
             if at > CLOCK_MAX or (other == client and at >= clock):
@@ -116,6 +121,7 @@ class Outline(Reader):
             self.cuts.add((other, at + offset))
         if not origins and info & HAS_KEY:
             self.string()
+
         kind = info & 0x1F
         if kind == STRING:
             text = self.string()

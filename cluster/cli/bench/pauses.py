@@ -48,7 +48,10 @@ def pauses(
     for name in workloads.split(","):
         if name not in SIZES:
             raise WrongUsage(f"--workloads: {name!r} is not one of {', '.join(SIZES)}", state="nothing was started")
-        runs += [(name, size) for size in (positive_numbers("--sizes", sizes) if sizes else SIZES[name])]
+        chosen: tuple[int, ...] = SIZES[name]
+        if sizes:
+            chosen = positive_numbers("--sizes", sizes)
+        runs += [(name, size) for size in chosen]
     _show(run_benchmark(bench_pauses, folder, runs=runs, plan=Plan(nodes, rate, seconds)))
 
 

@@ -87,7 +87,8 @@ def _show_leaders(found: dict[str, Any]) -> None:
     grid = table("clients at", ">limit ms", ">best ms", ">first ms", ">last ms", ">within 1.2 x best after s")
     for stay in found["stays"]:
         times = (f"{ms:.0f}" for ms in (stay["limit_ms"], stay["best_ms"], stay["samples_ms"][0], stay["samples_ms"][-1]))
-        grid.add(stay["gateway"], *times, "not reached" if stay["seconds"] is None else f"{stay['seconds']:.0f}")
+        reached = "not reached" if stay["seconds"] is None else f"{stay['seconds']:.0f}"
+        grid.add(stay["gateway"], *times, reached)
     out.print(grid)
 
 
@@ -109,7 +110,9 @@ def _show_failover(found: dict[str, Any]) -> None:
 
 
 def _ratio(found: dict[str, Any], system: str) -> str:
-    return f"{found['ratio_p50']:.2f}" if system == "moot" and "etcd" in found else ""
+    if system != "moot" or "etcd" not in found:
+        return ""
+    return f"{found['ratio_p50']:.2f}"
 
 
 _SHOW: Final[dict[str, Callable[[dict[str, Any]], None]]] = {

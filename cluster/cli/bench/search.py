@@ -39,10 +39,11 @@ def search(
 
     if nodes not in (1, 3):
         raise WrongUsage(f"--nodes must be 1 or 3, not {nodes}", state="nothing was measured")
-    for run in run_benchmark(bench_search, folder, sizes=documents or SIZES, plan=Plan(nodes, shards, searches, rounds))[
-        "runs"
-    ]:
+
+    found = run_benchmark(bench_search, folder, sizes=documents or SIZES, plan=Plan(nodes, shards, searches, rounds))
+    for run in found["runs"]:
         grid = table(f"{run['documents']:,} notes", ">Moot", ">SQLite")
         for name in filter(run["moot"].__contains__, LABELS):
-            grid.add(LABELS[name], *(f"{each[name]:,.2f}" if name in each else "" for each in (run["moot"], run["sqlite"])))
+            sqlite = f"{run['sqlite'][name]:,.2f}" if name in run["sqlite"] else ""
+            grid.add(LABELS[name], f"{run['moot'][name]:,.2f}", sqlite)
         out.print(grid)

@@ -83,10 +83,14 @@ def live(
     context = context or global_target().context
     if context and declaration.later:
         raise WrongUsage("a test that upgrades its document must start its own cluster", next_step="omit --context")
-    topology = parse_topology(regions, bandwidth) if regions or bandwidth is not None else None
+
+    topology = None
+    if regions or bandwidth is not None:
+        topology = parse_topology(regions, bandwidth)
     if context and topology is not None:
         raise WrongUsage("--regions applies only to a cluster that the test starts", next_step="omit --context or --regions")
     spread = topology.options.split() if topology is not None else []
+
     cluster = resolve_cluster(Target(context=context)) if context else None
     if schedule is not None:
         planned = _read(schedule, _nodes_of(cluster) if cluster is not None else ())

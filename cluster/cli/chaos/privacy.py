@@ -72,8 +72,12 @@ def privacy(
             matrix.run_typescript(Path(project), every_episode=not quick)
     else:
         matrix.run_cover(every_episode=not quick)
-        matrix.run_revocations(covering_cells(random.Random(seed)) if quick else all_cells())
-        matrix.run_revocations(roles.sampled_cells(random.Random(seed)) if quick else roles.all_cells())
+        if quick:
+            matrix.run_revocations(covering_cells(random.Random(seed)))
+            matrix.run_revocations(roles.sampled_cells(random.Random(seed)))
+        else:
+            matrix.run_revocations(all_cells())
+            matrix.run_revocations(roles.all_cells())
         unreached = [" with ".join(f"{dimension} {value!r}" for dimension, value in pair) for pair in matrix.unreached]
     failures = [{"case": str(each.case), "checker": each.checker, "report": each.report} for each in matrix.failures]
     refused = {"/".join(shape): reason for shape, reason in matrix.refused.items()}

@@ -290,7 +290,10 @@ def shrink(
     )
     if mutant and not suite.option:
         suite = MUTANTS[mutant].reach.suite
-    suite = _in_regions(suite, regions or ("none" if mutant else ""), bandwidth)  # as in the hunt for the mutant
+    if mutant and not regions:
+        regions = "none"  # as in the hunt for the mutant
+    suite = _in_regions(suite, regions, bandwidth)
+
     scenario = suite.scenario(seed)
     with MUTANTS[mutant].planted() if mutant else nullcontext(), progress("runs", runs) as advance:
         try:

@@ -40,7 +40,10 @@ def failures(
 
     Example: moot doc failures duels --repeat
     """
-    space, key = document_of(target) if "/" in target else (target, "")
+    space = target
+    key = ""
+    if "/" in target:
+        space, key = document_of(target)
     if repeat and dismiss:
         raise WrongUsage("--repeat and --dismiss exclude each other")
     if at and not key:
@@ -59,7 +62,9 @@ def failures(
     rows = cluster.call(work, who)
     if_json({"space": space, "failures": rows})
     _show(target, space, rows)
-    return Exit.NO if any(row["result"] not in (None, *_SETTLED) for row in rows) else Exit.DONE
+    if any(row["result"] not in (None, *_SETTLED) for row in rows):
+        return Exit.NO
+    return Exit.DONE
 
 
 async def _list(client: Client, space: str, key: str) -> list[Row]:
@@ -119,7 +124,9 @@ async def _resolve(client: Client, space: str, row: Row, *, dismiss: bool) -> Ro
         return {"result": "skipped", "error": error.message}
     except AnsweredError as error:
         return {"result": "failed", "error": _describe(error)}
-    return {"result": "dismissed" if dismiss else "repeated"}
+    if dismiss:
+        return {"result": "dismissed"}
+    return {"result": "repeated"}
 
 
 def _describe(error: ClusterError) -> str:
@@ -134,7 +141,11 @@ def _position_text(row: Row) -> str:
 def _what(row: Row) -> str:
     if row["dropped"]:
         return f"{counted(row['dropped'], 'command')}, not kept"
-    words = (row["kind"], "" if row["channel"].startswith("-") else row["channel"], row["peer"] and f"({row['peer']})")
+    words = [row["kind"]]
+    if not row["channel"].startswith("-"):
+        words.append(row["channel"])
+    if row["peer"]:
+        words.append(f"({row['peer']})")
     return " ".join(filter(None, words))
 
 
@@ -142,6 +153,7 @@ def _show(target: str, space: str, rows: list[Row]) -> None:
     if not rows:
         say(f"{target} has no failed commands", "dim")
         return
+
     remaining = [row for row in rows if row["result"] not in _SETTLED]
     if remaining:
         grid = table("document", "position", "time (UTC)", "command", "error")
@@ -152,8 +164,10 @@ def _show(target: str, space: str, rows: list[Row]) -> None:
         out.print(grid)
     if len(remaining) > SHOWN_MAX:
         say(f"and {len(remaining) - SHOWN_MAX} more: --json has them all", "dim")
+
     for result in _SETTLED:
         if count := sum(row["dropped"] or 1 for row in rows if row["result"] == result):
-            say(f"{counted(count, 'failed command')} {'already resolved' if result == 'gone' else result}")
+            outcome = "already resolved" if result == "gone" else result
+            say(f"{counted(count, 'failed command')} {outcome}")
     if remaining:
         say("fix the cause, then use --repeat, or --dismiss", "dim", hint=f"moot space errors {space}")

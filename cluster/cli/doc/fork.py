@@ -65,14 +65,17 @@ def fork(
     with assuming(roles, exported):
         position, original = position_at(exported, index, epoch)
         forked = cut(exported, position)
-        forked, left_out = (forked, []) if who is None else seen_by(forked, who, roles)
+        left_out: list[str] = []
+        if who is not None:
+            forked, left_out = seen_by(forked, who, roles)
 
     result: dict[str, Any]
     alarms_left = 0
     if target is not None:
         with reading():
             snapshot = snapshot_at(forked)._replace(seen_by=viewer or "")
-        alarms_left = 0 if with_alarms else len(alarms_in(original.dump()))
+        if not with_alarms:
+            alarms_left = len(alarms_in(original.dump()))
         if viewer and alarms_left and original.tree.is_set(IDENTITIES_FIELD):  # the leader never sees the alarms of a view
             message = "the state has alarms, which may end the roles that @on.identify granted, and a view lacks them"
             raise WrongUsage(
@@ -87,7 +90,8 @@ def fork(
         write_export(forked, output)
         count = len(forked["commands"])
         result = {"file": str(output), "commands": count}
-        text = f"{counted(count, 'command') if who is None else f'what {who} saw'} of {forked['document']} written to {output}"
+        content = counted(count, "command") if who is None else f"what {who} saw"
+        text = f"{content} of {forked['document']} written to {output}"
 
     result = {"document": forked["document"], "position": forked["position"]} | result
     if who is not None:

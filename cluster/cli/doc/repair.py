@@ -105,7 +105,9 @@ def repair(
         _try_repair(source, tried, principal_of(who), cluster)
     else:
         target = document_of(source)
-        order = {"reason": reason, "thaw": thaw, "expected": position_json(expected) if expected is not None else None}
+        order: dict[str, Any] = {"reason": reason, "thaw": thaw, "expected": None}
+        if expected is not None:
+            order["expected"] = position_json(expected)
         answer = cluster.ask("RepairDocument", who, document=target._asdict(), patch=json.dumps(operations).encode(), **order)
         _say_repaired(target, Position(answer.position.epoch, answer.position.index), operations, thawed=thaw)
 

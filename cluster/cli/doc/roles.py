@@ -44,7 +44,9 @@ def roles_given(options: list[str] | None, who: Principal | None) -> AssumedRole
     given: dict[str, bool] = {}
     for option in options or ():
         name, has_value, value = option.partition("=")
-        verdict = _VERDICTS.get(value if has_value else "yes")
+        if not has_value:
+            value = "yes"
+        verdict = _VERDICTS.get(value)
         if verdict is None:
             raise WrongUsage(f"--role {option}: write NAME, NAME=yes or NAME=no", state="nothing was read")
         if given.setdefault(name, verdict) != verdict:
@@ -56,9 +58,12 @@ def roles_given(options: list[str] | None, who: Principal | None) -> AssumedRole
 def assuming(roles: AssumedRoles, exported: dict[str, Any]) -> Iterator[None]:
     """Like `reading`, for views. It checks the names of the roles, and asks for the missing ones if the gate denies access."""
     with reading():
-        known = role_names(exported) if roles.given else []
-        if wrong := sorted(roles.given.keys() - known):
-            raise InvalidRequest(f"{exported['document']} has no role {wrong[0]!r}; its roles: {', '.join(known) or 'none'}")
+        if roles.given:
+            known = role_names(exported)
+            if wrong := sorted(roles.given.keys() - known):
+                listed = ", ".join(known) or "none"
+                raise InvalidRequest(f"{exported['document']} has no role {wrong[0]!r}; its roles: {listed}")
+
         try:
             yield
         except PermissionDenied as error:
@@ -79,7 +84,9 @@ def _options_for(roles: AssumedRoles) -> str:
 
 def roles_json(roles: AssumedRoles) -> dict[str, Any]:
     """Return the members that --json adds to a result that depends on roles."""
-    return {"roles": roles.given, "roles_unknown": sorted(roles.unknown)} if roles.given or roles.unknown else {}
+    if not roles.given and not roles.unknown:
+        return {}
+    return {"roles": roles.given, "roles_unknown": sorted(roles.unknown)}
 
 
 def say_unknown(roles: AssumedRoles) -> None:
@@ -97,7 +104,8 @@ def explain_denials(exported: dict[str, Any]) -> None:
         begins = beginning(exported)
     space = DocumentId.parse(exported["document"]).space
     rows = [_denial_row(denial, space) for denial in found]
-    if_json({"document": exported["document"], "begins": None if begins is None else position_json(begins), "denials": rows})
+    begins_json = None if begins is None else position_json(begins)
+    if_json({"document": exported["document"], "begins": begins_json, "denials": rows})
 
     grid = table(">position", "=time (UTC)", "=who", "what", "ended", "why")
     for denial, row in zip(found, rows, strict=True):
@@ -114,11 +122,13 @@ def explain_denials(exported: dict[str, Any]) -> None:
         out.print(grid)
     else:
         say("no command in this history was denied", "dim")
+
     if begins is not None:
         say(f"the history begins at {begins}: nothing older is kept", "yellow")
     if any(each["verdict"] is False for row in rows for each in row["verdicts"]):
         say(_OTHER_CAUSES.format(space=space), "dim")
-    for document, look in {each["document"]: each["next_step"] for row in rows for each in row["verdicts"]}.items():
+    next_steps = {each["document"]: each["next_step"] for row in rows for each in row["verdicts"]}
+    for document, look in next_steps.items():
         say(f"to see what changed in {document}:", hint=look)
     say("denied reads and watches are not logged", "dim")
 

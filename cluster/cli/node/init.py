@@ -38,8 +38,12 @@ def init(
     require_supported_python()
     from cluster.cli.node.process import initialize_node  # imports the storage engine
 
-    configuration = load(config, os.environ, flags | ({"init": "secure"} if secure else {}))
+    if secure:
+        flags = flags | {"init": "secure"}
+    configuration = load(config, os.environ, flags)
     cluster_id, is_secure = initialize_node(configuration)
+
     if_json({"cluster_id": cluster_id.hex(), "data_dir": configuration.data_dir, "secure": is_secure})
-    say(f"created the {'secure' if is_secure else 'plain'} cluster {cluster_id.hex()} in {configuration.data_dir}")
+    kind = "secure" if is_secure else "plain"
+    say(f"created the {kind} cluster {cluster_id.hex()} in {configuration.data_dir}")
     note("next: run `moot node start` with the same settings")

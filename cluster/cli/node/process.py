@@ -94,8 +94,10 @@ def initialize_node(configuration: NodeConfig) -> tuple[bytes, bool]:
     os.umask(ONLY_OWNER)
     with _start_failures(configuration):
         check_initializable(configuration)
-        is_single = configuration.processes == "off"
-        return initialize(configuration if is_single else lay_out(configuration, usable_cores(), (), ())[1])
+        if configuration.processes == "off":
+            return initialize(configuration)
+        first = lay_out(configuration, usable_cores(), (), ())[1]
+        return initialize(first)
 
 
 def _become_service(configuration: NodeConfig, *, shares_log: bool) -> None:

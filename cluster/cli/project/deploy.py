@@ -66,7 +66,8 @@ def deploy(
         about_edition = list(plan.code.warnings())
         say_warnings(about_edition)
         warnings += [*judged.warnings, *about_edition]
-        drops = may_drop(judged, drop_fields, force, ".was()" if is_typescript(plan.path) else "was=")
+        rename_syntax = ".was()" if is_typescript(plan.path) else "was="
+        drops = may_drop(judged, drop_fields, force, rename_syntax)
         orders.append(options | {"space": plan.space, "bundle": plan.code.bundle, "hosts": plan.hosts, "drop_fields": drops})
     names = dict.fromkeys([*plans[0].hosts, *(settings_of(cluster, plans[0].space).get("hosts") or ())])
 

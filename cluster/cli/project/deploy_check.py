@@ -27,16 +27,23 @@ def check_plans(cluster: Cluster, plans: list[SpacePlan], warnings: list[str], s
     rows = {}
     for plan in plans:
         changes = _changes(cluster, plan)
-        say(f"\n{plan.space} would {'change' if changes else 'not change'}", "bold")
+        verb = "change" if changes else "not change"
+        say(f"\n{plan.space} would {verb}", "bold")
         for name, change in changes.items():
-            before, after = ("none" if change[side] is None else json.dumps(change[side]) for side in ("before", "after"))
-            say(f"  {name}: {before} -> {after}{' (access)' if change['access'] else ''}")
+            mark = " (access)" if change["access"] else ""
+            say(f"  {name}: {_value_text(change['before'])} -> {_value_text(change['after'])}{mark}")
         rows[plan.space] = {"changes": changes, **compare_code(plan.space, plan.code, sample, cluster, bundles)}
 
     differs = any(row["differs"] for row in rows.values())
     if_json({"spaces": rows, "warnings": warnings, "differs": differs})
     say("\nnothing was deployed", "dim")
     return Exit.NO if differs else Exit.DONE
+
+
+def _value_text(value: object) -> str:
+    if value is None:
+        return "none"
+    return json.dumps(value)
 
 
 def _changes(cluster: Cluster, plan: SpacePlan) -> dict[str, dict[str, Any]]:

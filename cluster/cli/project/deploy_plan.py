@@ -38,7 +38,9 @@ class SpacePlan:
 
     def implied_settings(self, current: dict[str, Any]) -> dict[str, Any]:
         """Return the settings that admit the project's pages, given the current ones."""
-        return {PAGE_SPACES: sorted(self.pages.union(current.get(PAGE_SPACES, ())))} if self.pages else {}
+        if not self.pages:
+            return {}
+        return {PAGE_SPACES: sorted(self.pages.union(current.get(PAGE_SPACES, ())))}
 
 
 def plan_project(cluster: Cluster, path: Path, hosts: list[str], options: dict[str, Any]) -> tuple[list[SpacePlan], list[str]]:
@@ -62,14 +64,19 @@ def plan_project(cluster: Cluster, path: Path, hosts: list[str], options: dict[s
     for each in sorted(classes, key=lambda each: not each.has_page):
         checked_space(each.space)
         note(f"checking {each.space} ...")
-        names = [] if plans else [host.lower() for host in hosts]
+        names = []
+        if not plans:
+            names = [host.lower() for host in hosts]
         code = check_deployment(cluster, each.choice.bundle, {"space": each.space, "hosts": names, **options})
+
         declared = project.settings.of(each.space)
         pages = {other.space for other in classes if other.has_page and other is not each and PAGE_SPACES not in declared}
-        if project.is_explicit and (warning := _open_access(cluster, each.space, pages)):
-            say_warnings([warning])
-            warnings.append(warning)
-        plans.append(SpacePlan(each.space, each.path, code, names, declared, set() if project.is_explicit else pages))
+        if project.is_explicit:
+            if warning := _open_access(cluster, each.space, pages):
+                say_warnings([warning])
+                warnings.append(warning)
+            pages = set()
+        plans.append(SpacePlan(each.space, each.path, code, names, declared, pages))
     return plans, [*project.warnings, *warnings]
 
 
@@ -84,12 +91,16 @@ def settings_of(cluster: Cluster, space: str) -> dict[str, Any]:
 
 def _open_access(cluster: Cluster, space: str, pages: set[str]) -> str:
     """Return a warning if a space admits any of these pages, which release 0.6.0 arranged in every edition."""
-    admitted = set(settings_of(cluster, space).get(PAGE_SPACES, ())) if pages else set()
+    if not pages:
+        return ""
+    admitted = set(settings_of(cluster, space).get(PAGE_SPACES, ()))
     if not admitted & pages:
         return ""
+
     rest = ",".join(sorted(admitted - pages))
+    option = f"--set {PAGE_SPACES}={rest}" if rest else f"--reset {PAGE_SPACES}"
     return (
         f"{space} stays open to the pages of {', '.join(sorted(admitted & pages))}, although the project's edition does not "
         f"grant that. To keep it open, declare {PAGE_SPACES} in its settings. "
-        f"To close it: moot space settings {space} {f'--set {PAGE_SPACES}={rest}' if rest else f'--reset {PAGE_SPACES}'}"
+        f"To close it: moot space settings {space} {option}"
     )

@@ -120,10 +120,11 @@ def worker(
         return Exit.DONE
 
     order = replace(order, parent=os.getpid())
+    watched = path if reload else None
     supervisor = Supervisor(
         lambda number, started: _in_child(replace(order, first=not number, started=started)),
         processes,
-        path if reload else None,
+        watched,
     )
     return Exit(supervisor.run(until_stdin_closes=until_stdin_closes))
 

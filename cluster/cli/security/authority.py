@@ -191,7 +191,11 @@ def add(
         _check_audiences(cluster, name)
 
     removed = [{"option": _option_of(each.name, each.value), "value": each.value} for each in answer.removed]
-    if_json({"authority": name, "changed": answer.changed, **({"removed": removed} if removed else {})})
+    result = {"authority": name, "changed": answer.changed}
+    if removed:
+        result["removed"] = removed
+    if_json(result)
+
     for each in removed:
         say(f"removed: {shlex.join(filter(None, each.values()))}", "yellow")
     if not answer.changed:
@@ -257,7 +261,9 @@ def _option_of(field: str, value: str) -> str:
     """Return the option that sets this value of a request's field."""
     if field == "groups" and "," in value:
         return "--group"
-    return "--pages-reach" if field == "reach" else "--" + field.replace("_", "-")
+    if field == "reach":
+        return "--pages-reach"
+    return "--" + field.replace("_", "-")
 
 
 def _warn_of_split_names(group_lists: list[str]) -> None:

@@ -45,4 +45,5 @@ def replicate(cluster: Cluster, factor: Factor) -> None:
     else:
         say(f"the replication factor is already {factor}")
     if progress := row["progress"]:
-        say(progress["text"], "yellow" if progress["severity"] == "warning" else "", hint=progress["next"])
+        style = "yellow" if progress["severity"] == "warning" else ""
+        say(progress["text"], style, hint=progress["next"])

@@ -98,7 +98,10 @@ def show(cluster: Cluster, name: SpaceName) -> None:
     if schema.get("$defs"):
         records = table("record", "fields")
         for record, description in schema["$defs"].items():
-            records.add(styled(record, "bold"), _members(description) if "properties" in description else _type(description))
+            if "properties" in description:
+                records.add(styled(record, "bold"), _members(description))
+            else:
+                records.add(styled(record, "bold"), _type(description))
         out.print()
         out.print(records)
 

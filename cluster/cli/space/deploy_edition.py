@@ -116,7 +116,9 @@ def authors_code(cluster: Cluster, space: str) -> Bundle | None:
         bundle = deployed_bundle(cluster, space)
     except UnknownSpace:
         return None
-    return None if is_example_code(space, bundle) else decode(bundle)
+    if is_example_code(space, bundle):
+        return None
+    return decode(bundle)
 
 
 def _local_choice(files: Bundle, deployed: Bundle | None, newest: int) -> Choice[DocumentProgram] | None:

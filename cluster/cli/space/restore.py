@@ -91,8 +91,10 @@ def restore(
         async with AsyncExitStack() as stack:
             past = None if access is None else await stack.enter_async_context(open_client(access))
             documents = set(named)
-            for each in () if named else filter(None, (client, past)):
-                documents |= {DocumentId(name, key) async for key, _ in each.list(name, prefix=prefix, page_size=PAGE)}
+            if not named:
+                for each in filter(None, (client, past)):
+                    documents |= {DocumentId(name, key) async for key, _ in each.list(name, prefix=prefix, page_size=PAGE)}
+
             source = partial(_from_node, past.admin) if past else partial(_from_history, client.admin, cluster.routes, at_ms)
             remaining = sorted(each for each in documents if str(each) not in results.done)
             restorer = Restorer(client.admin, reason, thaw, dry_run, with_alarms=with_alarms)

@@ -126,7 +126,9 @@ async def _restored_one(
             return written, error.message
         lists |= dict.fromkeys(found.left_out)
         if not found.patch or found.reason in finished:
-            return written, f"{', '.join(lists)} changed since, and keeps its elements" if lists else ""
+            if lists:
+                return written, f"{', '.join(lists)} changed since, and keeps its elements"
+            return written, ""
 
         expected = {"epoch": record.epoch, "index": record.index}
         try:

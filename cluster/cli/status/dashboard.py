@@ -63,8 +63,9 @@ def dashboard(
 
 def listening_at(port: int | None) -> socket.socket:
     """Open a listening socket. If `port` is None, use the default port or else a free one. Raises CommandFailed."""
+    wanted = PORT if port is None else port
     try:
-        return disable_nagle(socket.create_server((HOST, PORT if port is None else port)))
+        return disable_nagle(socket.create_server((HOST, wanted)))
     except OSError as error:
         if port is None:
             return disable_nagle(socket.create_server((HOST, 0)))

@@ -22,4 +22,6 @@ def _cell(node: dict[str, Any], peer: str) -> str:
     if peer == node["node_id"]:
         return ""
     round_trip_us = node["round_trips_us"].get(peer)
-    return "unknown" if round_trip_us is None else f"{round_trip_us / 1000:.1f} ms"
+    if round_trip_us is None:
+        return "unknown"
+    return f"{round_trip_us / 1000:.1f} ms"

@@ -299,7 +299,10 @@ async def position_at_time(addresses: Sequence[NodeRoute], target: DocumentId, t
             following = Position(position.epoch, position.index + 1)
             if gap := next((each for each in listing.gaps if each.first == following), None):
                 raise gap.error(target)
-            return None if _is_erasure(earlier[-1]) or _is_failed_creation(earlier[-1]) else position
+            if _is_erasure(earlier[-1]) or _is_failed_creation(earlier[-1]):
+                return None
+            return position
+
         if len(listing.rows) == count:
             count *= PAGE
         elif older := [each for each in listing.answer.epochs if 0 < each < (epoch or max(listing.answer.epochs))]:
@@ -456,14 +459,18 @@ def _exactly(ask: Ask, epoch: int) -> Ask:
 
     Nodes of releases before 0.8 return the latest epoch regardless.
     """
-    return ask if epoch else functools.partial(ask, before_creation=True)
+    if epoch:
+        return ask
+    return functools.partial(ask, before_creation=True)
 
 
 def _skip_tombstone(commands: list[Any], *, is_deleted: bool) -> list[Any]:
     """Drop the first commands of a history without a checkpoint if they reached no document, and no replay can start there."""
     rest = list(dropwhile(lambda command: _can_reach_tombstone(command_row(command)), commands))
     is_start = begins(command_row(rest[0])) if rest else is_deleted
-    return rest if is_start and commands and not begins(command_row(commands[0])) else commands
+    if is_start and commands and not begins(command_row(commands[0])):
+        return rest
+    return commands
 
 
 async def _bundles(ask: Ask, names: set[bytes]) -> dict[bytes, bytes]:

@@ -15,7 +15,8 @@ async def lost_hosts(addresses: Sequence[NodeRoute], names: Collection[str]) -> 
     routes = await gateways(addresses)
     listed = await ask_one(next(iter(routes.values())), "ListNodes")
     nodes = rows_of(listed.nodes)
-    return {name: found for name in names if (found := _nodes_of(name, nodes))}
+    by_name = {name: _nodes_of(name, nodes) for name in names}
+    return {name: found for name, found in by_name.items() if found}
 
 
 def _nodes_of(host: str, nodes: Sequence[dict[str, Any]]) -> list[str]:

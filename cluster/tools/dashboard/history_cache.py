@@ -75,6 +75,7 @@ class CachedHistory:
         earliest = 0 if "record" in self.exported else 1
         if not earliest <= step <= self.last:
             raise InvalidRequest(f"the history of {self.target} has no command number {step}")
+
         roles = AssumedRoles()
         try:
             self._cursor.go_to(max(step - 1, 0))
@@ -83,14 +84,20 @@ class CachedHistory:
             before = None
         self._cursor.go_to(step)
         after = self._state_for(who, roles)
-        changed = [] if before is None or after is None else [each["path"] for each in diff(before, after, ordered=False)]
-        unknown = {"roles_unknown": sorted(roles.unknown)} if roles.unknown else {}
-        return {"step": step, "value": after, "changed": changed} | unknown
+
+        row: Row = {"step": step, "value": after, "changed": []}
+        if before is not None and after is not None:
+            row["changed"] = [each["path"] for each in diff(before, after, ordered=False)]
+        if roles.unknown:
+            row["roles_unknown"] = sorted(roles.unknown)
+        return row
 
     def _state_for(self, who: Principal | None, roles: AssumedRoles) -> Row | None:
         """Return the state at the cursor, or None if the document does not exist there. Raises PermissionDenied."""
         instance = self._cursor.instance
-        return None if instance is None else shown(instance, who, roles=roles)
+        if instance is None:
+            return None
+        return shown(instance, who, roles=roles)
 
     def why(self, path: str) -> list[Row]:
         """Return the commands that changed the value at a path, newest first. Raises InvalidRequest."""

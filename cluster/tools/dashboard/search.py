@@ -71,7 +71,8 @@ def _first_match(program: Program, name: DocumentId, state: bytes, text: str) ->
 def find_matches(text: str, value: Any, path: str) -> Iterator[Row]:
     """Yield the case-insensitive matches in a value's nested keys and values, each with its `path` and context (`around`)."""
     if isinstance(value, dict | list):
-        for key, member in value.items() if isinstance(value, dict) else enumerate(value):
+        members = value.items() if isinstance(value, dict) else enumerate(value)
+        for key, member in members:
             below = f"{path}/{str(key).replace('~', '~0').replace('/', '~1')}"
             if isinstance(value, dict):
                 yield from find_matches(text, key, below)

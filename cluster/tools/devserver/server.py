@@ -399,9 +399,9 @@ class DevelopmentServer:
         if not step.isascii() or not step.isdigit() or len(step) > 9:
             raise InvalidRequest(f"step must be a number, not {step!r}")
         given = request.query_params.get("arguments")
-        arguments = (
-            None if given is None else _parse_json(given.encode(), dict[str, dict[str, dict[str, Any]]], "the arguments")
-        )
+        arguments = None
+        if given is not None:
+            arguments = _parse_json(given.encode(), dict[str, dict[str, dict[str, Any]]], "the arguments")
         return JSONResponse(self._node.past(self._document(request), int(step), _principals(request), arguments))
 
     async def _asks(self, request: Request) -> Response:

@@ -74,8 +74,10 @@ class NodeWorkers:
             raise WrongUsage(f"{self.file} requires the package moot-client of release 0.5 or later: npm install")
         settings = {"channel": channel, "file": str(file), "spaces": list(self.spaces), "concurrency": self.concurrency}
         preload = script.with_name("preload.js")  # packages before release 0.7 have none
-        imports = [f"--import={preload.as_uri()}"] if preload.is_file() else []
-        return ["node", "--enable-source-maps", *imports, str(script), json.dumps(settings)]
+        options = ["--enable-source-maps"]
+        if preload.is_file():
+            options.append(f"--import={preload.as_uri()}")
+        return ["node", *options, str(script), json.dumps(settings)]
 
     async def _run_process(self, stop: asyncio.Event) -> int:
         ours, theirs = socket.socketpair()

@@ -25,9 +25,8 @@ def build_pages(project: Path) -> None:
     if shutil.which("npm") is None:
         raise _build_error("the project has a build script, but `npm` was not found", "install Node.js")
     if subprocess.run(["npm", "run", "build"], cwd=project, stdin=subprocess.DEVNULL, stdout=STDERR, check=False).returncode:
-        raise _build_error(
-            "npm run build failed", "fix the errors above" if (project / "node_modules").is_dir() else "npm install"
-        )
+        next_step = "fix the errors above" if (project / "node_modules").is_dir() else "npm install"
+        raise _build_error("npm run build failed", next_step)
 
 
 def _build_error(what: str, next_step: str) -> WrongUsage:

@@ -86,17 +86,22 @@ def _redundancy(model: ClusterModel) -> Iterator[Finding]:
     data = model.data
     if missing := missing_replicas(model):
         yield missing
+
     misplaced = {row["name"]: row["shards_misplaced"] for row in data["failure_domains"] if row["shards_misplaced"]}
-    for host, shards in misplaced.items() if model.can_change_members else ():
+    if not model.can_change_members:
+        return
+    for host, shards in misplaced.items():
         if model.short_of_voters.issuperset(shards):
             continue  # on its way from three voters to five, a shard has four, of which two may have to share a host
         # An error would block a rolling upgrade, in which older nodes lack the default label and may not repair this.
         is_upgrading = len({node["version"] for node in data["nodes"]} - {None}) > 1
         text = f"{numbers(shards)} would not survive the loss of host {host}, although there are enough hosts"
         remedy = "wait for the replicas to move (moot shards why), or move them yourself: moot shards move"
-        yield finding("warning" if is_upgrading else "error", "hosts", text, remedy)
+        severity = "warning" if is_upgrading else "error"
+        yield finding(severity, "hosts", text, remedy)
+
     for host, shared in model.shared_copies.items():
-        if host not in misplaced and model.can_change_members:
+        if host not in misplaced:
             text = f"{numbers(sorted(shared))}: all copies are on host {host}, so they are no protection against losing it"
             yield finding("note", "one_host", text, "to survive that, run nodes on three machines: moot node invite")
 

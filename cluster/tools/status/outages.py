@@ -73,7 +73,8 @@ def _report_lost_zone(model: ClusterModel, zone: str, nodes: Sequence[NodeId]) -
 
 
 def _describe_loss(model: ClusterModel, domain: str, nodes: Sequence[NodeId]) -> str:
-    return f"{domain} ({', '.join(nodes)}) {'is down' if model.silent.isdisjoint(nodes) else 'does not answer'}"
+    state = "is down" if model.silent.isdisjoint(nodes) else "does not answer"
+    return f"{domain} ({', '.join(nodes)}) {state}"
 
 
 def _absence(row: Row) -> str:
@@ -190,11 +191,16 @@ def _replays(model: ClusterModel) -> Iterator[Finding]:
     # A full disk or missing code suspends a replay. Each has its own finding, because waiting may not help.
     stalled = {(row["shard"], row["node_id"]) for row in model.data["halted"] if row.get("kind") == "stalled"}
     replaying = model.data.get("replicas_replaying", ())
-    if rows := [row for row in replaying if row["node_id"] not in model.full and (row["shard"], row["node_id"]) not in stalled]:
-        waiting = sorted({row["shard"] for row in rows if row["leads"]})
-        text = replay_progress(rows) + (f"; requests to {numbers(waiting)} wait until then" if waiting else "")
-        severity = "note" if model.is_growing else "error"
-        yield finding(severity, "replay", text, "wait, because a restart only delays it: moot status --wait-healthy")
+    rows = [row for row in replaying if row["node_id"] not in model.full and (row["shard"], row["node_id"]) not in stalled]
+    if not rows:
+        return
+
+    waiting = sorted({row["shard"] for row in rows if row["leads"]})
+    text = replay_progress(rows)
+    if waiting:
+        text += f"; requests to {numbers(waiting)} wait until then"
+    severity = "note" if model.is_growing else "error"
+    yield finding(severity, "replay", text, "wait, because a restart only delays it: moot status --wait-healthy")
 
 
 def replay_progress(rows: Sequence[Row]) -> str:
@@ -212,7 +218,8 @@ def _blocked_links(links: Sequence[Row]) -> Iterator[Finding]:
         only_routers = is_router(sender) or all(map(is_router, receivers))
         names = ", ".join(map(name_of, receivers))
         text = f"data from {name_of(sender)} does not reach {names}, although heartbeats do, and reconnecting has not helped"
-        yield finding("warning" if only_routers else "error", "links", text, remedies.FOR_BLOCKED_LINK)
+        severity = "warning" if only_routers else "error"
+        yield finding(severity, "links", text, remedies.FOR_BLOCKED_LINK)
 
 
 def _setting_mismatches(model: ClusterModel) -> Iterator[Finding]:

@@ -21,11 +21,15 @@ def for_down_nodes(model: ClusterModel, nodes: Sequence[NodeId]) -> str:
     start = f"start it, or investigate: moot nodes --why {nodes[0]}"
     if not model.can_change_members:
         return start
+
     first = "add a machine (moot node invite), then: " if model.lacks_nodes_without(set(nodes)) else ""
     whole_hosts = model.hosts(model.nodes)
     targets: list[str] = []
     for host, there in model.hosts(nodes):
-        targets += [f"--host {host}"] if len(there) > 1 and (host, there) in whole_hosts else there
+        if len(there) > 1 and (host, there) in whole_hosts:
+            targets.append(f"--host {host}")
+        else:
+            targets += there
     removals = " && ".join(f"moot node decommission {target}" for target in targets)
     return f"{start}; if it is permanently lost: {first}{removals}"
 

@@ -23,11 +23,13 @@ def missing_replicas(model: ClusterModel) -> Finding | None:
     if len(model.able | model.full) < wanted:
         if data["shards_under_replicated"]:
             return None
-        text = f"there {'is' if count == 1 else 'are'} only {counted(count, 'copy', 'copies')} of some shards, not {wanted}"
+        verb = "is" if count == 1 else "are"
+        text = f"there {verb} only {counted(count, 'copy', 'copies')} of some shards, not {wanted}"
         return finding("warning", TOPIC, text, "add nodes, and Moot replicates to them automatically: moot node invite")
 
     done = len(model.voters) - len(model.short_of_voters)
-    text = f"{done} of {data['shards_total']} shards {'has' if done == 1 else 'have'} {wanted} replicas"
+    verb = "has" if done == 1 else "have"
+    text = f"{done} of {data['shards_total']} shards {verb} {wanted} replicas"
     if obstacle := _obstacle(model):
         cause, remedy = obstacle
         return finding("warning", TOPIC, f"{text}, and {cause}", remedy)

@@ -119,15 +119,14 @@ class _Writer:
         handle = self._handle()
 
         names = list(self.refusals.values())
-        listed = f"({', '.join(names)}{',' if len(names) == 1 else ''})"
+        comma = "," if len(names) == 1 else ""
+        listed = f"({', '.join(names)}{comma})"
         events = self._events()
 
-        every = [*self._enums(), *records, *self.windows, *view, *arguments, *refusals, *events]
-        every += [
-            "",
-            *([""] if names else []),
-            f"REFUSALS: {self._use_import('Final')}[tuple[type[Exception], ...]] = {listed}",
-        ]
+        every = [*self._enums(), *records, *self.windows, *view, *arguments, *refusals, *events, ""]
+        if names:
+            every.append("")
+        every.append(f"REFUSALS: {self._use_import('Final')}[tuple[type[Exception], ...]] = {listed}")
         every += ['"""The refusal classes, to pass as `connect(refusals=REFUSALS)`."""', ""]
         return "\n".join([*self._head(), *every, *handle]) + "\n"
 
@@ -228,10 +227,13 @@ class _Writer:
 
     def _typed_dict(self, name: str, members: dict[str, tuple[str, bool]], description: str) -> list[str]:
         """Generate a TypedDict. `members` maps each name to its type and whether it is required."""
-        types = {
-            each: kind if required else f"{self._use_import('NotRequired')}[{kind}]"
-            for each, (kind, required) in members.items()
-        }
+        types = {}
+        for each, (kind, required) in members.items():
+            if required:
+                types[each] = kind
+            else:
+                types[each] = f"{self._use_import('NotRequired')}[{kind}]"
+
         used = {*USED, *self.records.names()}
         base = self._use_import("TypedDict")
         if any("date" in kind.replace("datetime", "") for kind in types.values()):

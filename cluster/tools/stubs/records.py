@@ -97,8 +97,11 @@ def _within(schema: Any) -> Iterator[Schema]:
     """Yield a schema and all schemas nested in it."""
     if isinstance(schema, dict):
         yield schema
-    for part in schema.values() if isinstance(schema, dict) else schema if isinstance(schema, list) else ():
-        yield from _within(part)
+        for part in schema.values():
+            yield from _within(part)
+    elif isinstance(schema, list):
+        for part in schema:
+            yield from _within(part)
 
 
 def _named_in(schema: object) -> set[str]:

@@ -146,14 +146,17 @@ class _Writer:
         if inner is not None:
             return f"{self._type(inner, member)} | null"
         if "$ref" in schema:
-            return (self.records.sent if self.sending else self.records.seen)[schema["$ref"].rpartition("/")[2]]
+            names = self.records.sent if self.sending else self.records.seen
+            return names[schema["$ref"].rpartition("/")[2]]
         if "enum" in schema:
             return self.enums.name_of(schema, member)
         if is_integer(schema):
             return self.own["Int"]
         if is_blob(schema):
             self.has_blobs = True
-            return f"{self.own['NewBlob']} | {self.own['UploadedBlob']}" if self.sending else self.own["BlobReference"]
+            if self.sending:
+                return f"{self.own['NewBlob']} | {self.own['UploadedBlob']}"
+            return self.own["BlobReference"]
 
         kind = schema.get("type")
         if "prefixItems" in schema:

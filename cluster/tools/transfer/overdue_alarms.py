@@ -28,7 +28,9 @@ def run_overdue(
     instance = program.load(document, state)
     pending = instance.pending
     for index in range(at.index, at.index + FIRINGS_MAX):
-        due = [] if pending is None else pending.due(now_ms, 1)
+        due = []
+        if pending is not None:
+            due = pending.due(now_ms, 1)
         if not due:
             return instance.dump(), Position(at.epoch, index)
 

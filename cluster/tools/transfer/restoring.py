@@ -222,7 +222,9 @@ class Restorer:
 
     def _alarms_left(self, snapshot: Snapshot, pending: dict[str, StoredAlarm]) -> int:
         """Count the alarms of a snapshot that are neither restored nor still pending."""
-        alarms = {} if self.with_alarms else alarms_in(snapshot.state)
+        if self.with_alarms:
+            return 0
+        alarms = alarms_in(snapshot.state)
         return sum(not _is_same(alarm, pending.get(id)) for id, alarm in alarms.items())
 
     async def _end_expired_roles(self, target: DocumentId, snapshot: Snapshot) -> Snapshot:
@@ -285,7 +287,11 @@ def _position(response: Any) -> Position:
 
 def _is_same(alarm: StoredAlarm, other: StoredAlarm | None) -> bool:
     """Whether two alarms are equal, apart from how far a repeating one has advanced."""
-    return other is not None and other == (replace(alarm, due=other.due) if alarm.every else alarm)
+    if other is None:
+        return False
+    if alarm.every:
+        alarm = replace(alarm, due=other.due)
+    return other == alarm
 
 
 def _is_valid_patch(program: DocumentProgram, current: Snapshot, patch: Patch) -> bool:
