@@ -62,7 +62,7 @@ def _truncatable_bytes(node: SimulatedNode, replica: ShardReplica) -> int:
     if replica.archive is not None:
         last = replica.archive.floor(last)
     first = max(replica.log.snapshot.index, replica.replay_to) + 1  # a snapshot may have skipped entries
-    if last < first or not replica.health.may_apply or replica._snapshot_is_not_enough:
+    if last < first or not replica.health.may_apply or replica.compactor._snapshot_is_not_enough:
         return 0
     if not replica.raft.configuration_at(last).voters:
         return 0  # Raft cannot describe a snapshot before a new replica's first configuration

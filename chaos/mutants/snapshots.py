@@ -15,10 +15,10 @@ from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.raft import follower, quiescence
 from cluster.raft.effects import Role
 from cluster.raft.state import State
+from cluster.shard.compaction import LogCompactor
 from cluster.shard.log_size import LogSize
 from cluster.shard.persistence import history_truncation
 from cluster.shard.persistence.changed_documents import ChangedDocuments
-from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.engine import Batch, Engine
 from cluster.shard.storage.history import HistoryStore
 
@@ -63,10 +63,11 @@ def log_budget_counts_entries(patch: Patch) -> None:
     checker="log retention",
 )
 def followers_retain_no_log(patch: Patch) -> None:
-    def compact(replica: ShardReplica, now_ms: float, turn: Any, old: LogIndex | None = None) -> None:
-        original(replica, now_ms, turn, old if replica.leads else replica.applied)
+    def compact(compactor: LogCompactor, now_ms: float, turn: Any, old: LogIndex | None = None) -> None:
+        replica = compactor._replica
+        original(compactor, now_ms, turn, old if replica.leads else replica.applied)
 
-    original = patch.set(ShardReplica, "compact", compact)
+    original = patch.set(LogCompactor, "compact", compact)
 
 
 @mutant("a replica does not fetch the history of one document that changed in its gap", focused("forced_snapshot"))

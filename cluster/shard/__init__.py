@@ -35,7 +35,7 @@ assembly.py          opens a replica from storage
 members.py           maps the shard's replicas to their nodes
 removal.py           detects that a replica was removed or has lost its log
 leader_transfer.py   transfers leadership away from a leader that cannot serve
-compaction.py        log retention for lagging followers
+compaction.py        truncates the log, and retains it for lagging followers
 log_size.py          the size of the log in bytes
 archive_progress.py  archiving progress, and log retention for the archive
 split.py             applies the entry that splits a shard

@@ -1,17 +1,28 @@
-"""Log retention for lagging followers. Entries that are not yet included in a checkpoint are always retained.
+"""The truncation of a replica's log, and its retention for lagging followers.
 
 Every replica retains its log up to a size and an age, because any replica may be the leader when a follower returns. A restart
 does not read all of it: replay starts at the *replay point*, which follows the checkpoints.
+
+Invariant: entries that are not yet included in a checkpoint are always retained.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.foundation.empty import NO_ENTRIES
-from cluster.ids import LogIndex, ReplicaId
+from cluster.ids import SYSTEM_SHARD, LogIndex, ReplicaId
+from cluster.raft.events import Compact
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.persistence import busy_documents
+from cluster.shard.persistence.snapshot import ShardMetadata
+from cluster.shard.split import is_unconfirmed
+
+if TYPE_CHECKING:
+    from cluster.shard.replica import ShardReplica
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,3 +116,163 @@ def safe_floor(
     floor = min((match for match in followers if match >= wanted - config.lagging_entries), default=wanted)
     floor = min([wanted, floor, *snapshots])
     return floor if oldest_unsaved is None else min(floor, LogIndex(oldest_unsaved - 1))
+
+
+class LogCompactor:
+    """The part of a replica that decides how much of its log to retain."""
+
+    __slots__ = ("_old", "_replica", "config", "looked_at", "overdue", "retention")
+
+    def __init__(self, replica: ShardReplica, config: CompactionConfig) -> None:
+        self._replica = replica
+        self.config = config
+        self.looked_at = replica.applied
+        """The applied index at the last call of `compact`."""
+        self._old = replica.applied
+        """The index up to which the next call of `cut_old_log` truncates the log."""
+        self.overdue = LogIndex(0)
+        """The index up to which housekeeping truncates the log once the remaining checkpoints are written."""
+        self.retention = NOTHING_RETAINED
+
+    # -- snapshots ---------------------------------------------------------------------------------------------------
+
+    def retain_for_transfer(self, follower: ReplicaId, point: LogIndex) -> None:
+        """Retain the log after `point` while a snapshot is being sent to this follower."""
+        self.retention = self.retention.keep(follower, point)
+
+    def transfer_ended(self, follower: ReplicaId, *, failed: bool) -> None:
+        """Release the log that a transfer needed. A leader keeps it after a failure, so that the transfer can resume."""
+        self.retention = self.retention.end(follower, interrupted=failed and self._replica.leads)
+
+    def role_changed(self) -> None:
+        self.retention = self.retention.forget_interrupted()
+
+    def snapshot_installed(self, index: LogIndex) -> None:
+        self.looked_at = index
+
+    @property
+    def _snapshot_is_not_enough(self) -> bool:
+        """Whether the log must be retained so that voters can catch up from it.
+
+        No snapshots are sent while a divergence is undecided. An offline voter may also hold the only other copy of a new
+        shard, or of code that this node is missing, in entries that it has not applied.
+        """
+        replica = self._replica
+        seeks_code = replica.id == SYSTEM_SHARD and replica.services.programs.seeks_code
+        return bool(replica.cache.doubts.documents) or seeks_code or is_unconfirmed(replica)
+
+    # -- truncation --------------------------------------------------------------------------------------------------
+
+    @property
+    def next_cut(self) -> LogIndex:
+        """The index up to which housekeeping writes checkpoints ahead of the next truncation."""
+        cut = self.looked_at + self.config.every_entries - self.config.recent_entries
+        if cut >= self._replica.applied:  # active documents would be written twice, so only finish the previous truncation
+            cut -= self.config.every_entries
+        return LogIndex(max(cut, self.overdue))
+
+    def retry_overdue(self, now_ms: float, turn: ReadyBuilder) -> None:
+        """Repeat a truncation that had to wait for checkpoints."""
+        if self.overdue and self._replica.health.may_apply:
+            overdue = min(self.overdue, self._replica.applied)
+            self.overdue = LogIndex(0)
+            self.compact(now_ms, turn, overdue)
+
+    def cut_old_log(self, now_ms: float, turn: ReadyBuilder) -> bool:
+        """Truncate the entries that were applied before the previous call, however few.
+
+        Return whether the log still had any.
+        """
+        replica = self._replica
+        old = min(self._old, replica.applied)  # a snapshot may have lowered the applied index
+        self._old = replica.applied
+
+        lasts = old > replica.log.snapshot.index
+        if lasts and replica.health.may_apply:
+            self.retention = self.retention.forget_before(old)
+            self.compact(now_ms, turn, old)
+        return lasts
+
+    def compact(self, now_ms: float, turn: ReadyBuilder, old: LogIndex | None = None) -> None:
+        """Advance the replay point as far as the checkpoints allow, and truncate the log up to `old`."""
+        replica = self._replica
+        self.looked_at = replica.applied
+        wanted = LogIndex(max(replica.applied - self.config.recent_entries, old or 0))
+        if wanted <= replica.log.snapshot.index or self._snapshot_is_not_enough:
+            return
+        self._write_checkpoints(wanted, old, turn)
+
+        followers: list[LogIndex] = []
+        snapshots: list[LogIndex] = []
+        if replica.leads:
+            followers = [*replica.raft.progress.values(), *self.retention.interrupted.values()]
+            snapshots = list(self.retention.sending.values())
+        floor = safe_floor(wanted, replica.cache.oldest_unsaved(), followers, snapshots, self.config)
+
+        if self.config.kept_entries is None:
+            self._advance_replay_point(wanted, turn)
+            # Without the first entry, a new replica receives a snapshot instead of running every command again.
+            floor = LogIndex(min(floor, max(old or 1, replica.log_size.skipped)))
+        if replica.archive is not None:
+            floor = replica.archive.floor(floor)
+        if floor > replica.log.snapshot.index:
+            self._truncate_log(floor, now_ms, turn)
+
+    def shrink_log(self, floor: LogIndex, now_ms: float, turn: ReadyBuilder) -> bool:
+        """Truncate the log up to `floor`, even if followers need those entries, but only as far as a snapshot can replace it.
+
+        Return False if more documents must be checkpointed first, in which case the caller calls again.
+        """
+        replica = self._replica
+        busy_documents.save_after_runs(replica.cache, floor)  # the caller's next attempt gets further
+        floor = min(floor, replica.settled, LogIndex(replica.cache.oldest_missed - 1))
+        if replica.archive is not None:
+            floor = replica.archive.floor(floor)
+
+        may_shrink = replica.health.may_apply and replica.cache.writes_checkpoints and not self._snapshot_is_not_enough
+        if floor <= replica.log.snapshot.index or not may_shrink:
+            return True
+        if not replica.save_some(floor, turn):
+            return False
+
+        for peer in replica.raft.behind:  # Raft retains the log for as long as it expects a peer to install a snapshot
+            replica.snapshot_failed(peer, now_ms, turn)
+        self._truncate_log(floor, now_ms, turn)
+        return True
+
+    def save_metadata(self, replay_point: LogIndex, turn: ReadyBuilder) -> None:
+        """Store the shard's time, and the entry after which a restart replays the log."""
+        replica = self._replica
+        metadata = ShardMetadata(replica.time_ms)
+        if replay_point > replica.log.snapshot.index:
+            metadata = ShardMetadata(replica.time_ms, replay_point, replica.log_size.outline())
+        replica.stored.save_metadata(metadata, turn)
+
+    def _write_checkpoints(self, wanted: LogIndex, old: LogIndex | None, turn: ReadyBuilder) -> None:
+        """Write some of the checkpoints that lack entries up to `wanted`. If any still lacks `old`, housekeeping continues."""
+        replica = self._replica
+        cache = replica.cache
+        if not old:
+            cache.save_older_than(wanted, turn.batch, replica.log_size.after(replica.stored.replay_point))
+            return
+
+        cache.save_older_than(wanted, turn.batch, math.inf)
+        if cache.writes_checkpoints and any(0 < live.first_unsaved <= old for live in cache.unsaved_or_busy()):
+            self.overdue = max(self.overdue, old)
+
+    def _advance_replay_point(self, wanted: LogIndex, turn: ReadyBuilder) -> None:
+        """Exclude the checkpointed entries up to `wanted` from future replays, and evict them from memory."""
+        replica = self._replica
+        durable = min(wanted, replica.raft.persisted_index)
+        point = safe_floor(durable, replica.cache.oldest_unsaved(), (), (), self.config)
+        if replica.archive is not None:  # replay measures the archive's backlog
+            point = replica.archive.floor(point)
+
+        if point > replica.stored.replay_point:
+            replica.cache.note_written(point, turn.batch)
+            self.save_metadata(point, turn)
+            replica.raft.trim(replica.log_size.after(point))
+
+    def _truncate_log(self, floor: LogIndex, now_ms: float, turn: ReadyBuilder) -> None:
+        self.save_metadata(self._replica.stored.replay_point, turn)
+        self._replica.handle(Compact(floor), now_ms, turn)

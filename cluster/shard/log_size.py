@@ -65,22 +65,24 @@ class LogSize:
     def add(self, index: LogIndex, payload_bytes: int) -> int:
         """Count an applied entry, unless a replay applied it again. Return the growth, which at first includes the outline."""
         if index > self._last:
-            self._append(index, payload_bytes + ENTRY_OVERHEAD_BYTES)
+            if index > self._last + 1:
+                self.skipped = LogIndex(index - 1)
+            self._last = index
+            self._total += payload_bytes + ENTRY_OVERHEAD_BYTES
+            marked = self._totals[-1] if self._totals else self._truncated
+            if self._total - marked >= self._segment_bytes:
+                self._mark()
+
         growth = self._total - self._reported
         self._reported = self._total
         return growth
 
-    def _append(self, index: LogIndex, size: int) -> None:
-        if index > self._last + 1:
-            self.skipped = LogIndex(index - 1)
-        self._last = index
-        self._total += size
-        if self._total - (self._totals[-1] if self._totals else self._truncated) >= self._segment_bytes:
-            if not self._totals:
-                self._indexes = []
-                self._totals = []
-            self._indexes.append(index)
-            self._totals.append(self._total)
+    def _mark(self) -> None:
+        if not self._totals:
+            self._indexes = []
+            self._totals = []
+        self._indexes.append(self._last)
+        self._totals.append(self._total)
 
     def after(self, index: LogIndex) -> int:
         """Return the size of the retained entries after `index`."""

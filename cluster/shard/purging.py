@@ -159,7 +159,7 @@ class Proposer:
         cache = self._replica.cache
         if not records:
             return True
-        if cache.has_lagging or replica.retention.sending or any(each in cache.held for each in records):
+        if cache.has_lagging or replica.compactor.retention.sending or any(each in cache.held for each in records):
             return False
         floors: dict[str, PurgeBounds] = {}
         for (space, _), record in records.items():
@@ -225,7 +225,7 @@ class Sweeper:
         through = self._replica.applied
         for _ in range(TRUNCATIONS_MAX):
             if replica.health.may_apply and replica.save_some(through, self._turn):
-                replica.compact(self._clock(), self._turn, through)
+                replica.compactor.compact(self._clock(), self._turn, through)
             yield RETRY_MS
             while slicing.holds_log(replica.cache, through):
                 yield RETRY_MS  # waiting for large checkpoints uses up no attempt

@@ -24,11 +24,11 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cluster.ids import SYSTEM_SHARD, LogIndex, ReplicaId, ShardId, Term
+from cluster.ids import SYSTEM_SHARD, LogIndex, ReplicaId, Term
 from cluster.raft.configuration import highest_of
 from cluster.raft.messages import Configuration, HardState, SnapshotMeta
 from cluster.shard.health import HealthEvent
-from cluster.shard.map.hashing import HASH_SPACE, Interval
+from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import Placement, Shard, Split
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, decode_split, encode_split
@@ -62,7 +62,7 @@ class Child(Struct, frozen=True):
 def prepare(replica: ShardReplica, split: Split) -> SplitStaging:
     """Start copying the documents that a planned split moves, unless copying has already started."""
     if replica.split_staging is None or replica.split_staging.split != split:
-        replica.split_staging = replica.stored.prepare(split)
+        return replica.stage_split(split)
     return replica.split_staging
 
 
@@ -120,12 +120,12 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
         is_ready = staging.copied if replica.proposer.proposals.has_split else staging.ready
         if heir is None or not is_ready or replica.stored.clears:
             why = _AWAITS_RELEASE if heir is None else _AWAITS_COPIES
-            replica.health = replica.health.after(HealthEvent.COPIES_MISSING, why)
+            replica.note_health(HealthEvent.COPIES_MISSING, why)
             staging.awaited = True
             return False
         staging.finish(turn.batch)
-        replica.child = _create_child(replica, heir, entry, index, term, turn)
-    narrow(replica, (start, split.at), NO_HEIR if heir is None else split.child, turn)
+        replica.note_child(_create_child(replica, heir, entry, index, term, turn))
+    replica.narrow((start, split.at), NO_HEIR if heir is None else split.child, turn)
     replica.cache.last_split = ":".join([str(part) for part in (split.shard, split.at, split.child, end)])
     replica.request_tracker.split_applied(index, turn, moved=replica.leads)
     return True
@@ -200,11 +200,3 @@ def _create_child(
     end = min(entry.end, replica.cache.interval[1])  # this node may already host a shard from a later split of the child
     shard = Shard(split.child, split.at, end, 1, voters, index)
     return Child(split, shard, heir, configuration, term, replica.leads, replica.stored.copied_through)
-
-
-def narrow(replica: ShardReplica, interval: Interval, heir: ShardId, turn: ReadyBuilder) -> None:
-    """Shrink the shard's hash range after a split, or after a snapshot that was taken after one."""
-    replica.split_staging = None
-    replica.interval_changed = True
-    replica.stored.narrow(interval, heir, replica.applied, turn.batch)
-    replica.shard = replace(replica.shard, start=interval[0], end=interval[1], epoch=replica.shard.epoch + 1)

@@ -8,6 +8,7 @@ from cluster.shard.messages.divergence import CompareRequest, Divergence, Resolu
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE
 from tests.shard.apply.operations import A
 from tests.shard.persistence.disk import Disk
+from tests.shard.stand_ins import with_real
 
 REPORT = Divergence(1, *A, 1, 3, 3, 0, "add", (), "", (), (), "n1", False, Resolution.FROZEN, 0)
 
@@ -19,6 +20,7 @@ class Replica(Disk):
 
     def __init__(self, *amounts):
         super().__init__("a")
+        with_real(self, "note_health")
         for amount in amounts:
             self.apply(self.add("a", amount))
         self.applied, self.digest = self.index, self.applier.digest

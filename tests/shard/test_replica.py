@@ -212,7 +212,7 @@ def test_the_log_shrinks_only_as_far_as_checkpoints_archive_and_doubts_allow(rep
     monkeypatch.setattr(cache, "SAVED_AT_ONCE", 1)
 
     def shrink():
-        is_done = replica.shrink_log(999, 0.0, ReadyBuilder())
+        is_done = replica.compactor.shrink_log(999, 0.0, ReadyBuilder())
         return is_done, replica.log.snapshot.index
 
     holds.hold(replica.cache, name(LOW), doubted=True)
@@ -289,7 +289,7 @@ def test_only_a_new_leader_gives_way_and_only_to_a_peer_that_has_applied_more(re
 def test_only_the_latest_leaders_are_remembered(replica, monkeypatch):
     for term in range(10, 20):
         monkeypatch.setattr(Raft, "term", term)
-        replica.note_leader()
+        replica.note_leader(replica.node)
     assert replica.recent_leaders == tuple(each for term in range(20 - LEADERS_KEPT, 20) for each in (term, replica.replica))
 
 

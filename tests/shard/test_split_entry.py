@@ -14,6 +14,7 @@ from cluster.shard.map.map import Placement, Shard, Split
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
 from cluster.shard.persistence.split_data import NO_HEIR
+from tests.shard.stand_ins import with_real
 
 SPLIT, INDEX, TERM = Split(1, 50, 2), 10, 3
 MEMBERS = Configuration((1, 2), highest=4, places=((1, "n1"), (2, "n2")))
@@ -31,7 +32,7 @@ def parent(monkeypatch):
     replica.raft.configuration = MEMBERS
     replica.raft.configuration_at = lambda index: replica.log[max(each for each in replica.log if each <= index)]
     monkeypatch.setattr(split, "found_stored", replica.found_stored)
-    return replica
+    return with_real(replica, "note_health", "stage_split", "note_child", "narrow")
 
 
 def apply_split(parent, members=MEMBERS, end=90):

@@ -437,7 +437,7 @@ async def _recover_child_before_split(stage: EpisodeContext) -> tuple[ShardId, i
 
     def lose_log(core: NodeCore, now_ms: float) -> None:
         parent = core.replicas[FIRST]
-        parent.health = parent.health.after(HealthEvent.LOG_LOST, "asked for by the simulation")
+        parent.note_health(HealthEvent.LOG_LOST, "asked for by the simulation")
         core.replica_changed(parent, now_ms)
 
     await stage.elect(FIRST, N3)

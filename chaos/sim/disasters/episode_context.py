@@ -320,7 +320,7 @@ class EpisodeContext:
 
         def lose(core: NodeCore, now_ms: float) -> None:
             replica = core.replicas[shard]
-            replica.health = replica.health.after(HealthEvent.LOG_LOST, "asked for by the simulation")
+            replica.note_health(HealthEvent.LOG_LOST, "asked for by the simulation")
             core.replica_changed(replica, now_ms)
 
         self.world.nodes[name].ask(lose)

@@ -41,7 +41,7 @@ async def file_of_lost_log(stage: EpisodeContext) -> None:
 
     def lose_log(core: NodeCore, now_ms: float) -> None:
         replica = core.replicas[FIRST]
-        replica.health = replica.health.after(HealthEvent.LOG_LOST, "asked for by the simulation")
+        replica.note_health(HealthEvent.LOG_LOST, "asked for by the simulation")
         core.replica_changed(replica, now_ms)
 
     node = stage.world.nodes[N1]

@@ -55,7 +55,7 @@ async def _lag_behind_lost_child(stage: EpisodeContext) -> None:
     stage.partition(N1)
     while (await stage.leader(FIRST)).core.replicas[FIRST].raft.snapshot.index <= behind:
         await stage.write(stage.keys_in(FIRST))
-        (await stage.leader(FIRST)).ask(lambda core, now_ms: core.replicas[FIRST].cut_old_log(now_ms, core._turn))
+        (await stage.leader(FIRST)).ask(lambda core, now_ms: core.replicas[FIRST].compactor.cut_old_log(now_ms, core._turn))
     stage.end_partitions()
     for _ in range(5):
         await stage.housekeep()

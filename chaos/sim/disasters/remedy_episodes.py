@@ -138,4 +138,6 @@ async def _truncate_beyond(stage: EpisodeContext, shard: ShardId, lagging: NodeI
     while any(each.raft.snapshot.index <= behind.raft.last_index for each in others):
         await stage.write([key])
         for each in others:  # the seed decides how many entries a log would retain
-            stage.world.nodes[each.node].ask(lambda core, now_ms: core.replicas[shard].cut_old_log(now_ms, core._turn))
+            stage.world.nodes[each.node].ask(
+                lambda core, now_ms: core.replicas[shard].compactor.cut_old_log(now_ms, core._turn)
+            )

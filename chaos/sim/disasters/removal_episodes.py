@@ -79,7 +79,7 @@ async def snapshot_over_lost_child(stage: EpisodeContext) -> None:
     await _lose_child(stage, stopped=N1)
     while (await stage.leader(FIRST)).core.replicas[FIRST].raft.snapshot.index <= behind:
         await stage.write(stage.keys_in(FIRST))
-        (await stage.leader(FIRST)).ask(lambda core, now_ms: core.replicas[FIRST].cut_old_log(now_ms, core._turn))
+        (await stage.leader(FIRST)).ask(lambda core, now_ms: core.replicas[FIRST].compactor.cut_old_log(now_ms, core._turn))
     node.restart()
     await until(lambda: node.up and FIRST in node.core.replicas and node.core.replicas[FIRST].cache.interval[1] == MIDDLE)
     await check_outlasts_notice(stage, N1, as_reserve=True)

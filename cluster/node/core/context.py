@@ -119,5 +119,5 @@ class CoreContext:
         """Re-evaluate every replica after a node-wide change."""
         self.schedule.tasks_due = True
         for replica in self.replicas.values():
-            replica.resting = False
+            replica.wake()
             self.replica_changed(replica, now_ms)

@@ -140,9 +140,7 @@ def discard_if_overruled(replica: ShardReplica, isolation: Isolation, turn: Read
         return  # a purge has removed any effect of the command
 
     if head.epoch < isolation.epoch:
-        replica.health = replica.health.after(
-            HealthEvent.STATE_WRONG, "the replica applied a command that has since been isolated"
-        )
+        replica.note_health(HealthEvent.STATE_WRONG, "the replica applied a command that has since been isolated")
         replica.stored.replace_history(document, isolation, replica.applied, turn.batch)
         replica.request_tracker.answer_all(turn)
 

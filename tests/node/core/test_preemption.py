@@ -228,7 +228,7 @@ def test_the_log_budget_truncates_what_it_can_instead_of_waiting_for_a_run():
     kept = replica.applied + 1
     cluster.add("a", 1)
     cluster.pause()
-    assert replica.shrink_log(replica.applied, cluster.leader.clock_ms, cluster.leader.core.context.turn)
+    assert replica.compactor.shrink_log(replica.applied, cluster.leader.clock_ms, cluster.leader.core.context.turn)
     assert (replica.log.snapshot.index, replica.cache.busy[A].must_save) == (kept - 1, True)
 
 

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from tests.node.core.lone_node import LoneNode
+from tests.shard.stand_ins import with_real
 
 FOLLOWER = {
     **dict.fromkeys(
@@ -35,7 +36,8 @@ class Observed(LoneNode):
         super().__init__(nodes=2, shards=1)
         self.parts = parts = Mock(**{"replica_set.lifecycle.absent": (), "replica_set.aborts.inquiries": ()})
         parts.replica_set.lost_logs.found = {}
-        self.replica = parts.replica
+        self.replica = with_real(parts.replica, "rest", "wake")
+        self.replica.note_leader.side_effect = lambda node: setattr(self.replica, "announced_leader", node)
         self.replica.configure_mock(**FOLLOWER | state)
         for name in ("replica_set", "clients", "archiver", "failures"):
             setattr(self.core, name, getattr(parts, name))

@@ -12,12 +12,14 @@ from cluster.node.core.schedule import APPLY_BATCH_MS, Schedule
 from cluster.raft.effects import Role
 from tests.node.core.lone_node import count_entries
 from tests.seeds import seeds
+from tests.shard.stand_ins import with_real
 
 
 class Replica(SimpleNamespace):
     def __init__(self, shard, deadline_ms=math.inf, **raft):
         flags = dict.fromkeys(["apply_waits", "answers_wait", "reads_await_confirmation", "has_stored_work", "is_used"], False)
         super().__init__(id=shard, due_ms=math.inf, applied=10, leads=False, **flags)
+        with_real(self, "wake")
         raft = {"leader": 1, "role": Role.FOLLOWER, "commit_index": 10, "last_index": 99, "deadline_ms": deadline_ms} | raft
         self.raft = SimpleNamespace(config=SimpleNamespace(notice_after_ms=20), **raft)
         self.request_tracker = Mock(watched=False, has_connection_news=False)

@@ -58,6 +58,9 @@ class Replica:
     def wakes_ms(self) -> float:
         return self.deadline_ms
 
+    def wake(self) -> None:
+        """It never rests."""
+
 
 def test_a_postponed_deadline_adds_no_timer_and_still_fires() -> None:
     schedule = Schedule()
@@ -259,7 +262,7 @@ def test_housekeeping_writes_the_checkpoints_that_do_not_fit_a_truncation(
     core = world.leader("d0").core
     replica = core.replicas[ShardId(1)]
     old = replica.applied if by_age else None
-    replica.compact(world.now_ms, core.context.turn, old)
+    replica.compactor.compact(world.now_ms, core.context.turn, old)
     assert len(replica.cache.unsaved) == len(keys) - 2
     world.run(3000)
     assert not replica.cache.unsaved

@@ -167,7 +167,7 @@ def test_a_leader_that_has_replayed_its_log_still_waits_for_an_unapplied_offload
         if not rewound:
             rewound = True
             replica.cache.discard()
-            apply_loop._rewind(replica, now_ms, turn)
+            replica.rewind(now_ms, turn)
         return False
 
     def apply_waits(each: ShardReplica) -> bool:

@@ -471,7 +471,7 @@ def test_a_time_before_a_recovery_has_no_later_commands_of_idle_shards() -> None
     store.run(300)
     core = world.nodes[NODE].core
     for replica in 2 * list(core.replicas.values()):  # as after two days
-        replica.cut_old_log(world.now_ms, core._turn)
+        replica.compactor.cut_old_log(world.now_ms, core._turn)
     crash_and_recover(world, store)
     store.run(500)
     after = restored(store, at_ms=at_ms)

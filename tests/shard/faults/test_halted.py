@@ -14,6 +14,7 @@ from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.messages.halts import HaltQuery, Progress
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, Abort, Entry, Isolation, decode_entry, encode_entry
+from tests.shard.stand_ins import with_real
 
 NOT_APPLIED, PROMISED, APPLIED, UNUSABLE = Progress
 DOCUMENT = DocumentId("tally", "a")
@@ -38,7 +39,7 @@ def build_replica(applied=4, parked_at=0, saved=None, row=None, voters=(1, 2, 3)
     replica.cache.record = replica.cache.read_checkpoint = lambda document: record
     replica.stored.history.last = lambda document: row and Stub(body=row)
     replica.isolations.promises = promises
-    return replica
+    return with_real(replica, "note_health")
 
 
 PROGRESS = {

@@ -309,7 +309,7 @@ class DivergenceReports:
     def look_at_health(self, replica: ShardReplica) -> None:
         """Clear a replica's `diverged` flag once no open report shows it to be incorrect."""
         if replica.health.diverged and not self.is_outvoted(replica.id):
-            replica.health = replica.health.after(HealthEvent.DIVERGENCE_HEALED)
+            replica.note_health(HealthEvent.DIVERGENCE_HEALED)
 
     def end_of(self, report: Divergence) -> Divergence | None:
         """Return the settled version of a report that another replica still has open, or None if there is none."""

@@ -115,7 +115,7 @@ class ArchivedReplicas:
             self._lifecycle.create(InviteItem(shard, order.replica, Term(0)), now_ms)
             for parent in context.replicas.values():
                 if parent.split_staging is not None and parent.split_staging.split.child == order.shard:
-                    parent.split_staging = parent.stored.prepare(parent.split_staging.split)  # the base replaces its copies
+                    parent.stage_split(parent.split_staging.split)  # the base replaces its copies
         if order.shard not in context.replicas:
             raise StaleConfiguration(f"node {context.node} cannot create a replica of shard {order.shard} yet")
         replica = self._replica(order.shard, order.vacated, now_ms)

@@ -64,7 +64,7 @@ class ReplicaFailures:
                 cause = f"an error in Moot: {type(error).__name__}"  # the error's text may quote a document
                 self._reported[replica.id] = cause
                 reporter.report_halt(replica.id, cause, error)
-                replica.health = replica.health.after(HealthEvent.EXCEPTION_RAISED, cause)
+                replica.note_health(HealthEvent.EXCEPTION_RAISED, cause)
                 self.failed[replica.id] = replica
                 self._kept[replica.id] = turn.complete
                 self._schedule.ready[replica.id] = None
@@ -73,12 +73,7 @@ class ReplicaFailures:
 
     def _stop(self, replica: ShardReplica) -> None:
         turn = self._turn
-        replica.resting = False
-        # The split's writes were just dropped.
-        replica.interval_changed = False
-        replica.child = None
-        replica.snapshots_wanted = []
-        replica.split_staging = replica.cache.on_change = None
+        replica.drop_unwritten_work()
         self._forget(replica)
         replica.cache.discard()
         replica.request_tracker.abandon(turn)

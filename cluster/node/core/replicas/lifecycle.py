@@ -258,11 +258,9 @@ class ReplicaLifecycle:
 
     def record_split(self, replica: ShardReplica) -> None:
         """Record a shard's narrower range and its child's new replica, in the batch that splits the shard."""
-        replica.interval_changed = False
+        child = replica.take_split()
         self._held.save(msgspec.structs.replace(self._held.records[replica.id], shard=replica.shard))
 
-        child = replica.child
-        replica.child = None
         if child is not None:
             record = self._record_of(child, is_recovered=bool(replica.raft.configuration.recovered))
             if record.lost:
@@ -370,8 +368,7 @@ class ReplicaLifecycle:
             replica = self._replicas.get(known.shard)
             if replica is None:
                 continue
-            if known == replica.shard:
-                replica.shard = known  # share equal objects to save memory across thousands of shards
+            replica.share_shard(known)
             self._check_reported(replica, known)
             self._check_named(known.shard)
 

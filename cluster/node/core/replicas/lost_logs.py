@@ -107,7 +107,7 @@ class LostLogs:
             return
         why = why_log_is_lost(replica.raft, item)
         if why:
-            replica.health = replica.health.after(HealthEvent.LOG_LOST, why)
+            replica.note_health(HealthEvent.LOG_LOST, why)
         self._replica_changed(replica, now_ms)
 
     def give_up_if_blocking(self, leader: ShardReplica, now_ms: float) -> None:

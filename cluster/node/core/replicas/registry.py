@@ -244,7 +244,7 @@ class ReplicaRegistry:
         for parent in self._replicas.values():
             staging = parent.split_staging
             if staging is not None and staging.split.child == shard and staging.copied and not staging.superseded:
-                parent.split_staging = parent.stored.prepare(staging.split)  # otherwise it could split without its copies
+                parent.stage_split(staging.split)  # otherwise it could split without its copies
         was = self.records[shard].shard
         known = self._routing.map
         children = [child.shard for child in known.starting_in(was.start + 1, was.end)]

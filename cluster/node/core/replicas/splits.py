@@ -230,7 +230,7 @@ class SplitExecutor:
             return False
         if held.is_erased(split.child):
             del held.erased_at[split.child]
-            replica.split_staging = replica.stored.prepare(split)  # the previous one has read the old keys
+            replica.stage_split(split)  # the previous one has read the old keys
         return True
 
     def _yield_to_loaded(self, replica: ShardReplica, staging: SplitStaging, now_ms: float) -> None:

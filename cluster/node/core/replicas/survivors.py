@@ -150,7 +150,7 @@ class Survivors:
             if not after:
                 _read_unapplied(replica)
         except StorageDamaged as error:
-            replica.health = replica.health.after(HealthEvent.LOG_LOST, error.message)
+            replica.note_health(HealthEvent.LOG_LOST, error.message)
             self._replica_changed(replica, now_ms)
             raise
 

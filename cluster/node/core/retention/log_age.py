@@ -54,7 +54,7 @@ class LogRetention:
             replica = self._context.replicas.get(self._waiting.pop())
             if replica is not None:
                 with self._context.work_for(replica):
-                    if replica.cut_old_log(now_ms, self._context.turn):
+                    if replica.compactor.cut_old_log(now_ms, self._context.turn):
                         self._context.replica_changed(replica, now_ms)
 
     def _cut_reopened(self, now_ms: float) -> None:
@@ -69,7 +69,7 @@ class LogRetention:
             if replica is not None and replica.health.may_apply:
                 with context.work_for(replica):
                     if old := _last_before(replica, context.clocks.wall_ms(now_ms) - self._kept_ms):
-                        replica.compact(now_ms, context.turn, old)
+                        replica.compactor.compact(now_ms, context.turn, old)
                         context.replica_changed(replica, now_ms)
             if expired():
                 return

@@ -7,7 +7,7 @@ those entries receives a snapshot, and a snapshot transfer that needed them star
 The logs are reviewed whenever they have grown by a fraction of the budget, so an idle node does no work.
 
 Only applied entries count. The budget never overrides the archive, which has its own limit (`ArchiveConfig.backlog_bytes`), or
-a replica whose log a snapshot cannot replace (`ShardReplica.shrink_log`).
+a replica whose log a snapshot cannot replace (`LogCompactor.shrink_log`).
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ class LogBudget:
             done = True
             if replica is not None:
                 with context.work_for(replica):
-                    done = replica.shrink_log(floor, now_ms, context.turn)
+                    done = replica.compactor.shrink_log(floor, now_ms, context.turn)
                     context.replica_changed(replica, now_ms)
             if done:
                 del self._floors[shard]
@@ -104,7 +104,7 @@ class LogBudget:
 
 def _spare_followers(replica: ShardReplica, wanted: LogIndex) -> LogIndex:
     """Return `wanted`, or a lower index if a follower is behind it. If none is, the log loses its allowance."""
-    sending = replica.retention.sending
+    sending = replica.compactor.retention.sending
     floor = min([wanted, *replica.raft.behind.values(), *sending.values()])
     if floor == wanted and not sending:
         replica.log_size.allowance_bytes = 0

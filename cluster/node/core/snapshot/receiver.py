@@ -38,7 +38,6 @@ from cluster.shard.messages.ready import (
 from cluster.shard.persistence.snapshot import ShardMetadata
 from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.replica import ShardReplica
-from cluster.shard.split import narrow
 
 _NEVER = float("inf")
 
@@ -215,7 +214,7 @@ class SnapshotReceiver:
         replica.install(end.meta, ShardMetadata(end.now_ms), resets_log=resets, now_ms=now_ms, turn=turn)
         replica.stored.adopt_floors(end.floors, turn.batch)
         if whole_until < ends:
-            narrow(replica, (start, whole_until), NO_HEIR, turn)
+            replica.narrow((start, whole_until), NO_HEIR, turn)
         if end.doubted or partial.doubted:
             replica.stored.copied_through = max(replica.stored.copied_through, partial.through)
         replica.handle(SnapshotInstalled(chunk.sender, end.meta), now_ms, turn)

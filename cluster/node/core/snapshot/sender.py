@@ -245,8 +245,8 @@ class SnapshotSender:
             point = max(replica.raft.snapshot.index, min(point, replica.raft.progress.get(peer, LogIndex(0))))
 
         self._outgoing[key] = _Outgoing(replica, peer, self._number, point, now_ms, doubted, self._new_pipeline(node))
-        resumed = replica.retention.interrupted.get(peer, point)
-        replica.retention = replica.retention.keep(peer, max(replica.raft.snapshot.index, min(point, resumed)))
+        resumed = replica.compactor.retention.interrupted.get(peer, point)
+        replica.compactor.retain_for_transfer(peer, max(replica.raft.snapshot.index, min(point, resumed)))
 
     def _offer(self, transfer: _Outgoing, node: NodeId, now_ms: float, turn: ReadyBuilder) -> None:
         """Checkpoint the next documents with unsaved changes up to the transfer's index. After the last ones, send the offer.
@@ -280,7 +280,7 @@ class SnapshotSender:
             if pull.after > transfer.after:
                 transfer.after = pull.after
                 self._taken_ms = now_ms
-            replica.retention = replica.retention.keep(pull.sender, pull.point)
+            replica.compactor.retain_for_transfer(pull.sender, pull.point)
 
     def on_close(self, replica: ShardReplica, close: SnapshotClose, now_ms: float, turn: ReadyBuilder) -> None:
         """End a transfer that the receiver has completed or cannot accept now."""
@@ -476,7 +476,7 @@ class SnapshotSender:
         transfer = self._outgoing.pop(key)
         replica = transfer.replica
         peer = transfer.peer
-        replica.retention = replica.retention.end(peer, interrupted=failed and replica.leads)
+        replica.compactor.transfer_ended(peer, failed=failed)
         if notify_peer:
             _close(replica, peer, transfer.number, turn)
         if failed:

@@ -27,7 +27,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from cluster.errors import InvalidRequest
-from cluster.foundation.empty import NO_ITEMS
 from cluster.ids import NodeId, ShardId
 from cluster.node.core.bulk_links import BulkLinks
 from cluster.node.core.containment import FaultBoundary
@@ -116,9 +115,7 @@ class Transfers:
 
     def start(self, replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
         """Start the transfers that a leader's Raft instance has requested."""
-        wanted = replica.snapshots_wanted
-        replica.snapshots_wanted = NO_ITEMS
-        for peer in wanted:
+        for peer in replica.take_snapshots_wanted():
             self._sending.open(replica, peer, now_ms, turn)
 
     def look_after(self, replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:

@@ -167,7 +167,7 @@ class ReplicaSet:
 
     def forget_failed(self, replica: ShardReplica) -> None:
         """Drop the state of a replica that raised an unexpected exception, including its unsent messages."""
-        replica.shard = self.registry.records[replica.id].shard  # roll back any split that was not written
+        replica.roll_back_shard(self.registry.records[replica.id].shard)
         self._context.liveness.delist(replica.id)
         self.divergences.reset(replica)
         self.registry.disconnect(replica.id)

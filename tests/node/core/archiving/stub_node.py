@@ -47,6 +47,7 @@ from cluster.shard.storage.keys import checkpoint_name
 from cluster.shard.storage.memory import MemoryEngine
 from cluster.shard.system.program import SYSTEM_CODE
 from tests.node.core.archiving.store import Store
+from tests.shard.stand_ins import with_real
 
 CLUSTER = "c1"
 START_MS = 1_700_006_400_000
@@ -196,6 +197,7 @@ class Replica:
         self.cache = Cache((SHARD_MAP.shard(shard).start, SHARD_MAP.shard(shard).end) if shard <= 2 else (0, 0))
         self.stored, self.archive = Stored(HistoryStore(engine, shard)), LogHold(ArchiveProgress(), Backlog())
 
+        with_real(self, "hold_for_archive")
         self.health = SimpleNamespace(may_propose=True, may_lead=True)
         self.request_tracker = SimpleNamespace(led_term=1)
         self.isolations = SimpleNamespace(unsafe_at=0, for_archive=lambda run: run)

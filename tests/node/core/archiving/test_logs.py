@@ -233,7 +233,7 @@ def test_an_idle_shard_whose_whole_log_was_truncated_gets_a_base_when_the_store_
     leader.core.replica_set.save_records(shard)
     store.run(100)
     for _ in range(2):  # as once a day, and every few seconds on a disk that is short of room
-        replica.cut_old_log(world.now_ms, leader.core._turn)
+        replica.compactor.cut_old_log(world.now_ms, leader.core._turn)
         store.run(100)
     assert replica.raft.snapshot.index == replica.applied
     store.away = False

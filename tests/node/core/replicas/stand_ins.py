@@ -13,6 +13,7 @@ from cluster.shard.health import WELL
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import Shard
 from cluster.shard.messages.ready import ReadyBuilder
+from tests.shard.stand_ins import with_real
 
 WHOLE = Shard(1, 0, HASH_SPACE, 1, ())
 
@@ -49,7 +50,8 @@ def build_replica(configuration=THREE, **fields):
     stored = Spy(lacking=None, ahead_of_log=False, newest_entry=20, has_stale_history=False)
     cache = Spy(interval=(0, HASH_SPACE), written_through=10, parked={})
     defaults = {"id": 1, "replica": 1, "node": "n1", "shard": WHOLE, "health": WELL, "leads": False, "applied": 20}
-    return Spy(raft=raft, stored=stored, cache=cache, isolations=Spy(logged=()), split_staging=None, **defaults | fields)
+    replica = Spy(raft=raft, stored=stored, cache=cache, isolations=Spy(logged=()), split_staging=None, **defaults | fields)
+    return with_real(replica, "note_health", "share_shard", "stage_split")
 
 
 def build_salvage(**fields):

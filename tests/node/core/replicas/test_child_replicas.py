@@ -55,6 +55,7 @@ def test_a_split_never_recreates_a_voter_that_may_have_made_promises(monkeypatch
         monkeypatch.setattr(type(parent.raft), "configuration", replace(FIRST, recovered=(1,) * is_recovered))
 
         parent.child = Child(Split(SHARD, AT, number), child, 1, FIRST, 4, False, 0)
+        parent.interval_changed = True
         replica_set.lifecycle.record_split(parent)
 
         record, opening = replica_set.registry.records[number], replica_set.registry.opening[number]

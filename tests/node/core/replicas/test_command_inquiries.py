@@ -19,6 +19,7 @@ from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, Halt
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SEMANTICS, Abort, CommandKind
 from cluster.shard.model.parked import CommandLocation, ParkedState
+from tests.shard.stand_ins import with_real
 
 NOT_APPLIED, PROMISED, APPLIED, UNUSABLE = Progress
 DOCUMENT, INDEX, TERM, CAUSE = DocumentId("tally", "a"), 5, 2, Abort("time", "tally.py:7")
@@ -36,6 +37,7 @@ class Node:
         raft = Stub(term=TERM, last_index=6, commit_index=6, term_of=lambda index: TERM, configuration=Configuration((1, 2, 3)))
         self.replica = Mock(id=1, replica=1, raft=raft, health=WELL, leads=True, applied=INDEX - 1, next_index=INDEX)
         self.replica.configure_mock(recent_leaders=(TERM, 1), may_campaign=False, cache=Mock(parked={}, busy={}))
+        with_real(self.replica, "permit_isolation", "revoke_isolation")
         self.replica.isolations = Mock(newest=None, has=lambda *_: False, find=lambda *_: None, promise=self.promise)
         self.replica.handle = lambda event, *_: self.outcomes.extend(event.payloads)
         self.context = Mock(node="n1", replicas={1: self.replica}, connected={"n2", "n3"}, turn=ReadyBuilder())

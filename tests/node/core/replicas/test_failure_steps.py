@@ -20,6 +20,7 @@ from cluster.shard.model.entries import Isolation
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 from tests.node.core.replicas.stand_ins import Spy
+from tests.shard.stand_ins import with_real
 
 SILENCE_MS = 300
 
@@ -31,6 +32,8 @@ def context():
         shard: Spy(id=shard, health=WELL, leader_node="n3" if shard == 2 else "n2", raft=Spy(quiesced=shard == 4))
         for shard in (1, 2, 3, 4)
     }
+    for replica in replicas.values():
+        with_real(replica, "note_health", "drop_unwritten_work")
     context = Spy(replicas=replicas, turn=ReadyBuilder(), containment=Containment(), work_for=lambda replica: nullcontext())
     context.containment.reporter, context.schedule.ready, context.liveness.silence_due_ms = Spy(), {}, 100
     return context

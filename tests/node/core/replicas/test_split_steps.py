@@ -16,6 +16,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.persistence.snapshot import MissingHistory
 from cluster.shard.persistence.split_data import NO_HEIR, SplitChild
+from tests.shard.stand_ins import with_real
 
 SPLIT, HEIR = Split(1, 50, 2), SplitChild(2, 100, 8)
 DAMAGED = WELL.after(HealthEvent.STATE_UNREADABLE, "corrupt")
@@ -28,6 +29,7 @@ class Node:
         self.parent, self.child = (
             Mock(id=shard, health=WELL, split_staging=None, leads=False, cache=Mock(interval=(0, 50))) for shard in (1, 2)
         )
+        with_real(self.parent, "stage_split")
         self.child.shard.configured, self.child.raft.configuration.places = 9, ["n1", "n2"]
         for each in (self.parent, self.child):
             each.stored.configure_mock(leaving=None, lacking=None, has_stale_history=False, clears=False, inherits_until_ms=0)

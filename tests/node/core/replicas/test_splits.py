@@ -21,7 +21,6 @@ from cluster.shard.model.entries import is_cut
 from cluster.shard.persistence import split_data
 from cluster.shard.persistence.history_truncation import HistoryTruncator
 from cluster.shard.persistence.split_data import NO_HEIR
-from cluster.shard.split import narrow
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.history import HistoryStore
@@ -486,7 +485,7 @@ def test_a_replica_with_a_smaller_interval_creates_no_shard_beyond_it() -> None:
     above = sorted(key_hash("tally", key) for key in KEYS)[9]
     world, _ = started()
     late = world.others(world.leader_of(PARENT))[0]
-    narrow(late.core.replicas[PARENT], (0, above), NO_HEIR, late.core._turn)
+    late.core.replicas[PARENT].narrow((0, above), NO_HEIR, late.core._turn)
     world.tell_system("split", {"shard": PARENT, "at": AT})
     world.run_until(lambda: CHILD in late.core.replicas)
     assert [late.core.replicas[shard].cache.interval for shard in (PARENT, CHILD)] == [(0, AT), (AT, above)]

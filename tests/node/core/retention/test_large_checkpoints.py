@@ -54,14 +54,14 @@ def test_a_large_document_is_saved_in_slices_and_not_for_the_number_of_entries(c
     elif cause == "idleness":
         live.touched_ms -= IDLE_MS_MAX
     elif cause == "log age":
-        replica.compact(world.now_ms, core._turn, through)
+        replica.compactor.compact(world.now_ms, core._turn, through)
     elif cause == "log on a full disk":
         replica.set_room("full")
-        replica.compact(world.now_ms, core._turn, through)
+        replica.compactor.compact(world.now_ms, core._turn, through)
         replica.housekeep(world.now_ms, core._turn, lambda: False)
         assert replica.log.snapshot.index == through
     elif cause == "log budget":
-        assert next(calls for calls in range(10) if replica.shrink_log(through, world.now_ms, core._turn)) > 1
+        assert next(calls for calls in range(10) if replica.compactor.shrink_log(through, world.now_ms, core._turn)) > 1
     else:
         cache.budget.bytes_max = 1
         if cause == "urgent eviction":

@@ -108,7 +108,7 @@ def test_a_snapshot_that_is_larger_than_the_budget_may_retain_as_much_of_the_log
     write(world, 60, keys)
     late.boot()
     world.run_until(lambda: leading.log_size.allowance_bytes > 2 * BUDGET.bytes_max)
-    (point,) = leading.retention.sending.values()
+    (point,) = leading.compactor.retention.sending.values()
     assert write(world, 60, keys) > LIMIT
     assert leading.log.snapshot.index <= point
     converge(world, keys)

@@ -21,10 +21,11 @@ def add_log(context, shard, entries, behind=None, sending=None, allowance_bytes=
     replica = context.replicas[shard] = make_replica(shard, log_size=LogSize(0, 1), floors=[], trims=[], is_saved=True)
     for index in range(1, entries + 1):
         replica.log_size.add(index, 1_000 - ENTRY_OVERHEAD_BYTES)
-    replica.log_size.allowance_bytes, replica.retention = allowance_bytes, NOTHING_RETAINED._replace(sending=sending or {})
+    replica.log_size.allowance_bytes = allowance_bytes
+    replica.compactor.retention = NOTHING_RETAINED._replace(sending=sending or {})
     replica.raft.behind, replica.raft.tail_bytes = behind or {}, 100 * entries
     replica.raft.trim = lambda limit, unapplied: replica.trims.append((limit, unapplied))
-    replica.shrink_log = lambda floor, now_ms, turn: replica.floors.append(floor) or replica.is_saved
+    replica.compactor.shrink_log = lambda floor, now_ms, turn: replica.floors.append(floor) or replica.is_saved
     return replica
 
 
@@ -257,9 +258,9 @@ def test_an_overrun_starts_a_pass_in_slices_that_spares_the_newest_document_and_
 def add_aged_log(context, shard, times_ms=()):
     """Add a replica that retains entries with these timestamps for others. None is an empty entry."""
     replica = context.replicas[shard] = make_replica(shard, time_ms=9_000, cuts=[], log=Stub(first_index=1))
-    replica.stored, replica.cut_old_log = Stub(replay_point=len(times_ms)), lambda now_ms, turn: shard % 2 == 0
+    replica.stored, replica.compactor.cut_old_log = Stub(replay_point=len(times_ms)), lambda now_ms, turn: shard % 2 == 0
     replica.raft.entries = lambda index, last, size: [Stub(payloads=[times_ms[index - 1] and (None, times_ms[index - 1])])]
-    replica.compact = lambda now_ms, turn, index: replica.cuts.append(index)
+    replica.compactor.compact = lambda now_ms, turn, index: replica.cuts.append(index)
     return replica
 
 

@@ -73,7 +73,7 @@ def with_laggard(compaction: CompactionConfig = TIGHT, **more: object) -> tuple[
     assert leader_replica(world).log.snapshot.index > 50, "the log was cut"
     for node in world.nodes.values():
         if node.up:
-            node.core.replicas[SHARD]._compaction = compaction
+            node.core.replicas[SHARD].compactor.config = compaction
     world.compaction = compaction
     return world, late
 

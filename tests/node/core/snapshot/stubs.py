@@ -60,6 +60,7 @@ def make_replica(shard=1, /, **attributes):
     replica = Stub(id=shard, replica=1, node="n1", places=places, members=members, health=make_health(), unreadable=[])
     replica.raft = Stub(configuration=configuration, term=5, leader=None)
     replica.found_unreadable = lambda why, turn: replica.unreadable.append(why)
+    replica.compactor = Stub()
     vars(replica).update(attributes)
     return replica
 

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from cluster.ids import DocumentId
-from cluster.node.core.snapshot import merging, receiver
+from cluster.node.core.snapshot import merging
 from cluster.node.core.snapshot.receiver import PATIENCES_MAX, REPEATS_MAX, STALLS_MAX
 from cluster.node.core.snapshot.sender import SnapshotEnd
 from cluster.node.core.snapshot.transfers import TransferConfig, Transfers
@@ -224,9 +224,9 @@ def test_a_snapshot_with_a_trailer_that_does_not_fit_is_erased(changes):
 
 
 @pytest.mark.parametrize(("chunk_end", "trailer_end", "end"), [(50, 99, 50), (0, 60, 60), (10, 99, 10), (9, 99, 9)])
-def test_a_narrower_snapshot_waits_until_the_lost_range_has_another_copy(chunk_end, trailer_end, end, monkeypatch):
+def test_a_narrower_snapshot_waits_until_the_lost_range_has_another_copy(chunk_end, trailer_end, end):
     node, narrowed = Receiver(), []
-    monkeypatch.setattr(receiver, "narrow", lambda replica, interval, heir, turn: narrowed.append(interval))
+    node.follower.narrow = lambda interval, heir, turn: narrowed.append(interval)
     node.offer()
     node.send(b"", A, interval_end=chunk_end)
     assert (node.finish(A, 5, end=trailer_end), node.transfers.deadline_ms(5)) == ([], 5 + PATIENCE_MS)

@@ -11,7 +11,7 @@ from cluster.node.core.snapshot import sender
 from cluster.node.core.snapshot.sender import SILENT_PATIENCES, SnapshotEnd, decode_end
 from cluster.node.core.snapshot.transfers import NUMBER_MAX, TransferConfig, Transfers, check_item
 from cluster.raft.messages import Configuration, SnapshotMeta
-from cluster.shard.compaction import NOTHING_RETAINED
+from cluster.shard.compaction import NOTHING_RETAINED, CompactionConfig, LogCompactor
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.messages.ready import (
     HistoryChunk,
@@ -27,6 +27,7 @@ from cluster.shard.persistence.changed_documents import REQUESTED_MAX
 from cluster.shard.persistence.holds import NO_DOUBTS
 from cluster.shard.persistence.snapshot import MissingHistory
 from tests.node.core.snapshot.stubs import Stub, make_replica, raise_damage, take_sent, work_for
+from tests.shard.stand_ins import with_real
 
 PATIENCE_MS = 100
 SILENCE_MS = SILENT_PATIENCES * PATIENCE_MS
@@ -43,7 +44,8 @@ def confirm_splits(monkeypatch):
 def make_leader(shard=1):
     """Return a leader whose log starts after entry 10, and whose documents include all entries up to 20."""
     leader = make_replica(shard, serves=True, leads=True, settled=20, applied=21, time_ms=9, archive=None, failures=[])
-    leader.is_unconfirmed, leader.retention, leader.log_size = False, NOTHING_RETAINED, Stub(allowance_bytes=65)
+    leader.is_unconfirmed, leader.log_size = False, Stub(allowance_bytes=65)
+    leader.compactor = LogCompactor(leader, CompactionConfig())
     leader.cache = Stub(doubts=NO_DOUBTS, generation=0, interval=(0, 99), purged=Stub(floors={}))
     leader.raft.snapshot, leader.raft.snapshot_at = Stub(index=10), lambda index: SnapshotMeta(index, 5, VOTERS)
     leader.stored = Stub(clears=False, lacking=None, inherits_until_ms=0)
@@ -52,7 +54,7 @@ def make_leader(shard=1):
     leader.stored.read_intact_history = lambda wanted, size: (RECORDS[:1], b"", 60)
     leader.save_some = lambda point, turn: True
     leader.snapshot_failed = lambda peer, now_ms, turn: leader.failures.append(peer)
-    return leader
+    return with_real(leader, "take_snapshots_wanted")
 
 
 class Sender:
@@ -87,10 +89,18 @@ def test_a_transfer_saves_then_offers_then_sends_each_requested_chunk_within_the
     leader.save_some = lambda point, turn: False
     assert (node.start(2), node.start(2, now_ms=500), transfers.deadline_ms(500)) == ([], [], 500)
     leader.save_some = lambda point, turn: point == 20
-    assert (node.tick(600), transfers.deadline_ms(600), leader.retention.sending) == ([OPENING], 600 + SILENCE_MS, {2: 20})
+    assert (node.tick(600), transfers.deadline_ms(600), leader.compactor.retention.sending) == (
+        [OPENING],
+        600 + SILENCE_MS,
+        {2: 20},
+    )
 
     assert node.pull(b"", 700) == [("n2", SnapshotChunk(1, 1, 2, 5, 1, b"", 21, RECORDS[:1], b"", 99))]
-    assert (leader.retention.sending, transfers.taken_ms(700), leader.log_size.allowance_bytes) == ({2: 15}, -math.inf, 65)
+    assert (leader.compactor.retention.sending, transfers.taken_ms(700), leader.log_size.allowance_bytes) == (
+        {2: 15},
+        -math.inf,
+        65,
+    )
     assert (node.pull(b"a", 701), transfers.deadline_ms(701), transfers.taken_ms(705)) == ([], 711, 705)
     assert [chunk.records for _, chunk in node.tick(711)] == [RECORDS[1:]]
     assert (transfers.taken_ms(712), transfers.deadline_ms(712)) == (701, 701 + SILENCE_MS)
@@ -100,7 +110,11 @@ def test_a_transfer_saves_then_offers_then_sends_each_requested_chunk_within_the
     assert decode_end(last.end) == SnapshotEnd(SnapshotMeta(15, 5, VOTERS), 9, False, 0, 99)
     assert transfers.sent_bytes == leader.log_size.allowance_bytes == 80
     assert node.receive(SnapshotClose(1, 2, 1, 1, True), 950) == node.failed == leader.failures == []
-    assert (transfers.taken_ms(999), transfers.deadline_ms(999), leader.retention) == (950, math.inf, NOTHING_RETAINED)
+    assert (transfers.taken_ms(999), transfers.deadline_ms(999), leader.compactor.retention) == (
+        950,
+        math.inf,
+        NOTHING_RETAINED,
+    )
 
 
 def test_an_offer_is_repeated_only_to_a_receiver_that_has_been_quiet():
@@ -139,10 +153,10 @@ def test_a_snapshot_skips_no_entry_that_a_future_leader_needs(archived, matched,
     leader = node.leader
     leader.archive = archived and Stub(floor=lambda index: archived)
     leader.is_unconfirmed, leader.raft.progress = matched is not None, matched
-    leader.retention = leader.retention._replace(interrupted={2: interrupted} if interrupted else {})
+    leader.compactor.retention = leader.compactor.retention._replace(interrupted={2: interrupted} if interrupted else {})
 
     ((_, opening),) = node.receive(SnapshotRequest(1, 2)) if is_damaged else node.start(2)
-    assert (opening.point, leader.retention.sending) == (point, {2: retained})
+    assert (opening.point, leader.compactor.retention.sending) == (point, {2: retained})
 
 
 @pytest.mark.parametrize("cause", ["silence", "refusal", "disconnect", "old", "new", "truncated", "deposed", "removed", "rot"])
@@ -169,7 +183,7 @@ def test_a_failed_transfer_is_reported_once_and_keeps_the_log_for_a_resumption(c
 
     assert sent == [ABANDONED] * (cause not in ("silence", "refusal", "disconnect", "removed"))
     assert (node.failed, leader.failures, bool(leader.unreadable)) == ([leader], [2], cause == "rot")
-    assert (leader.retention, node.transfers.taken_ms(1)) == (({}, {2: 20} if leader.leads else {}), -math.inf)
+    assert (leader.compactor.retention, node.transfers.taken_ms(1)) == (({}, {2: 20} if leader.leads else {}), -math.inf)
     assert node.tick(SILENCE_MS) == node.failed == []
 
 

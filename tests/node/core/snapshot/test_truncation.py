@@ -42,7 +42,7 @@ class Watch:
 
     def cut(self, replica: ShardReplica, index: int) -> None:
         self.cuts += 1
-        wanted = replica.applied - replica._compaction.kept_entries
+        wanted = replica.applied - replica.compactor.config.kept_entries
         assert index <= wanted
         assert all(live.first_unsaved > index for live in replica.cache.unsaved.values()), "a record still lacks an entry"
         if not replica.serves:
