@@ -137,7 +137,9 @@ def _on_leader_persisted(state: State, event: Persisted, now_ms: float) -> None:
 def _settle_writes(state: State, event: Persisted) -> bool:
     """Mark the given write and all earlier ones as durable. Returns False if no such write is in flight (trap 6)."""
     writes = state.writes
-    offset = event.sequence - writes[0][0] if writes else -1
+    if not writes:
+        return False
+    offset = event.sequence - writes[0][0]
     if not 0 <= offset < len(writes) or writes[offset][1] != event.term:
         return False
     state.log.persisted = max(state.log.persisted, writes[offset][2])
@@ -364,7 +366,8 @@ class Raft:
     def trim(self, bytes_max: int, *, unapplied: bool = False) -> None:
         """Evict durable entries until the cache holds at most `bytes_max`. Unapplied ones stay, unless `unapplied` is set."""
         state = self._state
-        state.log.trim(state.log.last_index if unapplied else state.last_applied, bytes_max)
+        through = state.log.last_index if unapplied else state.last_applied
+        state.log.trim(through, bytes_max)
 
     def term_of(self, index: LogIndex) -> Term:
         """Return the term of a retained entry or of the snapshot index. Raises KeyError for any other index."""
@@ -483,7 +486,9 @@ class Raft:
         state = self._state
         if state.quiesced:
             return math.inf
-        return replication.deadline_ms(state) if state.role is LEADER else state.deadline_ms
+        if state.role is LEADER:
+            return replication.deadline_ms(state)
+        return state.deadline_ms
 
     @property
     def next_proposal_ms(self) -> float:
@@ -498,7 +503,9 @@ class Raft:
     def next_read_ms(self) -> float:
         """When a read should follow the unconfirmed ones, or infinity if it should not."""
         state = self._state
-        return state.next_read_ms if 0 < len(state.reads_waiting) < state.config.reads_pending_max else math.inf
+        if 0 < len(state.reads_waiting) < state.config.reads_pending_max:
+            return state.next_read_ms
+        return math.inf
 
     @property
     def has_pending_reads(self) -> bool:
@@ -560,7 +567,9 @@ class Raft:
     @property
     def behind(self) -> dict[ReplicaId, LogIndex]:
         """The match index of each member that is missing entries. Empty unless this replica is the leader."""
-        return replication.behind(self._state) if self._state.role is Role.LEADER else {}
+        if self._state.role is not Role.LEADER:
+            return {}
+        return replication.behind(self._state)
 
     def only_snapshot_helps(self, peer: ReplicaId) -> bool:
         """Whether the leader knows that `peer` needs entries that have been compacted."""
@@ -574,7 +583,9 @@ class Raft:
     @property
     def transfer_refusal(self) -> Transferring | None:
         """The error with which proposals are rejected during a leadership transfer, or None if none is in progress."""
-        return None if self._state.transfer_to is None else transfer.transferring(self._state)
+        if self._state.transfer_to is None:
+            return None
+        return transfer.transferring(self._state)
 
     @property
     def uncommitted_bytes(self) -> int:
@@ -606,7 +617,8 @@ def _receive(state: State, sender: ReplicaId, message: Message, now_ms: float) -
             if from_leader:
                 follower.on_stale_leader(state, sender, message)
             return
-        roles.become_follower(state, message.term, sender if from_leader else None, now_ms)
+        leader = sender if from_leader else None
+        roles.become_follower(state, message.term, leader, now_ms)
     MESSAGES[state.role][type(message)](state, sender, message, now_ms)
 
 

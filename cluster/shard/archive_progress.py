@@ -98,7 +98,9 @@ def first_to_ship(through: LogIndex, cut: LogIndex, configuration: Configuration
     """
     if through >= cut:
         return LogIndex(through + 1)
-    return LogIndex((cut if cut <= configuration.inherited else max(cut, configuration.lineage.fork)) + 1)
+    if cut <= configuration.inherited:
+        return LogIndex(cut + 1)
+    return LogIndex(max(cut, configuration.lineage.fork) + 1)
 
 
 class Backlog:

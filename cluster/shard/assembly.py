@@ -155,13 +155,15 @@ def open_replica(
     if (saved := max(cache.newest_saved, cache.written_through)) > stored.newest_entry:
         ends = f"the log of shard {shard.shard} ends at entry {log.last_index}"
         raise StorageDamaged(f"{ends}, but a checkpoint includes entry {saved}", shard=shard.shard)
+
     applied = stored.replay_point
+    configuration = log.snapshot.configuration if log.snapshot.index else first
     config = around.raft
     if shard.shard == SYSTEM_SHARD:  # every node waits for changes to the cluster metadata
         config = replace(config, notice_after_ms=0.0, standby_delay_ms=0.0)
     raft = Raft(
         replica=replica,
-        configuration=log.snapshot.configuration if log.snapshot.index else first,
+        configuration=configuration,
         hard_state=log.hard_state,
         log=log,
         liveness=liveness,

@@ -45,7 +45,9 @@ class CompactionConfig:
     @property
     def recent_entries(self) -> int:
         """The number of latest entries for which no checkpoint is due, so that active documents are written less often."""
-        return self.every_entries // 2 if self.kept_entries is None else self.kept_entries
+        if self.kept_entries is None:
+            return self.every_entries // 2
+        return self.kept_entries
 
     @property
     def review_bytes(self) -> int:
@@ -80,7 +82,9 @@ class SnapshotRetention(NamedTuple):
         """Record that a transfer has finished or was interrupted."""
         point = self.sending.get(follower)
         ended = self._replace(sending=_without(self.sending, follower))
-        return ended._replace(interrupted={**self.interrupted, follower: point}) if interrupted and point is not None else ended
+        if not interrupted or point is None:
+            return ended
+        return ended._replace(interrupted={**self.interrupted, follower: point})
 
     def forget_before(self, old: LogIndex) -> SnapshotRetention:
         """Drop the interrupted transfers whose snapshot point is `old` or earlier. They will start over."""
@@ -90,7 +94,9 @@ class SnapshotRetention(NamedTuple):
 
     def forget_interrupted(self) -> SnapshotRetention:
         """Drop all interrupted transfers, because another replica may resume them."""
-        return self._replace(interrupted=NO_ENTRIES) if self.interrupted else self
+        if not self.interrupted:
+            return self
+        return self._replace(interrupted=NO_ENTRIES)
 
 
 NOTHING_RETAINED = SnapshotRetention()
@@ -115,7 +121,9 @@ def safe_floor(
     """
     floor = min((match for match in followers if match >= wanted - config.lagging_entries), default=wanted)
     floor = min([wanted, floor, *snapshots])
-    return floor if oldest_unsaved is None else min(floor, LogIndex(oldest_unsaved - 1))
+    if oldest_unsaved is None:
+        return floor
+    return min(floor, LogIndex(oldest_unsaved - 1))
 
 
 class LogCompactor:

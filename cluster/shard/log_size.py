@@ -39,7 +39,10 @@ class LogSize:
 
     def __init__(self, start: LogIndex, segment_bytes: int, outline: Outline = ()) -> None:
         self._segment_bytes = segment_bytes
-        self._last, self._total = outline[-1] if outline else (start, 0)
+        self._last = start
+        self._total = 0
+        if outline:
+            self._last, self._total = outline[-1]
         self._reported = 0
         """The total at the last call of `add`."""
         self._truncated = 0
@@ -89,12 +92,15 @@ class LogSize:
         if index >= self._last:
             return 0
         marks = bisect_right(self._indexes, index)
-        return self._total - (self._totals[marks - 1] if marks else self._truncated)
+        before = self._totals[marks - 1] if marks else self._truncated
+        return self._total - before
 
     def at_least_after(self, index: LogIndex) -> int:
         """Like `after`, but round down to a mark instead of up."""
         mark = bisect_left(self._indexes, index)
-        return self._total - self._totals[mark] if mark < len(self._totals) else 0
+        if mark == len(self._totals):
+            return 0
+        return self._total - self._totals[mark]
 
     def floor_for(self, bytes_max: int) -> LogIndex:
         """Return the index up to which the log must be truncated to retain at most `bytes_max`, or 0 if it already does."""
@@ -109,3 +115,4 @@ class LogSize:
         marks = bisect_right(self._indexes, index)
         self._indexes = self._indexes[marks:] or NO_ITEMS
         self._totals = self._totals[marks:] or NO_ITEMS
+        assert len(self._indexes) == len(self._totals), "each mark has an index and a total"

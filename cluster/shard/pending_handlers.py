@@ -42,9 +42,14 @@ class HandlerScan(SpaceScan):
     def _examine(self, cache: DocumentCache, document: DocumentId, body: bytes) -> frozenset[str]:
         live = cache.peek(*document)
         if live is not None and isinstance(live.instance, DocumentInstance):
-            return frozenset() if live.frozen else live.instance.pending_handlers()
+            if live.frozen:
+                return frozenset()
+            return live.instance.pending_handlers()
+
         record = decode_record(body)
-        return frozenset() if record.frozen else waits_of(record.state).handlers
+        if record.frozen:
+            return frozenset()
+        return waits_of(record.state).handlers
 
 
 def _waiting_keys(cache: DocumentCache, space: str) -> list[str] | None:

@@ -117,8 +117,9 @@ class Proposer:
             for name in names:
                 after = name
                 (since_ms, document) = keys.due_of(name)
-                is_used = document in in_flight or document in cache.held or document in cache.busy
-                body = None if is_used else cache.record(document)
+                if document in in_flight or document in cache.held or document in cache.busy:
+                    continue
+                body = cache.record(document)
                 if body is None:
                     continue
                 record = decode_record(body)

@@ -10,6 +10,7 @@ Invariant: every operation receives exactly one response. An operation that is r
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
@@ -108,7 +109,11 @@ class RequestTracker:
     def retry(self, waited: list[Waiting]) -> None:
         """Requeue operations whose wait is over, ahead of those that have arrived since."""
         retries = [(stream, [operation]) for stream, operation in waited]
-        if retries and (admission := self._replica.proposer.proposals.admission) is not None:
+        if not retries:
+            return
+
+        admission = self._replica.proposer.proposals.admission
+        if admission is not None:
             commands = [request for request in retries if request[1][0].kind in COMMAND_KINDS]
             admission.put_back(commands, self._replica.services.scheduler.shares.clock())
             retries = [request for request in retries if request[1][0].kind not in COMMAND_KINDS]
@@ -135,7 +140,7 @@ class RequestTracker:
         arrived = self._arrived
         self._arrived = NO_ITEMS
         if self._ended:
-            arrived = [(stream, _without_watches(queued) if stream in self._ended else queued) for stream, queued in arrived]
+            arrived = _without_watches(arrived, self._ended.__contains__)
             self._ended = NO_ENTRIES
         try:
             self._take(arrived, something_due, now_ms, wall_ms, time_ms, turn)
@@ -152,7 +157,10 @@ class RequestTracker:
         time_ms: int,
         turn: ReadyBuilder,
     ) -> None:
-        commands = arrived if self._only_commands else self._take_others(arrived, now_ms, time_ms, turn)
+        commands = arrived
+        if not self._only_commands:
+            commands = self._take_others(arrived, now_ms, time_ms, turn)
+
         replica = self._replica
         if not commands and not something_due and not (replica.cache.touched and replica.proposer.may_propose):
             return
@@ -175,7 +183,9 @@ class RequestTracker:
             wanted = [operation for operation in operations if operation.kind in COMMAND_KINDS]
             if wanted:
                 commands.append((stream, wanted))
-            for operation in operations if len(wanted) < len(operations) else ():
+            if len(wanted) == len(operations):
+                continue
+            for operation in operations:
                 if operation.kind == Kind.WORK:
                     self._take_work(stream, operation, turn, time_ms, orders)
                 elif operation.kind not in COMMAND_KINDS:
@@ -192,8 +202,10 @@ class RequestTracker:
             replica.leader_tasks.get(Asks).run(stream, operation, time_ms, turn, replica.cache.begin_slice(orders))
         else:
             refuse(stream, operation, refusal, turn)
-            if replica.serves and (asks := replica.leader_tasks.find(Asks)) is not None:
-                asks.run_releases(stream, operation, time_ms, turn)
+            if replica.serves:
+                asks = replica.leader_tasks.find(Asks)
+                if asks is not None:
+                    asks.run_releases(stream, operation, time_ms, turn)
 
     def end_backoffs(self) -> bool:
         """Retry the commands and views that are backing off, after a deployment. Return whether any may be waiting."""
@@ -220,10 +232,7 @@ class RequestTracker:
             if stream[0] == node and stream[1] < before:
                 self.close_stream(stream, lost=True)
         if self._arrived:
-            self._arrived = [
-                (stream, _without_watches(queued) if stream[0] == node and stream[1] < before else queued)
-                for stream, queued in self._arrived
-            ]
+            self._arrived = _without_watches(self._arrived, lambda stream: stream[0] == node and stream[1] < before)
 
     def node_silent(self, node: NodeId, turn: ReadyBuilder) -> None:
         """Reject the pending watches of an unresponsive gateway, which would otherwise become viewers after it is gone."""
@@ -237,7 +246,8 @@ class RequestTracker:
 
     def lead(self, term: Term) -> None:
         """Start serving as the leader, after this replica has applied an entry of its term."""
-        self.led_term = self._replica.read_server.reader.term = term
+        self.led_term = term
+        self._replica.read_server.reader.term = term
         self._replica.proposer.lead()
         self._replica.leader_tasks.lead()
 
@@ -308,5 +318,14 @@ class RequestTracker:
         self._in_hand = NO_ITEMS
 
 
-def _without_watches(operations: list[Operation]) -> list[Operation]:
-    return [operation for operation in operations if not operation.stays]
+def _without_watches(
+    arrived: list[tuple[StreamKey, list[Operation]]], is_closed: Callable[[StreamKey], bool]
+) -> list[tuple[StreamKey, list[Operation]]]:
+    """Return the queue without the watches of closed streams."""
+    kept = []
+    for stream, operations in arrived:
+        if is_closed(stream):
+            kept.append((stream, [operation for operation in operations if not operation.stays]))
+        else:
+            kept.append((stream, operations))
+    return kept

@@ -109,6 +109,7 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
     if not start < split.at < end:
         replica.request_tracker.split_applied(index, turn, moved=False)
         return True  # this replica's state is already from after the split
+
     heir = _id_in_new_shard(replica, entry.configuration, index)
     # A split without voters is part of a recovery, which has kept a retired copy of its source.
     is_source = not entry.configuration.voters and replica.raft.configuration_at(index).voters == (replica.replica,)
@@ -125,7 +126,9 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
             return False
         staging.finish(turn.batch)
         replica.note_child(_create_child(replica, heir, entry, index, term, turn))
-    replica.narrow((start, split.at), NO_HEIR if heir is None else split.child, turn)
+
+    history_heir = NO_HEIR if heir is None else split.child
+    replica.narrow((start, split.at), history_heir, turn)
     replica.cache.last_split = ":".join([str(part) for part in (split.shard, split.at, split.child, end)])
     replica.request_tracker.split_applied(index, turn, moved=replica.leads)
     return True
@@ -178,7 +181,9 @@ def _id_in_new_shard(replica: ShardReplica, first: Configuration, index: LogInde
         return None
     before = raft.configuration_at(LogIndex(recovered - 1)).places
     had = [each for each, node in before if node == replica.node and (each, node) in first.places]
-    return had[0] if had else ReplicaId(highest_of(first) + 1)
+    if had:
+        return had[0]
+    return ReplicaId(highest_of(first) + 1)
 
 
 def _create_child(

@@ -210,7 +210,9 @@ class Salvage:
             IndexStore(*self.records.indexes(self.records.generation)).clear(batch)  # they may reflect the lost entries
         if self.saved > self.last_index or self.history_gap == (0, self.saved):  # the latter rewrites an unreadable note
             lacking = self._lacking()
-            body = msgspec.msgpack.encode(lacking) if lacking.first < lacking.last else None
+            body = None
+            if lacking.first < lacking.last:
+                body = msgspec.msgpack.encode(lacking)
             self.records.put_transfer_note(batch, keys.SHARD_LACKING, body)
 
     def _note_gap(self, batch: Batch) -> None:
