@@ -11,6 +11,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.foundation.empty import NO_ENTRIES
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class CompactionConfig:
     """The thresholds for truncating logs.
 
@@ -54,9 +55,9 @@ class CompactionConfig:
         """The growth of the logs after which the limits in bytes are checked again."""
         return min(self.bytes_max, self.cached_bytes_max) // 8
 
-    @property
+    @cached_property
     def segment_bytes(self) -> int:
-        """The precision with which the size of a log is known."""
+        """The precision with which the size of a log is known. It is cached so that all replicas share one integer."""
         return self.bytes_max // 8192
 
 
