@@ -109,7 +109,7 @@ def resumed_patch_shared_across_the_gate(patch: Patch) -> None:
     checker="noninterference",
 )
 def patch_from_behind_the_gate(patch: Patch) -> None:
-    patch.set(fanout, "_gate_may_differ", lambda live, viewer: False)
+    patch.set(fanout, "gate_may_differ", lambda live, viewer: False)
 
 
 @mutant("a patch has the edits of a text from a time when the text was hidden", BATCHES, checker="noninterference")

@@ -29,7 +29,7 @@ from cluster.node.core.clients import aggregates as queries
 from cluster.router.grpc.typed.translator import Translator
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.model.events import EventBuffer
-from cluster.shard.reads import fanout
+from cluster.shard.reads import bodies, fanout
 from cluster.shard.reads.changes import Feed, PublicFeed
 from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.viewers import Viewer
@@ -178,7 +178,7 @@ def audience_decided_after_the_batch(patch: Patch) -> None:
     case="dict key/gate/plain/read/write and erase while hidden/guesses a position",
 )
 def gate_ignored_on_resume(patch: Patch) -> None:
-    patch.set(fanout, "_gate_may_differ", lambda live, viewer: False)
+    patch.set(fanout, "gate_may_differ", lambda live, viewer: False)
 
 
 @mutant(
@@ -252,7 +252,7 @@ def upgrade_ignores_order(patch: Patch) -> None:
         new["slot"]["rows"] = {name: rows[name] for name in old["slot"]["rows"] if name in rows} | rows
         return original(before, json.encode(new))
 
-    original = patch.set(fanout, "_difference", difference)
+    original = patch.set(bodies, "_difference", difference)
 
 
 @mutant("a link keeps the value of a source that it has left", case="field/field policy/plain/read/hidden write/linked again")

@@ -42,7 +42,7 @@ ALLOWED = {
         "node.core.clients.aggregates": "merged aggregates and pages",
         "node.core.clients.live_queries": "the same, and patches between them",
         "node.core.clients.listings": "a listing with another page token",
-        "shard.reads.fanout._difference": "the patch between two views of one viewer",
+        "shard.reads.bodies._difference": "the patch between two views of one viewer",
         "shard.reads.presence": "a view or patch with what connections show",
         "shard.reads.reader._with_code": "an HTTP response or a static file, with the name of its code",
         "shard.reads.reader._show": "an HTTP response, or a file that the reader's view names",

@@ -25,9 +25,9 @@ from cluster.shard.model.message_chains import MessageChains
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.budget import CacheBudget
-from cluster.shard.reads.stateless_gates import StatelessGates
 from cluster.shard.replica import ShardReplica
 from cluster.shard.scheduling.scheduler import Scheduler
+from cluster.shard.scheduling.stateless_gates import StatelessGates
 
 
 @dataclass(slots=True, kw_only=True, eq=False)

@@ -31,6 +31,7 @@ def may_pause(cache: DocumentCache, live: LiveDocument) -> bool:
 def begin_pause(cache: DocumentCache, busy: BusyState) -> None:
     """Withdraw a document whose run has paused from all use. It still counts toward `size_bytes`."""
     name = busy.id
+    assert name not in cache.busy, "no code starts on a busy document"
     busy.hide()
     busy.must_save = name in cache.slicing
     del cache.documents[name]
@@ -45,6 +46,7 @@ def end_run(cache: DocumentCache, busy: BusyState) -> None:
     """Return a busy document to the cache. Its run has finished or was cancelled."""
     name = busy.id
     live = busy.live
+    assert name in cache.busy, "a run ends only once"
     cache.busy = {other: each for other, each in cache.busy.items() if each is not busy} or NO_ENTRIES
     cache.reads.unblock(name)
     del cache.reads.scheduler.busy[busy]

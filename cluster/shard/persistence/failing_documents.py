@@ -17,7 +17,10 @@ def spaces(cache: DocumentCache, limit: int) -> list[str]:
     """Return the first spaces that have such documents."""
     found: list[str] = []
     after = b""
-    while len(found) < limit and (document := _next_saved(cache, after)) is not None:
+    while len(found) < limit:
+        document = _next_saved(cache, after)
+        if document is None:
+            break
         found.append(document.space)
         after = checkpoint_name(DocumentId(document.space, "")) + b"\xff"  # no key contains this byte
     return sorted({*found, *[each.space for each in _unsaved(cache)]})[:limit]
@@ -27,10 +30,14 @@ def keys(cache: DocumentCache, space: str, after_key: str, limit: int) -> list[s
     """Return the first keys of such documents in a space that follow `after_key`."""
     found: list[str] = []
     after = checkpoint_name(DocumentId(space, after_key))
-    while len(found) < limit and (document := _next_saved(cache, after)) is not None and document.space == space:
+    while len(found) < limit:
+        document = _next_saved(cache, after)
+        if document is None or document.space != space:
+            break
         found.append(document.key)
         after = checkpoint_name(document)
-    return sorted([*found, *[each.key for each in _unsaved(cache) if each.space == space and each.key > after_key]])[:limit]
+    unsaved = [each.key for each in _unsaved(cache) if each.space == space and each.key > after_key]
+    return sorted([*found, *unsaved])[:limit]
 
 
 def record(cache: DocumentCache, document: DocumentId) -> FailedCommands | None:
@@ -38,7 +45,9 @@ def record(cache: DocumentCache, document: DocumentId) -> FailedCommands | None:
     if (live := cache.peek_even_if_busy(*document)) is not None:
         return live.failed if live.epoch else None
     body = cache.read_checkpoint(document)
-    return None if body is None else decode_record(body).failed
+    if body is None:
+        return None
+    return decode_record(body).failed
 
 
 def _unsaved(cache: DocumentCache) -> list[DocumentId]:
@@ -49,6 +58,7 @@ def _next_saved(cache: DocumentCache, after: bytes) -> DocumentId | None:
     """Return the next document in the index that has no unsaved changes."""
     while names := cache.list_failing(after, 1):
         after = names[0]
-        if (document := document_of(after)) not in cache.unsaved and document not in cache.busy:
+        document = document_of(after)
+        if document not in cache.unsaved and document not in cache.busy:
             return document
     return None

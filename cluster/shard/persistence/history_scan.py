@@ -36,10 +36,13 @@ def scan_since(
     documents: the next documents to visit, if the caller knows which have changed. The scan ends with an empty list.
     """
     page: list[tuple[bytes, bytes]] = []
-    read_bytes = old_rows = old_bytes = 0
+    read_bytes = 0
+    old_rows = 0
+    old_bytes = 0
     previous: DocumentId | None = None
     rows = history.walk(after, documents)
     room = bytes_max
+
     while (room > 0 and len(page) < PAGE_ROWS) or not page:
         if (row := next(rows, None)) is None:
             if documents:
@@ -51,7 +54,7 @@ def scan_since(
         name, body = history.unseal(*row)
         page.append((name, body))
         after = name
-        read_bytes = read_bytes + len(name) + len(body)
+        read_bytes += len(name) + len(body)
         if row_index(body[keys.HISTORY_COUNT_BYTES :]) > since:
             continue
 
@@ -60,16 +63,19 @@ def scan_since(
             previous = document
             old_rows = 0
             old_bytes = 0
-        old_rows = old_rows + 1
-        old_bytes = old_bytes + len(body)
+        old_rows += 1
+        old_bytes += len(body)
         if old_rows >= SEEK_ROWS or old_bytes >= SEEK_BYTES:
             (epoch, index), searched_bytes = _find_last_old(history, document, keys.history_position(name), since)
             previous = None
-            read_bytes = read_bytes + searched_bytes
+            read_bytes += searched_bytes
             room -= searched_bytes
             after = max(name, history.name_at(document, epoch, max(0, index - 1)))
             rows = history.walk(after, documents)
-    return page, after if page else b"", read_bytes
+
+    if not page:
+        after = b""
+    return page, after, read_bytes
 
 
 def _find_last_old(history: HistoryStore, document: DocumentId, old: Position, since: LogIndex) -> tuple[Position, int]:
@@ -82,12 +88,18 @@ def _find_last_old(history: HistoryStore, document: DocumentId, old: Position, s
     with suppress(StorageDamaged):  # the scan reports the corrupt row if it needs it
         while low < high:
             row = history.last_within(document, low, middle)
-            read_bytes += len(row.body) if row else 0
-            if row is None or row_index(row.body) <= since:
+            if row is not None:
+                read_bytes += len(row.body)
+
+            if row is None:
                 low = middle
-                old = row.first if row else old
+            elif row_index(row.body) <= since:
+                low = middle
+                old = row.first
+            elif row.first_index:
+                high = (row.epoch, row.first_index - 1)
             else:
-                high = (row.epoch, row.first_index - 1) if row.first_index else (row.epoch - 1, keys.INDEX_MAX - 1)
+                high = (row.epoch - 1, keys.INDEX_MAX - 1)
             middle = _between(low, high)
     return old, read_bytes
 

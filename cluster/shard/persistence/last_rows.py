@@ -104,7 +104,9 @@ def encode_restored_row(row: StoredCommands, record: bytes, *, is_first: bool = 
     if _begins(plain):
         return row.body
     behind = record if stands_at(record, row) else b""
-    return encode_row(as_first_row(plain, record=behind) if is_first else as_first_row(plain, later=behind))
+    if is_first:
+        return encode_row(as_first_row(plain, record=behind))
+    return encode_row(as_first_row(plain, later=behind))
 
 
 def as_first(body: bytes) -> bytes:
@@ -113,7 +115,9 @@ def as_first(body: bytes) -> bytes:
     The peer restored it while this replica, which has deleted the earlier rows, was offline.
     """
     row = decode_row(body)
-    return body if is_cut(body) or _begins(row) else encode_row(as_first_row(row, record=b""))
+    if is_cut(body) or _begins(row):
+        return body
+    return encode_row(as_first_row(row, record=b""))
 
 
 def _begins(row: HistoryRow) -> bool:

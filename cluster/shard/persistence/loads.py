@@ -59,6 +59,7 @@ def is_slow(cache: DocumentCache, body: bytes) -> bool:
 
 def request(cache: DocumentCache, document: DocumentId, program: Program, checkpoint_bytes: int) -> NoReturn:
     """Queue the load of a document, and raise DocumentLoading."""
+    assert document not in cache.loads, "a second request waits for the first load, or finishes it"
     load = Load(document, cache.reads.shard, program, MEMORY_PER_BYTE * checkpoint_bytes)
     cache.loads = cache.loads or {}
     cache.loads[document] = load
@@ -83,7 +84,7 @@ def advance(cache: DocumentCache, load: Load, now_ms: float) -> bool:
     budget = cache.budget
     budget.loads[load] = budget.loads.pop(load)
     try:
-        has_ended = _start(cache, load) if load.fiber is None else FIBERS.resume(load.fiber)
+        has_ended = _run_slice(cache, load)
     except StorageDamaged:
         drop(cache, load.id)
         raise
@@ -95,7 +96,11 @@ def advance(cache: DocumentCache, load: Load, now_ms: float) -> bool:
     return True
 
 
-def _start(cache: DocumentCache, load: Load) -> bool:
+def _run_slice(cache: DocumentCache, load: Load) -> bool:
+    """Start or resume a load, and return whether it has ended."""
+    if load.fiber is not None:
+        return FIBERS.resume(load.fiber)
+
     body = cache.read_checkpoint(load.id)
     if body is None:
         raise StorageDamaged(f"the checkpoint of {load.id} has disappeared")

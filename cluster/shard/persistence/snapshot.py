@@ -159,7 +159,9 @@ class StoredShard:
         self._cache = cache
 
         point = LogIndex(self.metadata().replay_point)
-        self._replay_point = point if point <= min(cache.written_through, log.last_index) else LogIndex(0)
+        if point > min(cache.written_through, log.last_index):
+            point = LogIndex(0)
+        self._replay_point = point
 
         self.partial = self._load_partial()
         self.lacking = self._load_lacking()
@@ -433,7 +435,8 @@ class StoredShard:
             if waiting != NOT_WAITING:
                 self._records.index(turn.batch, partial.generation, document, NOT_WAITING, waiting)
 
-        after = max(last_name, pieces[-1][0] if pieces else partial.after)
+        received = pieces[-1][0] if pieces else partial.after
+        after = max(last_name, received)
         interval_end = min(filter(None, (partial.interval_end, interval_end)), default=0)
         through = max(partial.through, through)
         doubted = partial.doubted or doubted

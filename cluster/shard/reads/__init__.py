@@ -3,6 +3,7 @@
 reader.py           serves reads, and queues them until leadership is confirmed
 public_files.py     serves public pages and their assets
 fanout.py           sends deltas to viewers
+bodies.py           encodes the patch or full view in a delta
 paused_reads.py     runs gates, policies and views in fibers, and finishes those that pause
 rounds.py           the progress of serving one document's viewers
 subscribers.py      sends exported values to the documents that link to them
@@ -13,7 +14,6 @@ viewers.py          individual viewers and watch groups
 watched.py          the viewer state of one watched document
 presence.py         the ephemeral values that a document's connections share
 totals.py           computes one shard's part of each aggregate
-stateless_gates.py  runs the gates of aggregates and listings, and records their failures
 live_queries.py     queries that wait until their result changes
 changes.py          reads the pages of feeds
 index_pages.py      reads the pages of indexes and searches

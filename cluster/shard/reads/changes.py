@@ -140,7 +140,12 @@ class Feed:
         if (pin := self._pins.pop(old.key, None)) is not None:
             self._pinned.remove(pin)
         if new is not NO_ENTRY and first_change > self.known_from:
-            position = (pin[0] if pin else old.position) if self._state_of(old) == self._state_of(new) else first_change
+            if self._state_of(old) != self._state_of(new):
+                position = first_change
+            elif pin:
+                position = pin[0]
+            else:
+                position = old.position
             self._pins[new.key] = position, new.key, new.number
             self._pinned.add(self._pins[new.key])
         if len(self._pins) > REMEMBERED_MAX:
@@ -148,11 +153,15 @@ class Feed:
 
     def _state_of(self, entry: Entry) -> object:
         part = entry.parts.get(self._name)
-        return (part.outline, self._value_of(entry)) if part and part.value else None
+        if not part or not part.value:
+            return None
+        return part.outline, self._value_of(entry)
 
     def _value_of(self, entry: Entry) -> bytes:
         part = entry.parts.get(self._name)
-        return part.value if part and self._includes(part.outline) else b""
+        if not part or not self._includes(part.outline):
+            return b""
+        return part.value
 
     def _masks(self, outline: bytes) -> bool:
         return not self._includes(outline)
@@ -183,6 +192,7 @@ class Feed:
         size = 0
         previous = (cursor.index, cursor.key)
         was_named = False
+
         for position, key, number in merge(stored, self._pinned.irange((cursor.index, f"{cursor.key}\0"))):
             if position > last:
                 break
@@ -197,11 +207,12 @@ class Feed:
             was_named = entry.segment < end and (bool(value) or self._reports_absence(entry, position > cursor.since))
             if was_named:
                 found.append(Raw(msgspec.json.encode({"document": key, "value": Raw(value or b"null")})))
-            size = size + len(body)
+            size += len(body)
             previous = (position, key)
-        return ChangePage(
-            end, Cursor(cursor.basis, last + 1, "", cursor.since) if cursor.index <= last else cursor, False, found
-        )
+
+        if cursor.index <= last:
+            cursor = Cursor(cursor.basis, last + 1, "", cursor.since)
+        return ChangePage(end, cursor, False, found)
 
 
 class PublicFeed(Feed):
@@ -239,7 +250,9 @@ class PublicFeed(Feed):
     def _value_of(self, entry: Entry) -> bytes:
         value = super()._value_of(entry)
         public = decode_outline(self.aggregate.outline).public_indexes
-        return value if value and not public.isdisjoint(entry.parts[self._name].listings) else b""
+        if not value or public.isdisjoint(entry.parts[self._name].listings):
+            return b""
+        return value
 
     def _masks(self, outline: bytes) -> bool:
         public = decode_outline(self.aggregate.outline).public_indexes

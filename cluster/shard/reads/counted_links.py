@@ -69,8 +69,12 @@ class CountedLinks:
     def note_source(self, link: str, freshness: Freshness, digest: bytes, index: int) -> None:
         """Record the state of a shared watch. An empty copy is never stale."""
         if link in self.sources and freshness is not Freshness.CONFIRMING:
-            self.sources[link] = freshness, EMPTY_COPY if freshness is Freshness.STALE else digest
-            self._unscanned[link] = 0 if link in self._opening else self._unscanned.get(link, index)
+            usable = EMPTY_COPY if freshness is Freshness.STALE else digest
+            self.sources[link] = freshness, usable
+            if link in self._opening:
+                self._unscanned[link] = 0
+            else:
+                self._unscanned.setdefault(link, index)
             self._opening.discard(link)
 
     def note_document(self, key: str, index: int) -> None:
@@ -81,7 +85,8 @@ class CountedLinks:
         """Record a change of the index."""
         if old.links != new.links:
             is_upgrade = old.code_hash and new.code_hash and old.code_hash != new.code_hash  # it may read copies of any age
-            self.note_document(old.key or new.key, 0 if is_upgrade else index)
+            since = 0 if is_upgrade else index
+            self.note_document(old.key or new.key, since)
             self._dropped |= {link: None for link in old.links if link not in new.links}
 
     def advance(self, changed: Mapping[str, int], now_ms: float, batch: Batch) -> Iterator[tuple[str, bool]]:

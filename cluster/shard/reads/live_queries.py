@@ -43,7 +43,11 @@ class _LiveQuery(NamedTuple):
 def _standing_of(entry: Entry, name: str, aggregate: DeclaredAggregate) -> tuple[bool, bytes]:
     """Return what decides whether an aggregate counts a document as left out."""
     part = entry.parts.get(name)
-    return entry.is_stale, part.outline if part else b"" if entry.code_hash else aggregate.outline
+    if part:
+        return entry.is_stale, part.outline
+    if entry.code_hash:
+        return entry.is_stale, b""
+    return entry.is_stale, aggregate.outline
 
 
 def _changed_rows(
@@ -56,11 +60,15 @@ def _changed_rows(
             continue
         yield name, ()
         for scoped in aggregate.scoped.values():
-            for measure in changed_measures(*parts) if scoped.name in watched else ():
-                yield scoped.name, (measure,)
+            if scoped.name in watched:
+                for measure in changed_measures(*parts):
+                    yield scoped.name, (measure,)
+
         for order in aggregate.indexes.values():
             listings = [(part.listings[order.id], part.value) for part in parts if part and order.id in part.listings]
-            for listing, _ in listings if order.name in watched and listings[:1] != listings[1:] else ():
+            if order.name not in watched or listings[:1] == listings[1:]:
+                continue
+            for listing, _ in listings:
                 for owner in listing.owners.split(SEPARATOR)[1:-1]:
                     yield order.name, (owner, *listing.place, listing.terms)
 

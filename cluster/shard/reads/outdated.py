@@ -78,7 +78,10 @@ class OutdatedDocuments:
     def search(self) -> None:
         """Examine the next documents whose code exports differently from the latest."""
         budget = self._cache.begin_slice(SHARES)
-        while len(self._keys) < self._sought and (unsearched := self._unsearched or self._next_code()):
+        while len(self._keys) < self._sought:
+            unsearched = self._unsearched or self._next_code()
+            if not unsearched:
+                return
             self._unsearched = unsearched
             if not budget.take_row():
                 return

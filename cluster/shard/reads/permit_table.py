@@ -103,13 +103,14 @@ class PermitTable(Generic[P]):
     @property
     def deadline_ms(self) -> float:
         """When the earliest wait ends."""
-        return next(iter(self.waiting.values())) if self.waiting else math.inf
+        return next(iter(self.waiting.values()), math.inf)
 
     def advance(self, now_ms: float, count_max: int) -> Iterator[P]:
         """Handle some responses and timeouts. Yield each permit that is decided, times out, or is suspended and `waiting`."""
         for _ in range(min(len(self.arrived), count_max)):
             event = self.arrived.popleft()
-            permit = self._open.get(event.id if isinstance(event, Reply) else event.watch)
+            permit_id = event.id if isinstance(event, Reply) else event.watch
+            permit = self._open.get(permit_id)
             if permit is not None and (isinstance(event, Delta) or event.failure is not None):
                 self._handle(permit, event, now_ms)
                 yield permit
@@ -121,12 +122,18 @@ class PermitTable(Generic[P]):
     def _handle(self, permit: P, event: Reply | Delta, now_ms: float) -> None:
         if event.failure is not None:  # a retryable failure may redirect the client to another gateway
             permit.has_ended = True
-            self._suspend(permit, event.failure if event.failure.retryable else _UNDECIDED, now_ms)
-        elif isinstance(event, Delta) and event.body and not (decision := decode_update(event.body)).doubt:
+            failure = event.failure if event.failure.retryable else _UNDECIDED
+            self._suspend(permit, failure, now_ms)
+            return
+
+        decision = None
+        if isinstance(event, Delta) and event.body:  # see `subscribers.interruption`
+            decision = decode_update(event.body)
+        if decision is None or decision.doubt:
+            self._suspend(permit, _UNDECIDED, now_ms)
+        else:
             permit.failure = None if decision.present else DENIED
             self.waiting.pop(permit, None)
-        else:  # a doubt, or see `subscribers.interruption`
-            self._suspend(permit, _UNDECIDED, now_ms)
 
     def _suspend(self, permit: P, failure: Failure, now_ms: float) -> None:
         permit.failure = failure

@@ -126,6 +126,7 @@ class WatchGroups:
 
     def end(self, group: WatchGroup) -> None:
         """Remove an empty watch group. Zeroing its credit makes any round that still references it skip it."""
+        assert not group.size, "a group ends when its last member leaves"
         group.credit_bytes = 0
         del self._by_number[group.watch]
 

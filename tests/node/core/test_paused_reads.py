@@ -245,7 +245,7 @@ def test_the_reply_to_a_command_follows_the_delta_that_has_paused(monkeypatch, f
     books = Books(monkeypatch)
     client = books.client()
     watch = client.call(Kind.WATCH, "a", space=SPACE).id
-    write = books.hold("_add_body", lambda: client.submit(Kind.SEND, "a", "add", {"cents": 5}, space=SPACE))
+    write = books.hold("add_body", lambda: client.submit(Kind.SEND, "a", "add", {"cents": 5}, space=SPACE))
     assert write not in client.replies
 
     books.finish()
@@ -259,7 +259,7 @@ def test_new_arguments_are_computed_once_although_their_view_pauses(monkeypatch,
     watch = client.call(Kind.WATCH, "a", space=SPACE).id
     change = client.operation(Kind.ARGUMENTS, "a", space=SPACE)
     change.watch, change.version, change.arguments = watch, 1, b'{"mine":{"times":7}}'
-    books.hold("_add_body", lambda: client.submit_all(change))
+    books.hold("add_body", lambda: client.submit_all(change))
     books.finish()
     assert (view_of(client, watch)["mine"], client.deltas[-1].reset) == (7, False)
 
@@ -269,7 +269,7 @@ def test_a_viewer_that_leaves_during_a_pause_leaves_no_projection(monkeypatch, f
     leaving, staying = books.client(), books.client()
     watch = leaving.call(Kind.WATCH, "a", space=SPACE, principal="bob@acme").id
     staying.call(Kind.WATCH, "a", space=SPACE)
-    books.hold("_add_body", lambda: books.writer.submit(Kind.SEND, "a", "add", {"cents": 5}, space=SPACE))
+    books.hold("add_body", lambda: books.writer.submit(Kind.SEND, "a", "add", {"cents": 5}, space=SPACE))
     books.replica.fanout.close((books.leader.name, leaving.number), watch)
     books.finish()
     assert [str(who) for who, _ in books.replica.fanout._watched[A].projections] == ["alice@acme"]

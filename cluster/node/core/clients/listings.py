@@ -26,7 +26,7 @@ from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import ShardMap
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.reads.stateless_gates import StatelessGates
+from cluster.shard.scheduling.stateless_gates import StatelessGates
 
 PARTS_MAX = 64
 """The maximum number of parts in a token, which is more than splits can create between two page requests."""

@@ -10,7 +10,7 @@ from cluster.foundation.session.operations import Delta, Kind
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX
 from cluster.shard.messages.ready import AnswerItem
-from cluster.shard.reads import fanout
+from cluster.shard.reads import bodies
 from cluster.simulate import load, simulate
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.clients.calls import LIMITS
@@ -37,7 +37,7 @@ class Shop(Document, on_missing="create"):
 
 @pytest.fixture
 def small_views(monkeypatch):
-    for module in (evaluator, projection, fanout):
+    for module in (evaluator, projection, bodies):
         monkeypatch.setattr(module, "VIEW_BYTES_MAX", LIMIT)
 
 
