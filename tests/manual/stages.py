@@ -29,7 +29,6 @@ Stage = Callable[[Reader], object]
 MINUTES: Final = "takes minutes; tests/chaos and tests/end_to_end run it with fewer seeds"
 ROOT_AND_SYSTEMD: Final = "needs root and systemd"
 CANNOT_RUN: Final = {
-    "moot node drop-indexes": "needs the directory of a stopped node",
     "make ": "makes a virtual environment, with packages; tests/end_to_end/test_demo.py runs the demo",
     **dict.fromkeys(
         ("moot shards retired keep", "moot shards retired give-up"),
