@@ -188,7 +188,7 @@ def flood(
         int,
         typer.Option(
             "--limit",
-            help="Value of principal_operations_per_second. Default: a third of the flood's throughput when it runs alone.",
+            help="Value of principal_operations_per_second. Default: found by trial.",
             min=0,
             show_default=False,
         ),
@@ -199,7 +199,8 @@ def flood(
 ) -> Exit:
     """Measure the throughput that other principals retain while one principal floods a node.
 
-    The benchmark also finds a rate limit for this machine that caps the flood at a third of the node's throughput.
+    The benchmark also finds a rate limit for this machine. It starts at a third of the node's throughput, and halves the limit
+    until the others retain about two thirds of theirs.
 
     Exit codes: 0 the others retain at least half. 1 they retain less, or a run failed. 2 invalid usage.
 
