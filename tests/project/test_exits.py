@@ -27,7 +27,7 @@ ALLOWED = {
     },
     "Unredacted": {
         "node.admin.leader_calls": "operators' calls",
-        "shard.apply.runner.CommandRunner._check_and_run": "the stored answer to another document",
+        "shard.apply.runner._answer_duplicate": "the stored answer to another document",
         "shard.reads.items": "the same, for a document that asks again",
         "shard.proposals.asks": "requests for workers",
         "shard.reads.subscribers": "exports for documents that link",
