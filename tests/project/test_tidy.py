@@ -88,6 +88,8 @@ def packed_steps(source: str) -> Iterator[int]:
         match node:
             case ast.Assign(targets=[ast.Tuple()], value=ast.Tuple()) if not is_swap(node):
                 yield node.lineno
+            case ast.For(iter=ast.IfExp()) | ast.AsyncFor(iter=ast.IfExp()) | ast.comprehension(iter=ast.IfExp()):
+                yield node.iter.lineno
 
 
 @pytest.mark.parametrize(
@@ -95,6 +97,9 @@ def packed_steps(source: str) -> Iterator[int]:
     [
         ("a, b = f(), g()", True),
         ("old, self.rows = self.rows, []", True),
+        ("for row in () if staged else rows: use(row)", True),
+        ("kept = [row for row in (() if staged else rows)]", True),
+        ("for row in rows: use(row)", False),
         ("a, b = b, a", False),
         ("a, b = pair", False),
     ],
