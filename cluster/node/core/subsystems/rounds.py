@@ -121,6 +121,7 @@ class HeartbeatRounds:
                     context.schedule.look_at(replica)
             if expired():
                 return
+        self._unclocked.clear()  # frees the table, which `popitem` leaves at its largest size
 
     def slow_documents(self, speed: float) -> None:
         """Set the rate at which document time advances while it is ahead of the wall clocks."""
