@@ -42,7 +42,7 @@ def _intern(replicas: tuple[Placement, ...]) -> tuple[Placement, ...]:
     return replicas
 
 
-class Shard(Struct, frozen=True, array_like=True):
+class Shard(Struct, frozen=True, array_like=True, gc=False):
     """One shard's entry in the shard map.
 
     start, end: its half-open range of key hashes. Both are 0 for the system shard.
@@ -109,6 +109,7 @@ class ShardMap:
         for shard in ranged:
             assert shard.start == edge, "intervals are contiguous and sorted"
             assert shard.start < shard.end, "no interval is empty"
+            msgspec.structs.force_setattr(shard, "start", edge)  # neighbors share one integer, to save memory
             edge = shard.end
         assert edge == HASH_SPACE, "intervals cover the hash space"
         self._starts = [shard.start for shard in ranged]
