@@ -78,6 +78,11 @@ class Dependencies:
     watch_group_limits: WatchGroupLimits = DEFAULT_GROUP_LIMITS
     power_lost_before: int = 0
 
+    def new_batcher(self, replica: ShardReplica) -> Batcher:
+        """See BatcherFactory."""
+        voters = _Voters(replica.raft, replica.members, self.programs.compilations, self.files)
+        return Batcher(replica.cache, replica.damage, replica.access_checks, self.batcher, self.commands_max, voters, voters)
+
 
 class _Voters:
     """Checks whether a quorum of a shard's voters has compiled a bundle or stores an upload.
@@ -201,7 +206,7 @@ def open_replica(
         cache=cache,
         damage=damage,
         access_checks=checks,
-        batcher=Batcher(cache, damage, checks, around.batcher, around.commands_max, voters, voters),
+        batcher_factory=around,
         applier=applier,
         reader=Reader(cache, damage, checks, applier, fanout, around.reader, voters),
         fanout=fanout,

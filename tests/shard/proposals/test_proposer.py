@@ -76,7 +76,8 @@ class Replica:
         self.read_server = SimpleNamespace(waiting=waiting, release=self.released.extend, on_applied=lambda *_: None)
         self.services = SimpleNamespace(scheduler=Scheduler(clock=lambda: self.now_ms), traces=self.parts.traces)
         self.window = self.services.scheduler.cost_of(("tally", CommandKind.SEND, "add"))
-        self.proposer = Proposer(self, self.parts.batcher, SimpleNamespace(keep=lambda now_ms, wall_ms: 1_000))
+        factory = SimpleNamespace(new_batcher=lambda replica: self.parts.batcher)
+        self.proposer = Proposer(self, factory, SimpleNamespace(keep=lambda now_ms, wall_ms: 1_000))
 
     def handle(self, event, now_ms, turn):
         if not self.accepts:
