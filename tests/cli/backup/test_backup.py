@@ -94,6 +94,19 @@ def test_list_does_not_report_a_nonexistent_shard_as_missing(archive: Path, monk
     assert (row["shards"], row["missing"]) == (3, [])
 
 
+def test_list_counts_a_shard_that_cannot_be_restored(archive: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sources = Catalog.sources
+
+    def damaged(catalog: Catalog) -> Any:
+        found, missing = sources(catalog)
+        del found[ShardId(2)]
+        return found, {**missing, ShardId(2): "shard 2 has no base"}
+
+    monkeypatch.setattr(Catalog, "sources", damaged)
+    (row,) = json.loads(moot("list", archive, "--json").output)["clusters"]
+    assert (row["shards"], row["missing"]) == (3, ["shard 2 has no base"])
+
+
 def test_a_location_without_an_archive_is_reported(tmp_path: Path) -> None:
     assert moot("list", tmp_path).exit_code == 1
     shown = moot("restore", tmp_path, tmp_path / "n1")

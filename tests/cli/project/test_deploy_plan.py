@@ -1,0 +1,262 @@
+"""Tests which spaces and settings `moot deploy` gives a cluster, and what `--check` predicts."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from cluster.documents.deploy.bundle import code_hash, from_path, from_source
+from cluster.errors import PermissionDenied, UnknownSpace
+from cluster.foundation.command_errors import Exit
+from tests.cli.stub_cluster import StubCluster, lines_of
+
+HEAD = "from moot import Command, Document, anyone, link, on, read\n"
+WIKI = f"""{HEAD}
+class Search(Document, guests=True):
+    gate = anyone
+
+    @on.message
+    def put(self, ctx: Command) -> None:
+        pass
+
+class Page(Document, space="wiki", page="static/index.html"):
+    gate = anyone
+
+    @on.message
+    def rename(self, ctx: Command) -> None:
+        ctx.send(Search.put, "all")
+"""
+DECLARED = 'settings.wiki.http_origins = ["https://a.example"]\nsettings.search.steps_max = 5000'
+
+
+def empty(name, options=""):
+    return f"class {name}(Document{options}):\n    gate = anyone\n"
+
+
+class Registry(StubCluster):
+    """A cluster that stores code and settings, and accepts every deployment.
+
+    code: the bundle of each space, in the order of their first deployments.
+    hidden: the spaces that the caller may not inspect.
+    dropped: the fields that each deployment drops.
+    """
+
+    def __init__(self, monkeypatch, folder):
+        super().__init__(monkeypatch, folder)
+        self.code = {}
+        self.settings = {}
+        self.timeline = [{}]
+        self.hidden = set()
+        self.dropped = []
+        self.answers |= {
+            "GetSpace": self._describe,
+            "GetBundle": lambda request: {"bundle": {code_hash(each): each for each in self.code.values()}[request.code_hash]},
+            "ListSpaces": lambda _: {"spaces": [self._row(name, bundle) for name, bundle in self.code.items()]},
+            "DeploySpace": self._deploy,
+            "GetSpaceSettings": self._settings_of,
+            "ConfigureSpace": self._configure,
+        }
+
+    def describe(self, description):
+        (self.folder / "pyproject.toml").write_text(f"[tool.moot]\n{description}")
+
+    def write_wiki(self, description="", edition="0.7"):
+        """Write a project whose main class has a page, and sends to the other class in its code."""
+        (self.folder / "wiki/static").mkdir(parents=True)
+        (self.folder / "wiki/static/index.html").write_text("<p>Hello</p>")
+        (self.folder / "wiki/__init__.py").write_text(WIKI)
+        (self.folder / "wiki/words.py").write_text("")
+        self.describe(f'document = "wiki:Page"\nedition = "{edition}"\n{description}')
+
+    def offered(self, space):
+        """The short hash of the code that was last checked or deployed for a space."""
+        return code_hash([each.bundle for each in self.asked("DeploySpace") if each.space == space][-1]).hex()[:12]
+
+    def _row(self, name, bundle):
+        return {"name": name, "code_hash": code_hash(bundle)}
+
+    def _describe(self, request):
+        if request.space in self.hidden:
+            return PermissionDenied("it is another owner's")
+        if request.space not in self.code:
+            return UnknownSpace("no such space")
+        row = self._row(request.space, self.code[request.space])
+        return {"space": row, "timeline": [{"code_hash": row["code_hash"], **each} for each in self.timeline]}
+
+    def _deploy(self, request):
+        changed = self.code.get(request.space) != request.bundle
+        if not request.check_only:
+            self.code[request.space] = request.bundle
+            if request.hosts:
+                self.settings.setdefault(request.space, {})["hosts"] = list(request.hosts)
+        return {"space": self._row(request.space, request.bundle), "changed": changed, "fields_dropped": self.dropped}
+
+    def _settings_of(self, request):
+        if request.space not in self.code:
+            return UnknownSpace("no such space")
+        values = self.settings.get(request.space, {})
+        return {"settings": [{"name": name, "value": json.dumps(value)} for name, value in values.items()]}
+
+    def _configure(self, request):
+        self.settings.setdefault(request.space, {}).update({name: json.loads(each) for name, each in request.settings.items()})
+        return {"changed": True}
+
+
+@pytest.fixture
+def cluster(monkeypatch, tmp_path):
+    return Registry(monkeypatch, tmp_path)
+
+
+def test_a_check_lists_every_change_marks_those_of_access_and_makes_none(cluster):
+    cluster.write_wiki(DECLARED)
+    done = cluster.moot("deploy --check --host Wiki.localhost")
+    assert lines_of(done.out) == [
+        "wiki would change",
+        f'code: none -> "{cluster.offered("wiki")}"',
+        'edition: none -> "0.7"',
+        'page: none -> "/static/index.html" (access)',
+        'http_origins: none -> ["https://a.example"] (access)',
+        'hosts: none -> ["wiki.localhost"] (access)',
+        "nothing would differ in 0 documents",
+        "search would change",
+        f'code: none -> "{cluster.offered("search")}"',
+        'edition: none -> "0.7"',
+        "guests: none -> true (access)",
+        "steps_max: none -> 5000",
+        'page_spaces: none -> ["wiki"] (access)',
+        "nothing would differ in 0 documents",
+        "nothing was deployed",
+    ]
+    assert lines_of(done.err) == ["building the documents ...", "checking wiki ...", "checking search ..."]
+    assert (done.code, cluster.code, cluster.settings) == (Exit.DONE, {}, {})
+
+
+def test_pages_are_deployed_last_and_join_those_that_a_space_already_admits(cluster):
+    cluster.write_wiki(DECLARED)
+    cluster.settings["search"] = {"page_spaces": ["other"]}
+    done = cluster.moot("deploy --json --host Wiki.localhost")
+    assert list(cluster.code) == list(done.json["spaces"]) == ["search", "wiki"]
+    assert cluster.settings == {
+        "search": {"steps_max": 5000, "page_spaces": ["other", "wiki"]},
+        "wiki": {"hosts": ["wiki.localhost"], "http_origins": ["https://a.example"]},
+    }
+    assert (done.json["urls"], done.json["warnings"]) == (["http://wiki.localhost:7000/"], [])
+
+
+def test_declared_page_spaces_replace_the_implied_ones(cluster):
+    cluster.write_wiki("settings.search.page_spaces = []")
+    assert cluster.moot("deploy").code == Exit.DONE
+    assert cluster.settings == {"search": {"page_spaces": []}}
+
+
+def test_a_deployed_space_is_compared_with_its_code_settings_and_latest_standing_rollout(cluster):
+    (cluster.folder / "hall.py").write_text(HEAD + empty("Hall"))
+    cluster.settings["hall"] = {"hosts": ["b.localhost"]}
+    assert cluster.moot("deploy hall.py --json").json["urls"] == [], "a space has no settings before it has code"
+    assert cluster.moot("deploy hall.py --json").json["urls"] == ["http://b.localhost:7000/"]
+    assert lines_of(cluster.moot("deploy hall.py --check --host b.localhost").out)[0] == "hall would not change"
+
+    cluster.timeline += [{"plan": {"percent": 10}}, {"plan": {"percent": 50}, "withdrawn": True}]
+    assert cluster.moot("deploy hall.py --check --host a.localhost --json").json["spaces"]["hall"]["changes"] == {
+        "rollout": {"before": "percent 10", "after": "all", "access": False},
+        "hosts": {"before": ["b.localhost"], "after": ["a.localhost", "b.localhost"], "access": True},
+    }
+
+
+def test_a_check_fails_if_one_space_breaks_a_link_from_outside_the_project(cluster):
+    export = "    @read.export\n    def card(self) -> str:\n        return ''\n"
+    room = empty("Room") + "    host = link(Person.card, key=lambda self: 'ann')\n"
+    cluster.code["room"] = from_source(HEAD + empty("Person") + export + room, entry="document:Room").encode()
+    (cluster.folder / "people.py").write_text(HEAD + empty("Person") + empty("Pet"))
+    done = cluster.moot("deploy people.py --check --json")
+    assert {space: row["differs"] for space, row in done.json["spaces"].items()} == {"person": True, "pet": False}
+    assert (done.code, done.json["differs"]) == (Exit.NO, True)
+
+
+@pytest.mark.parametrize(
+    ("edition", "holder", "deployed", "warning"),
+    [
+        ("0.7", "project", ["search", "wiki"], None),
+        ("0.7", "another project", ["wiki"], "search keeps the code of another project"),
+        ("0.7", "another owner", ["wiki"], "search keeps the code of another project"),
+        ("0.5", "nobody", ["wiki"], "wiki needs the class Search, but neither the project nor the cluster has its space"),
+        ("0.5", "project", ["search", "wiki"], "search is already deployed and stays updated"),
+        ("0.5", "another project", ["wiki"], None),
+    ],
+)
+def test_an_unlisted_class_is_deployed_only_to_a_space_of_its_own_project(cluster, edition, holder, deployed, warning):
+    cluster.write_wiki(edition=edition)
+    if holder == "project":
+        cluster.code["search"] = from_path(cluster.folder / "wiki:Search").encode()
+    elif holder == "another project":
+        cluster.code["search"] = from_source(HEAD + empty("Search")).encode()
+    elif holder == "another owner":
+        cluster.hidden.add("search")
+    done = cluster.moot("deploy --json").json
+    assert list(done["spaces"]) == deployed
+    assert [each[: len(warning or "")] for each in done["warnings"]] == ([warning] if warning else [])
+
+
+@pytest.mark.parametrize(
+    ("admitted", "option"),
+    [(["wiki"], "--reset page_spaces"), (["other", "wiki"], "--set page_spaces=other"), (["other"], None)],
+)
+def test_an_early_edition_admits_no_pages_and_says_how_to_close_a_space_that_does(cluster, admitted, option):
+    cluster.write_wiki('spaces = ["wiki:Search"]', edition="0.5")
+    cluster.code["search"] = from_path(cluster.folder / "wiki:Search").encode()
+    cluster.settings["search"] = {"page_spaces": admitted}
+    warning = (
+        "search stays open to the pages of wiki, although the project's edition does not grant that. To keep it open, "
+        f"declare page_spaces in its settings. To close it: moot space settings search {option}"
+    )
+    if admitted == ["wiki"]:
+        assert warning in lines_of(cluster.moot("deploy").out)
+    else:
+        assert cluster.moot("deploy --json").json["warnings"] == ([warning] if option else [])
+    assert cluster.settings == {"search": {"page_spaces": admitted}}
+
+
+def test_misspelled_keys_and_omitted_files_are_warned_of_once(cluster):
+    cluster.write_wiki()
+    cluster.describe('document = "wiki:Page"\nsetings = 1')
+    (cluster.folder / "wiki/static/.env").write_text("")
+    printed = cluster.moot("deploy").out
+    assert (printed.count("did you mean settings"), printed.count("static/.env is not deployed")) == (1, 1)
+
+
+def test_nothing_is_deployed_if_a_message_would_have_no_target(cluster):
+    cluster.write_wiki()
+    (cluster.folder / "porch.py").write_text(HEAD + empty("Porch"))
+    cluster.describe('document = "porch.py"\nspaces = ["wiki:Page"]')
+    assert "wiki needs the class Search" in cluster.moot("deploy").err
+    assert cluster.code == {}
+
+
+@pytest.mark.parametrize(
+    ("classes", "why"),
+    [
+        (empty("A", ', space="twice"') + empty("B", ', space="twice"'), "the space twice is defined twice"),
+        (empty("Café"), "nothing was sent"),
+    ],
+    ids=["duplicate", "invalid"],
+)
+def test_nothing_is_deployed_if_a_class_has_no_valid_space_of_its_own(cluster, classes, why):
+    (cluster.folder / "hall.py").write_text(HEAD + empty("Hall") + classes, encoding="utf-8")
+    cluster.describe('document = "hall.py:Hall"')
+    assert why in cluster.moot("deploy").err
+    assert cluster.code == {}
+
+
+def test_nothing_is_deployed_if_the_pages_cannot_be_built(cluster):
+    cluster.write_wiki()
+    (cluster.folder / "package.json").write_text('{"scripts": {"build": "vite build"}}')
+    assert "`npm` was not found" in cluster.moot("deploy", PATH=str(cluster.folder)).err
+    assert cluster.code == {}
+
+
+def test_nothing_is_deployed_if_fields_would_be_lost_without_consent(cluster):
+    (cluster.folder / "hall.py").write_text(HEAD + empty("Hall"))
+    cluster.dropped = ["title"]
+    assert cluster.moot("deploy hall.py --json").json["error"]["next"] == "write was= on renamed fields; or --drop-fields"
+    assert cluster.code == {}

@@ -1,0 +1,63 @@
+"""Tests what `moot space aggregate`, `find` and `feed` ask and print."""
+
+from __future__ import annotations
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.errors import InvalidRequest
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.session.operations import Counted, Found
+from tests.cli.stub_cluster import StubCluster, lines_of, returning, streaming
+
+
+@pytest.fixture
+def cluster(monkeypatch, tmp_path):
+    return StubCluster(monkeypatch, tmp_path)
+
+
+def test_an_aggregate_names_each_measure_once_and_counts_what_is_left_out(cluster):
+    cluster.aggregate = returning(Counted(True, 3, 1, {"wins": {"ann": 2, "ben": 1}, "games": 3}))
+    assert lines_of(cluster.moot("space aggregate games Board").out) == [
+        "measure of value",
+        "wins ann 2",
+        "ben 1",
+        "games 3",
+        "3 documents counted",
+        "at least 1 document left out: their export fails, or is too large",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("words", "code"), [("Board", Exit.DONE), ("Board club=north", Exit.REFUSED), ("Board.listed", Exit.REFUSED)]
+)
+def test_a_watch_of_an_aggregate_refuses_an_index_and_a_needless_scope(cluster, words, code):
+    async def refuse(*_):
+        raise InvalidRequest("it is no scoped measure")
+
+    cluster.aggregate = refuse
+    cluster.query = streaming(SimpleNamespace(view={"complete": True, "documents": 0, "left_out": 0, "value": {}}))
+    assert cluster.moot(f"space aggregate games {words} --watch").code == code
+
+
+def test_found_documents_have_a_column_for_each_field(cluster):
+    rows = [{"document": "a", "value": {"price": 5}}, {"document": "b", "value": {"price": 7, "title": "tea"}}]
+    cluster.find = returning(Found(True, rows, "t1"))
+    assert lines_of(cluster.moot("space find auctions Market.listed").out) == [
+        "document price title",
+        "a 5",
+        "b 7 tea",
+        "2 documents; there are more: --after t1",
+    ]
+
+
+def test_a_feed_prints_each_token_once_and_ends_after_the_requested_number_of_changes(cluster):
+    async def feed(*_, **__):
+        for key in "abc":
+            yield SimpleNamespace(document=key, value=1, after="t1")
+
+    cluster.feed = feed
+    lines = lines_of(cluster.moot("space feed games Board --count 2").out)
+    assert list(map(json.loads, lines)) == [{"document": "a", "value": 1, "after": "t1"}, {"document": "b", "value": 1}]

@@ -1,0 +1,28 @@
+"""Tests which documents `moot space restore` puts back, and that it and `moot space fork` count the alarms left behind."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.cli.space import fork, restore
+from cluster.tools.transfer.restoring import Result
+from tests.cli.stub_cluster import StubCluster, lines_of, returning
+
+LEFT_BEHIND = "left behind: 1 alarm of that state; to restore alarms too, use --with-alarms"
+
+
+@pytest.mark.parametrize(("option", "key"), [("--prefix a", "ann"), ("--key deleted", "deleted")])
+def test_a_restore_covers_the_named_keys_or_else_the_listed_ones(monkeypatch, tmp_path, option, key):
+    cluster = StubCluster(monkeypatch, tmp_path)
+    cluster.keys = ["ann", "ben"]
+    monkeypatch.setattr(restore, "_from_history", returning(Result("unchanged", alarms_left=1)))
+    done = cluster.moot(f"space restore timer --at 2026-01-01T12:00 --reason mistake {option}")
+    assert lines_of(done.out) == [f"timer/{key}: unchanged", "timer: 1 unchanged", LEFT_BEHIND]
+
+
+def test_a_fork_warns_of_the_alarms_that_its_documents_lack(monkeypatch, tmp_path):
+    cluster = StubCluster(monkeypatch, tmp_path)
+    monkeypatch.setattr(fork, "access_to_node", lambda _: cluster.access)
+    monkeypatch.setattr(fork, "_fork_space", returning((1, {"ann": Result("created", alarms_left=1)})))
+    done = cluster.moot("space fork timer copy --from restored")
+    assert lines_of(done.out) == ["copy has 1 document of timer as they were", LEFT_BEHIND]
