@@ -345,3 +345,16 @@ async def test_streams_with_one_token_source_share_each_renewed_token() -> None:
     assert await asyncio.gather(*(credentials.newer_token(first) for _ in range(20))) == [made[1]] * 20
     assert await credentials.newer_token(second) == made[2]
     assert len(made) == 3
+
+
+def test_a_token_is_sent_over_tls_even_without_a_ca() -> None:
+    assert Credentials(token="token").secure
+    assert not Credentials(principal=ALICE).secure
+
+
+async def test_a_source_that_returns_an_unusable_token_counts_as_failing() -> None:
+    async def source() -> str:
+        return "two\nlines"
+
+    with pytest.raises(Unavailable):
+        await Credentials(token=source).metadata()

@@ -126,3 +126,12 @@ def test_transforming_two_authors_edits_converges(data: st.DataObject) -> None:
     own, others = typed("xy"), typed("uv")
     carried, moved = carry(own, others)
     assert apply_splices(apply_splices(text, others), carried) == apply_splices(apply_splices(text, own), moved)
+
+
+def test_a_change_that_includes_the_own_edit_also_brings_the_edits_of_others() -> None:
+    local = LocalText("b", 1)
+    local.splice(1, 0, "c")
+    local.take()
+    local.answered(3)
+    assert local.changed(3, "abc", None) == [(0, 0, "a")]
+    assert (local.text, local.settled) == ("abc", True)

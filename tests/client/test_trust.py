@@ -1,5 +1,6 @@
 """Tests which servers receive the token of a context, and when the client warns."""
 
+import ssl
 from dataclasses import replace
 
 import pytest
@@ -10,6 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cluster.client import HandshakeFailed, connect
 from cluster.client.context_file import Context, ContextInvalid
 from cluster.client.contexts import Contexts
+from cluster.client.trust import Trust, tls_context
 from cluster.foundation.security import certificates
 from cluster.foundation.security.secrets import Secrets
 from tests.cli.terminal import called
@@ -78,3 +80,14 @@ def test_a_saved_context_has_the_option_of_its_file_or_command(tmp_path, in_file
     done = called("context", "add", "prod", "--from", "a.toml", *options, cwd=tmp_path, XDG_CONFIG_HOME=str(tmp_path))
     assert done.code == 0, done.err
     assert Contexts(tmp_path / "moot").load("prod").cluster_only == (in_file or bool(options))
+
+
+def test_a_bundle_includes_a_cluster_if_any_of_its_authorities_is_one(public):
+    own = pem_of(Secrets.create())
+    assert [Trust(ca).includes_cluster() for ca in ("", pem_of(public), pem_of(public) + own)] == [False, False, True]
+
+
+@pytest.mark.parametrize(("has_trust", "names"), [(True, True), (True, False), (False, True), (False, False)])
+def test_host_names_are_verified_only_on_request_and_with_a_trusted_authority(public, has_trust, names):
+    context = tls_context(Trust(pem_of(public)) if has_trust else None, names=names)
+    assert (context.verify_mode == ssl.CERT_REQUIRED, context.check_hostname) == (has_trust, has_trust and names)

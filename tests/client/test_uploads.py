@@ -7,9 +7,10 @@ import mimetypes
 import os
 from typing import Any
 
+import msgspec
 import pytest
 
-from cluster.client.uploads import open_binary, type_of, upload_blob
+from cluster.client.uploads import PART_BYTES, open_binary, type_of, upload_blob
 from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE, PICTURES, PLAYED
 
 
@@ -39,3 +40,14 @@ def test_media_types_are_detected_without_a_system_type_database(monkeypatch: py
     ]
     assert [name for name in names if type_of(name) not in PICTURES | PLAYED] == []
     assert [type_of("sales.csv"), type_of("sales.csv.gz")] == ["text/csv", DEFAULT_MEDIA_TYPE]
+
+
+async def test_progress_counts_the_stored_bytes_from_zero_to_the_size() -> None:
+    size = 2 * PART_BYTES + 1
+    progress = []
+
+    async def send(part: bytes) -> dict[str, str]:
+        return {"upload": msgspec.json.decode(part)["id"], "hash": "0" * 64}
+
+    await upload_blob(send, io.BytesIO(bytes(size)), DEFAULT_MEDIA_TYPE, lambda *told: progress.append(told))
+    assert progress == [(stored, size) for stored in (0, PART_BYTES, 2 * PART_BYTES, size)]

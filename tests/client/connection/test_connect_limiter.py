@@ -69,3 +69,14 @@ async def test_event_loops_that_have_ended_are_forgotten() -> None:
     before = others()
     await asyncio.to_thread(lambda: asyncio.run(use()))
     await eventually(lambda: others() == before)
+
+
+async def test_a_client_frees_its_slot_once_its_stream_is_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connect_limiter, "HELD_S", FOREVER_S)
+    own = ConnectLimiter.of_this_loop()
+    for _ in range(OPENING_MAX - 1):
+        await own.acquire()
+    async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as first:
+        await first.create("text", "a")
+        async with connect(cluster.addresses[0], principal=ALICE) as second:
+            assert (await second.send("text", "a", "echo")).position.index == 2

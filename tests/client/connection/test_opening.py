@@ -2,16 +2,19 @@
 
 import asyncio
 import socket
+from unittest.mock import AsyncMock
 
 import pytest
 
 from cluster.cli.local.play import _listen
 from cluster.cli.status.dashboard import listening_at
 from cluster.client import connect
+from cluster.client.connection.driver import Connection
 from cluster.client.connection.opening import timeout_without
 from cluster.errors import Unavailable
 from cluster.foundation.http2.client.dialling import Dialer, DialProgress
 from cluster.router.http_server import listen
+from tests.client.cluster_of_gateways import gateways
 
 
 class Connected(asyncio.Protocol):
@@ -56,3 +59,26 @@ async def test_each_completed_step_restarts_the_timeout():
     with pytest.raises(TimeoutError):
         await dial()
     assert steps == 3
+
+
+async def test_a_timeout_that_was_met_does_not_fire_later(caplog):
+    async with timeout_without(DialProgress(), 0):
+        pass
+    for _ in range(3):
+        await asyncio.sleep(0)
+    assert caplog.messages == []
+
+
+async def test_a_silent_gateway_is_named_in_the_error():
+    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
+        addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in (first, second)]
+        with pytest.raises(Unavailable, match=r"within 30 ms: 127\.0\.0\.1:\d+ did not respond within 15 ms"):
+            async with connect(*addresses, principal="ann@acme", open_timeout_ms=30):
+                pass
+
+
+async def test_a_crash_of_the_connecting_task_reaches_the_caller(monkeypatch):
+    monkeypatch.setattr(Connection, "_serve", AsyncMock(side_effect=ZeroDivisionError))
+    with pytest.raises(ZeroDivisionError):
+        async with gateways() as cluster, connect(cluster.addresses[0], principal="ann@acme", open_timeout_ms=50):
+            pass
