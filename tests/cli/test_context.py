@@ -24,6 +24,7 @@ from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 from cluster.ids import NodeId
 from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
 from cluster.tools.local.local_cluster import LocalCluster
+from tests.cli.printed_rows import rows_in
 from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.terminal import Finished, called
 from tests.client.secure_gateway import CLUSTER, SecureGateway, secure_gateway
@@ -157,3 +158,28 @@ async def test_the_token_determines_the_principal(tmp_path: Path) -> None:
         file = str(context_file(gateway, tmp_path))
         refused = await typed(tmp_path, "doc", "list", "text", "--context", file, "--as", "bob@acme", "--json")
         assert (refused.code, "token determines" in refused.json["error"]["message"]) == (Exit.USAGE, True)
+
+
+@pytest.mark.parametrize(
+    ("in_file", "options", "saved"),
+    [
+        ({"principal": OLGA}, (), (OLGA, "")),
+        ({"principal": OLGA}, ("--as", "ann@acme"), ("ann@acme", "")),
+        ({"principal": OLGA}, ("--token-command", "login"), ("", "")),
+        ({"token": "old"}, ("--token-command", "login"), ("", "")),
+    ],
+)
+def test_an_option_replaces_the_identity_in_a_context_file(tmp_path, in_file, options, saved):
+    Context(("127.0.0.1:1",), **in_file).save(tmp_path / "a.toml")
+    assert called("context", "add", "prod", "--from", "a.toml", *options, cwd=tmp_path).code == Exit.DONE
+    context = Contexts(tmp_path / ".config" / "moot").load("prod")
+    assert (context.principal, context.token) == saved
+
+
+def test_an_unreadable_context_is_listed_beside_the_others(tmp_path):
+    saved = Contexts(tmp_path / ".config" / "moot")
+    for name in ("bad", "good"):
+        saved.save(name, Context(("127.0.0.1:1",), principal=OLGA))
+    next(tmp_path.rglob("bad*")).write_text("[")
+    _, bad, *_, good = rows_in(called("context", "list", cwd=tmp_path).out)
+    assert (bad.startswith("bad | cannot be read | "), good) == (True, f"good | {OLGA} | 127.0.0.1:1")

@@ -70,3 +70,12 @@ def test_creating_the_document_twice_names_the_remedy():
 def test_a_document_that_cannot_be_found_is_rejected(changes):
     with pytest.raises(TypeError, match="with create = None"):
         playing(**changes)
+
+
+def test_groups_must_be_a_list():
+    class Mistaken(Joining):
+        @rule
+        async def join(self, me):
+            await me.identify(groups="players")
+
+    assert "groups=['players']" in single_node.run(read_declaration(Mistaken), 1).what

@@ -58,6 +58,17 @@ def test_a_malformed_entry_is_rejected(given):
         declare(given)
 
 
-def test_an_invalid_key_is_rejected():
+@pytest.mark.parametrize("entry", [(Team, "", {}), (Team, "", "hire", {}), (Team, "red", "no name", {})])
+def test_an_invalid_key_or_message_name_is_rejected(entry):
     with pytest.raises(InvalidName):
-        declare([(Team, "", {})])
+        declare([entry])
+
+
+def test_the_other_classes_of_given_documents_are_deployed_once():
+    assert declare([*Signing.given, (Team, "blue", {})]).beside == (Team,)
+
+
+@pytest.mark.parametrize(("given", "named"), [((), "beside"), (Signing.given, "beside and given")])
+def test_two_classes_in_one_space_are_rejected(given, named):
+    with pytest.raises(TypeError, match=f"Variant.{named}: two of its documents are in the same space"):
+        read_declaration(type("Variant", (Signing,), {"given": given, "beside": (Task,)}))

@@ -147,3 +147,22 @@ def test_shrink_removes_the_privacy_episodes_that_do_not_leak(monkeypatch, tmp_p
     monkeypatch.setattr("chaos.sim.shrink.run", run)
     (episode,) = called("chaos", "shrink", "1", "--privacy", "--json", cwd=tmp_path).json["episodes"]
     assert "/late_edit.live: " in episode
+
+
+def test_an_episode_cannot_be_combined_with_another_suite(tmp_path):
+    refused = called("chaos", "shrink", "1", "--episode", "flood", "--custody", cwd=tmp_path)
+    assert (refused.code, "--custody cannot be combined with --episode" in refused.err) == (2, True)
+
+
+@pytest.mark.parametrize("regions", [(), ("--regions", "70")])
+def test_a_planted_bug_is_shrunk_in_one_region_unless_others_are_named(regions, monkeypatch, tmp_path):
+    topologies = []
+
+    def run(scenario):
+        topologies.append(scenario.topology)
+        return Outcome(scenario.seed, "", "", 100, 1000.0, 0.0, "", faults={}, marks={})
+
+    monkeypatch.setattr("chaos.sim.shrink.run", run)
+    passed = called("chaos", "shrink", "1", "--mutant", "replay_off_by_one", "--custody", *regions, cwd=tmp_path)
+    assert [each is not None for each in topologies] == [bool(regions)]
+    assert f"--regions {'70' if regions else 'none'}" in passed.err

@@ -136,3 +136,9 @@ async def test_decommission_names_the_retired_copies_that_it_waits_for(tmp_path:
     for each in (status, waited):
         assert "n2 still has retired copies of shard 3" in each.out
         assert remedy in each.out
+
+
+async def test_a_finished_drain_says_what_the_node_keeps(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["ChangeStanding"] = [answer("DRAINING", (1, 2))]
+    done = await typed(node, tmp_path, "node", "drain", "n2")
+    assert done.out.splitlines()[-1] == "n2 is drained: it leads no shard and keeps 2 replicas; --undo reverts this"

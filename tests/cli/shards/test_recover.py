@@ -15,6 +15,7 @@ from cluster.cli.shards.recover import _archive_of
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.tools.local.local_cluster import LocalCluster
+from tests.cli.printed_rows import rows_in
 from tests.cli.scripted import ScriptedNode, scripted, typed
 from tests.cli.terminal import called
 
@@ -63,6 +64,7 @@ async def test_only_a_repeated_recovery_prompts_in_a_terminal(
     done = await asyncio.to_thread(called, *RECOVER[:-1], "--address", node.address, cwd=tmp_path, stdin="n\n")
     assert (done.code, len(carried_out)) == ((Exit.REFUSED, 0) if refused else (Exit.DONE, 1)), done.err
     assert "keeps entries to" in done.out
+    assert "1 | 00000000-ffffffff | n1 n2(lost) | n1 | its replica | 3" in rows_in(done.out)
 
 
 @pytest.mark.parametrize("shard", [0, 1])

@@ -61,3 +61,8 @@ async def test_forfeiting_a_copy_requires_confirmation(nodes, tmp_path, monkeypa
     monkeypatch.setattr(retired.typer, "confirm", lambda *_, **__: consent)
     done = await typed(n1, tmp_path, *GIVE_UP, *options)
     assert (done.code, bool(n2.asked("GiveUpRetiredCopies"))) == (code, code is Exit.DONE)
+
+
+async def test_an_unknown_node_is_rejected_with_the_known_ones(nodes, tmp_path):
+    done = await typed(nodes[0], tmp_path, "shards", "retired", "keep", "2", "--node", "n9")
+    assert "unknown node 'n9'; the nodes are n1, n2" in done.err

@@ -86,3 +86,10 @@ async def test_a_node_that_no_other_node_knows_is_an_error(tmp_path: Path) -> No
         error = told.json["error"]
         assert error["reason"] == "UNKNOWN_NODE"
         assert "moot nodes" in error["next"]
+
+
+async def test_a_node_that_has_not_met_the_subject_is_named(tmp_path: Path) -> None:
+    async with scripted("n1", "n2") as (first, second):
+        first.answers["ExplainNode"] = [NEVER_MET]
+        second.answers["ExplainNode"] = [opinion("n2", "ALIVE")]
+        assert (await typed(first, tmp_path, *WHY)).out.splitlines()[-1] == "do not know it: n1"
