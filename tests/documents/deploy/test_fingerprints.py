@@ -117,3 +117,53 @@ def test_everything_but_static_files_counts(module):
     others += [with_file(bundle, path, content.replace(b"1", b"2")) for path, content in (*bundle.files, (RULES_FILE, b""))]
     for other in others:
         assert not set(compute(other)) & set(compute(bundle))
+
+
+@pytest.mark.parametrize(
+    ("code", "counts"),
+    [
+        ("def unused(): return NUMBER", False),
+        ("'''Mentions unused.'''\ndef unused(): return NUMBER", False),
+        ("class Two:\n    @on.message\n    def go(self): return NUMBER", False),
+        ("class Two:\n    @read.view\n    def go(self): pass\n    def _unused(self): return NUMBER", False),
+        ("class Two:\n    @on.message\n    def go(self): pass\n    def keys(self): return NUMBER", True),
+        ("class Two:\n    @on.message\n    def go(self): pass\n    @read.policy\n    def _sees(self): return NUMBER", True),
+        ("class Two:\n    def _unused(self): return NUMBER", True),
+        ("class Two:\n    @on.link(other)\n    def go(self): return NUMBER", True),
+        ("class Two:\n    @register\n    def go(self): return NUMBER", True),
+        ("@register\ndef unused(): return NUMBER", True),
+        ("def _missing_(): return NUMBER", True),
+        ("def unused(effect=print()): return NUMBER", True),
+        ("FIND = getattr\ndef unused(): return NUMBER", True),
+        ("from moot import field as on\nclass Two:\n    @on.message\n    def go(self): return NUMBER", True),
+        ("on = Row\nclass Two:\n    @on.message\n    def go(self): return NUMBER", True),
+    ],
+)
+def test_a_function_counts_only_if_an_export_may_reach_it(code, counts):
+    before, after = (fingerprints_of(from_source(SOURCE + code.replace("NUMBER", number))) for number in "12")
+    assert (before.exports != after.exports) is counts
+    assert before.code != after.code
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [("A = 1 + 2", "A = 1 - 2"), ("A = [[1], 2]", "A = [[1, 2]]"), ("A = [[], 1]", "A = [[1]]")]
+)
+def test_the_structure_of_an_expression_counts(old, new):
+    assert fingerprints_of(from_source(SOURCE + old)).exports != fingerprints_of(from_source(SOURCE + new)).exports
+
+
+def test_only_bundles_with_an_aggregate_in_some_module_have_a_separate_fingerprint_for_exports():
+    plain = from_source("LIMIT = 5")
+    assert len(set(fingerprints_of(plain))) == 1
+    assert len(set(fingerprints_of(with_file(plain, "boxes.py", SOURCE.encode())))) == 2
+
+
+def test_the_other_files_of_a_manifest_count_for_its_code_but_not_for_its_exports():
+    bundle = Bundle("document", (("box.wasm", b"1"), ("document.json", b'{"module": "box.wasm"}')))
+    before, after = (manifest_fingerprints(with_file(bundle, "box.wasm.map", content)) for content in (b"1", b"2"))
+    assert (before.code == after.code, before.exports == after.exports) == (False, True)
+
+
+def test_a_program_has_the_fingerprints_of_its_bundle():
+    source = SOURCE + "# not loaded before"
+    assert loaded(source).fingerprints == fingerprints_of(from_source(source, name="document").pinned(FORMAT))

@@ -93,6 +93,7 @@ def deploy(header, body):
             "await ctx.send(Ticket.note, 'a')\nif self.is_agent(ctx.sender):\n    await ctx.sleep(SOON)",
             "remind -> is_agent",
         ),
+        (FLOW, "await ctx.sleep(SOON)\nself.notes = ''\nself.is_agent(ctx.sender)", "remind -> is_agent"),
         (FLOW, "while self.org:\n    await ctx.until(ctx.now)\n    self.is_agent(ctx.sender)", "remind -> is_agent"),
     ],
 )
@@ -109,7 +110,9 @@ def test_the_finding_names_the_place_and_the_calls(header, body, path):
         (ALARM, "ctx.send(Ticket.note, 'other')"),
         (ALARM, "ctx.cancel(self.ring)"),
         (ALARM, "Card().is_agent(ctx.sender)"),
+        (ALARM, "self.ring(ctx)"),
         (FLOW, "await self.review(ctx)"),
+        (FLOW, "if self.org:\n    await ctx.sleep(SOON)\nself.check(ctx.sender)"),
         (FLOW, "if self.org:\n    await ctx.sleep(SOON)\nelse:\n    self.check(ctx.sender)"),
     ],
 )

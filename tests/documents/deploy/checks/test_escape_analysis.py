@@ -52,12 +52,27 @@ def found(lines: list[str]) -> tuple[ast.FunctionDef, set[int]]:
         "if p.kids: p.kids.pop(); s.rows.append(p)",
         "x = Part(); x.n = 1; s.rows.append(x)",
         "x = copy(s.rows[0]); x.n += 1; s.rows.append(x)",
+        "x = Part(); f = lambda: 0; x.n = 1; s.rows.append(x)",
         "for k in p.kids: k.n = 0",
         "for i in range(3): x = Part(i); x.n = 1; s.rows.append(x)",
     ],
 )
 def test_changes_of_new_records_are_found(text: str) -> None:
     assert found([text])[1] == {HEAD.count("\n") + 1}
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "s.rows.append(p); p.n = 1",
+        "s.rows.append(p); p.n = 1; s.rows.append(p)",
+        "s.rows.append(p); p.twin.n = 1",
+        "x = s.best = Part(); x.n = 1",
+        "x = s.find(); x.n = 1",
+    ],
+)
+def test_changes_of_records_that_may_be_stored_are_not_found(text: str) -> None:
+    assert found([text])[1] == set()
 
 
 STEPS = [

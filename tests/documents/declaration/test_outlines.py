@@ -1,0 +1,88 @@
+"""Tests for what an aggregate's outline says about its outlets and audiences, and for the limits of its declaration."""
+
+from textwrap import indent
+
+import pytest
+
+from cluster.documents.declaration.aggregates import AGGREGATES_MAX, decode_outline
+from cluster.documents.declaration.scopes import may_have_scope
+from cluster.documents.deploy.edition_changes import CHANGES
+from cluster.errors import InvalidBundle
+from tests.documents.conftest import deployed, loaded
+
+SOURCE = """from moot import Aggregate, Document, Principal, Record, anyone, measure, read
+class Row(Record):
+    team: str
+    size: int
+    owner: Principal
+class Box(Document):
+    gate = anyone
+    @read.policy
+    def sees(self, who: Principal) -> bool: ...
+    @read.export
+    def row(self) -> Row: ...
+{}
+class Boxes(Aggregate, source=Box.row):
+    gate = anyone
+"""
+LISTING = "    @read.listing\n    def lists(self, who: Principal) -> bool: ..."
+OPEN = "every = measure.index()\n"
+OWNED = "mine = measure.index(of='owner', words='team')\n"
+COUNT = "count = measure.count()\n"
+
+
+def program(measures, listing="", format=8):
+    return loaded(SOURCE.format(listing) + indent(measures, "    "), format=format)
+
+
+def boxes(measures, listing=""):
+    return program(measures, listing).aggregates["Boxes"]
+
+
+def test_only_the_indexes_without_owners_are_public():
+    both = boxes(OPEN + OWNED)
+    assert decode_outline(both.outline).public_indexes == {both.indexes["every"].id}
+    assert (both.names_readers, boxes(OPEN).names_readers) == (True, False)
+
+
+def test_only_a_feed_needs_the_audience_of_the_listing():
+    listed = boxes(COUNT, LISTING)
+    unlisted = boxes(COUNT)
+    assert [listed.includes(unlisted.outline, feed=feed) for feed in (False, True)] == [True, False]
+    assert unlisted.includes(listed.outline, feed=True)
+
+
+@pytest.mark.parametrize(
+    ("measures", "listing", "changes"),
+    [(OWNED, LISTING, 2), (OWNED, "", 1), (OPEN + OWNED, LISTING, 1), (OWNED + COUNT, LISTING, 1), (OPEN, LISTING, 0)],
+)
+def test_edition_0_7_changes_only_searches_and_counts_that_a_listing_revealed(measures, listing, changes):
+    code = program(measures, listing, 6)
+    affecting = [each for each in CHANGES if "Chinese" in each.what or "`listing` admits" in each.what]
+    assert sum(bool(each.affected_lines(code)) for each in affecting) == changes
+
+
+@pytest.mark.parametrize("measure", ["index(scope='team')", "index(allow=Box.sees)", "count(scope='team')"])
+def test_a_scope_needs_both_options(measure):
+    with pytest.raises(InvalidBundle, match="needs both"):
+        program(f"some = measure.{measure}")
+
+
+def test_a_bundle_may_have_a_scope_only_if_it_names_a_measure_and_a_scope():
+    assert [may_have_scope(each) for each in (b"measure", b"scope", b"measure.count(scope=")] == [False, False, True]
+
+
+def test_an_index_whose_policy_could_belong_to_two_spaces_is_reported_and_not_deployable():
+    heirs = "class A(Box, space='a'):\n    pass\nclass B(Box, space='b'):\n    pass\nEITHER = (A.sees, B.sees)"
+    source = SOURCE.format(heirs) + "    some = measure.index(scope='team', allow=EITHER[0])"
+    (exposure,) = loaded(source, entry="document:Box").declaration.exposures
+    assert exposure.endswith("allow= could mean A.sees or B.sees, so the index admits nobody")
+    with pytest.raises(InvalidBundle, match="could mean"):
+        deployed(source, "document:Box")
+
+
+def test_a_class_has_a_limited_number_of_aggregates():
+    others = [f"class More{at}(Aggregate, source=Box.row):\n    gate = anyone\n    {COUNT}" for at in range(AGGREGATES_MAX)]
+    assert len(program(COUNT, "".join(others[1:])).aggregates) == AGGREGATES_MAX
+    with pytest.raises(InvalidBundle, match=f"more than {AGGREGATES_MAX} aggregates"):
+        program(COUNT, "".join(others))

@@ -1,0 +1,47 @@
+"""Tests for what the declaration of a manifest receives from the other files of its bundle."""
+
+import json
+import sys
+
+import pytest
+
+pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
+
+from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.deploy.fingerprints.hashing import manifest_fingerprints
+from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.wasm_loading import read_schema
+from cluster.documents.edition_rules import STRICT_SOURCE_MAPS
+from cluster.errors import InvalidBundle
+from tests.documents.wasm.auctions import ECHO, compiled
+
+MANIFEST = {"document": "Box", "module": "box.wasm", "gate": "anyone", "exports": {"size": {"result": "int"}}}
+UNKNOWN = {"source": "../box.ts", "line": 3, "reason": "there is no option alow"}
+
+
+def bundle(manifest, *files):
+    return Bundle("document", (("box.wasm", compiled(ECHO)), ("document.json", json.dumps(manifest).encode()), *files))
+
+
+def test_an_unknown_option_is_an_error_with_a_pin_to_edition_0_5_and_otherwise_a_warning():
+    source_map = {"sources": [], "mappings": "", "x_moot_unknown_options": [UNKNOWN]}
+    files = bundle(MANIFEST, ("document.json.map", json.dumps(source_map).encode()))
+    declaration = BundleLoader().load(files.encode()).declaration
+    assert [doubt.startswith("box.ts:3: ") for doubt in declaration.doubts] == [True]
+    assert (declaration.documents, declaration.fingerprints) == ((declaration.cls,), manifest_fingerprints(files))
+    with pytest.raises(InvalidBundle, match="there is no option alow"):
+        BundleLoader().load(files.pinned(STRICT_SOURCE_MAPS).encode())
+
+
+@pytest.mark.parametrize("links", [{}, {"peer": {"export": "size"}}])
+def test_a_schema_is_read_without_leaving_a_module_registered(links):
+    before = set(sys.modules)
+    assert read_schema(bundle(MANIFEST | {"links": links}))["document"] == "Box"
+    assert [name for name in sys.modules.keys() - before if name.endswith(".document")] == []
+
+
+def test_a_body_with_a_table_is_reported():
+    route = {"method": "POST", "path": "/rows", "body": "Table[Row]"}
+    files = bundle(MANIFEST | {"records": {"Row": {"n": "int"}}, "routes": {"post": route}})
+    (warning,) = BundleLoader().load(files.encode()).warnings()
+    assert "body: " in warning

@@ -1,0 +1,201 @@
+"""Tests for what survives an await in format 4, which changed the rules of flows, and in format 3, which must replay."""
+
+from textwrap import indent
+
+import msgspec
+import pytest
+
+from cluster.documents.edition_rules import FLOW_VARIABLES, FLOWS, HELD_ANSWERS
+from cluster.documents.runtime import ANSWER_CHANNEL, UPGRADE_CHANNEL, Code, Invocation
+from cluster.errors import InvalidBundle
+from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import Stage, loaded
+
+ANN = Principal("ann", "acme")
+HEAD = """
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from moot import Cancelled, Command, Document, Record, anyone, field, on
+SECOND, DAY = timedelta(seconds=1), timedelta(days=1)
+class Home(Record):
+    city: str
+class Cart(Record):
+    lines: list[str]
+    home: Home
+    prices: dict[str, list[float]] = field.public()
+@dataclass(frozen=True)
+class Slot:
+    begins: datetime
+class Shop(Document):
+    gate = anyone
+    log: list[str] = field.public()
+    home: Home | None = field.private(None)
+    homes: list[Home] = field.private()
+    is_broken: bool = field.private(False)
+    flow_id: str = field.private("")
+    @on.message
+    def begin(self, ctx: Command, is_broken: bool = False) -> None:
+        self.is_broken = is_broken
+        self.flow_id = ctx.start(self.flow)
+    @on.message
+    def mend(self, ctx: Command, cancels: bool = False) -> None:
+        self.is_broken = False
+        if cancels:
+            ctx.cancel(self.flow_id)
+"""
+HELPERS = {
+    "add": "(self, ctx: Command, xs: list[str], fails: bool = False) -> None:\n"
+    "    await ctx.sleep(SECOND * (1 + fails))\n    xs.append('x')\n    if fails:\n        raise LookupError()",
+    "same": "(self, ctx: Command, value: list[str]) -> list[str]:\n    return value",
+    "own": "(self, ctx: Command) -> Home | None:\n    return self.home",
+    "pay": "(self, ctx: Command) -> None:\n    receipt = await ctx.ask(ctx.sender, 'pay', str, within=DAY)\n"
+    "    assert not self.is_broken\n    self.log.append(receipt.value)",
+}
+
+
+def source(body):
+    flows = {name: text for name, text in HELPERS.items() if f"self.{name}(" in body or f"self.{name}," in body}
+    flows["flow"] = "(self, ctx: Command) -> None:\n" + indent(body.replace("WAIT", "await ctx.sleep(SECOND)"), "    ")
+    return HEAD + "".join(indent(f"async def {name}{text}\n", "    ") for name, text in flows.items())
+
+
+def begun(body, format, **arguments):
+    shop = Stage(source(body), format=format)
+    shop.create()
+    return shop, shop.run("begin", now_ms=0, **arguments)
+
+
+def fire_until(shop, now_ms):
+    """Fire the earliest command that is due, if any, and return its outcome in a list."""
+    return [shop.fire(due.channel, due.payload, ANN, now_ms) for due in shop.instance.pending.due(now_ms, 1)]
+
+
+def result(body, format):
+    """What a flow has logged after three seconds, or else its first error."""
+    shop, first = begun(body, format)
+    outcomes = [first, *(each for now_ms in (1_000, 2_000, 3_000) for each in fire_until(shop, now_ms))]
+    return next((each.error for each in outcomes if each.error), " ".join(shop.view()["log"]))
+
+
+CART = "cart = Cart(['tea'], Home('Oslo'))\n"
+ELEMENT = "self.homes.append(Home('A'))\ncart = Cart([], self.homes[0])\n"
+RAISING = "try:\n    await ctx.all(self.add(ctx, xs), self.add(ctx, [], True))\nexcept LookupError:\n    WAIT"
+CASES = {
+    "a part of a record": (f"{CART}xs = cart.lines\nWAIT\nxs.append('x')", "cart.lines", "['tea']", "['tea', 'x']"),
+    "a typed list": (f"{CART}xs = cart.prices.setdefault('a', [])\nWAIT\nxs.append(1)", "xs", "[1]", "[1.0]"),
+    "a local time": ("slot = Slot(datetime(2030, 1, 1, 21, tzinfo=timezone(DAY / 4)))\nWAIT", "slot.begins.hour", "15", "21"),
+    "state in a record": (
+        "self.home = Home('A')\ncart = Cart([], self.home)\nWAIT\ncart.home.city = 'B'",
+        "self.home.city",
+        "'A'",
+        "'B'",
+    ),
+    "an argument": ("xs = []\nawait self.add(ctx, xs)", "xs", "[]", "['x']"),
+    "an argument in a group": ("xs = []\nawait ctx.all(self.add(ctx, xs), ctx.sleep(SECOND * 2))", "xs", "[]", "['x']"),
+    "an argument of a group that raises": (f"xs = []\n{RAISING}", "xs", "[]", "['x']"),
+    "an early result": (
+        "xs = ['a']\nys, _ = await ctx.all(self.same(ctx, xs), ctx.sleep(SECOND))",
+        "xs + ys",
+        None,
+        "['a', 'a']",
+    ),
+    "only early results": ("xs = await ctx.all([self.same(ctx, [each]) for each in 'ab'])", "xs", None, "[['a'], ['b']]"),
+    "an element in a record": (f"{ELEMENT}WAIT", "cart.home.city", "'A'", "'A'"),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_an_await_preserves_the_meaning_of_variables_from_format_4_on(case):
+    body, shown, before, after = CASES[case]
+    body += f"\nself.log.append(repr({shown}))"
+    assert result(body, FLOW_VARIABLES) == after
+    if before is not None:
+        assert result(body, FLOWS) == before
+
+
+@pytest.mark.parametrize(
+    ("body", "error"),
+    [
+        ("self.homes.append(Home('A'))\nhomes = [self.homes[0]][:]\nWAIT\nlen(homes)", "cannot be kept across an await"),
+        (f"{ELEMENT}WAIT\ncart.home.city = 'B'", "would be lost"),
+        ("xs = list()\nawait ctx.all(self.add(ctx, xs), self.add(ctx, xs))", "would be lost"),
+    ],
+)
+def test_a_flow_fails_if_it_would_lose_a_change(body, error):
+    assert error in result(body, FLOW_VARIABLES)
+
+
+def test_a_visible_lost_change_is_an_error_with_a_pin_and_a_warning_without():
+    code = source("xs = []\nctx.start(self.add, xs)\nWAIT\nself.log = xs")
+    assert loaded(code, format=FLOWS).declaration.doubts == []
+    with pytest.raises(InvalidBundle, match="add changes its own copy of xs"):
+        loaded(code, format=FLOW_VARIABLES)
+    (doubt,) = loaded(code, format=None).declaration.doubts
+    assert "add changes its own copy of xs" in doubt
+
+
+def test_a_branch_that_ends_at_once_cancels_only_the_other_branches():
+    body = "await ctx.first(ctx.sleep(DAY), self.same(ctx, []), ctx.ask(ctx.sender, 1, int, within=DAY))"
+    shop, outcome = begun(body, FLOW_VARIABLES)
+    assert (outcome.code, shop.instance.pending.due_ms) == (Code.OK, None)
+
+
+def test_an_early_result_still_refers_to_its_field_after_a_rename():
+    body = "self.home = Home('A')\nhome, _ = await ctx.all(self.own(ctx), ctx.sleep(SECOND))\nself.log.append(home.city)"
+    shop, _ = begun(body, FLOW_VARIABLES)
+    renamed = (
+        source(body)
+        .replace("self.home", "self.seat")
+        .replace("home: Home | None = field.private(None", "seat: Home | None = field.private(None, was='home'")
+    )
+    upgrade = Invocation(UPGRADE_CHANNEL, b"{}", ANN, 0, bytes(32), 3)
+    program = loaded(renamed, format=FLOW_VARIABLES)
+    shop.instance, _ = program.upgrade(DocumentId("stage", "one"), shop.instance.dump(), shop.program, upgrade)
+    fire_until(shop, 1_000)
+    assert shop.view()["log"] == ["A"]
+
+
+def answer(shop, value):
+    alice = Principal("alice", "acme")
+    ask = shop.instance.pending.open_asks(alice)[0]
+    return shop.fire(ANSWER_CHANNEL, msgspec.json.encode({"ask": ask.id, "value": value}), alice, 0)
+
+
+def paid(body, format):
+    """A shop whose flow has failed with the answer r17."""
+    shop, _ = begun(body, format, is_broken=True)
+    assert answer(shop, "r17").code is Code.FAILED
+    return shop
+
+
+@pytest.mark.parametrize(("format", "log"), [(FLOWS, []), (HELD_ANSWERS, ["r17"])])
+@pytest.mark.parametrize("body", ["await self.pay(ctx)", HELPERS["pay"].partition("\n")[2].replace("    ", "")])
+def test_a_cancelled_flow_first_consumes_its_answer(body, format, log):
+    shop = paid(body, format)
+    assert ("-answers" in shop.program.declaration.fields) is bool(log)
+    shop.answer("mend", cancels=True)
+    assert shop.view()["log"] == log
+
+
+@pytest.mark.parametrize(("format", "log"), [(FLOWS, ["1"]), (HELD_ANSWERS, ["r17", "0"])])
+def test_a_time_limit_waits_for_an_answer_that_arrived_in_time(format, log):
+    shop = paid("place, _ = await ctx.first(self.pay(ctx), ctx.sleep(SECOND / 1000))\nself.log.append(str(place))", format)
+    shop.answer("mend")
+    fire_until(shop, 1)
+    assert shop.view()["log"] == log
+
+
+@pytest.mark.parametrize(("format", "log"), [(FLOWS, ["r18"]), (HELD_ANSWERS, [])])
+def test_an_answer_that_would_lose_a_race_is_refused(format, log):
+    shop = paid("await ctx.first(self.pay(ctx), self.pay(ctx))", format)
+    shop.answer("mend")
+    assert answer(shop, "r18").code is (Code.OK if log else Code.REFUSED)
+    assert shop.view()["log"] == log
+
+
+def test_a_branch_that_raises_lets_the_others_consume_their_answers():
+    body = "try:\n    await ctx.all(self.pay(ctx), self.add(ctx, [], True))\nexcept LookupError:\n    self.log.append('raised')"
+    shop = paid(body, HELD_ANSWERS)
+    shop.answer("mend")
+    fire_until(shop, 2_000)
+    assert shop.view()["log"] == ["r17", "raised"]
