@@ -10,11 +10,15 @@ import pytest
 
 from cluster.documents import edition_rules as rules
 from cluster.documents.canonical_json import SMALL_BYTES
+from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.checks import lint
 from cluster.documents.execution.copied_state import alarms_in
+from cluster.documents.local_time.rules import RULES_FILE
 from cluster.documents.meter import METER
 from cluster.documents.portable import attributes
 from cluster.documents.runtime import HTTP_CHANNEL, Code, Settings
+from cluster.documents.state.values.blob import HASH_DIGITS, UPLOAD_DIGITS
+from cluster.documents.state.values.table import SentTableType
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import Stage, loaded
 
@@ -57,12 +61,13 @@ def verdict(code, format):
 
 
 NEWLY_REJECTED = [
+    (rules.FROZEN_DEFAULTS, source(top="class Box:\n    def __call__(self, seen=iter([])): ..."), "module-mutable: Box"),
     (rules.PRIVACY_CHECKS, source("n: ClassVar[int] = field.private(0)"), "would be ignored"),
     (rules.DECLARATION_CHECKS, source(bases="Document, version=True"), "must be a positive integer"),
     (rules.DECLARATION_CHECKS, source("owner: Principal"), "field owner has no default"),
     (rules.DECLARATION_CHECKS, source("def __init__(self) -> None: ..."), "__init__ is never called"),
     (rules.DECLARATION_CHECKS, source("rows: Table[Row] = field.public(key='n')", ROW), "see its row keys"),
-    (rules.DECLARATION_CHECKS, source(top=f"@dataclass(repr=False)\n{ROW}"), "construct: "),
+    (rules.DECLARATION_CHECKS, source(top=f"@dataclass(repr=False)\n{ROW}"), "remove @dataclass"),
     (rules.DECLARATION_CHECKS, source(top=f"{ROW}    def __init__(self) -> None: ..."), "does not call super().__init__()"),
     (
         rules.DECLARATION_CHECKS,
@@ -91,6 +96,7 @@ NEWLY_REJECTED = [
     ),
 ]
 NEWLY_ACCEPTED = [
+    (rules.EXTENDED_SYNTAX, source(top="type Cents = int"), "invalid Python 3.11"),
     (rules.FROZEN_CONSTANTS, source(top="@dataclass\nclass No(Refused):\n    n: int"), "No.__repr__"),
     (rules.EXTENDED_SYNTAX, source(top="NAMES = ['ann']"), "module-mutable"),
     (rules.EXTENDED_SYNTAX, source(top="class Box:\n    def fill(self):\n        self._n = 1"), "_n"),
@@ -344,8 +350,9 @@ def test_an_inner_decorator_takes_effect(format, names):
 def test_an_inherited_message_belongs_to_the_class_that_names_it():
     top = "class Base(Document, space='bases'):\n    @on.message\n    def take(self, ctx: Command) -> None: ...\n"
     top += "class Purse(Base, space='purses'):\n    pass\n"
-    program = loaded(source(top=top), entry="document:Stage", format=rules.STACKED_DECORATORS)
-    assert program.classes["Purse"].take.__qualname__ == "Purse.take"
+    program = loaded(source(top=top + "TAKE = Purse.take"), entry="document:Stage", format=rules.STACKED_DECORATORS)
+    ((module, _),) = program.sources
+    assert module.TAKE.__qualname__ == "Purse.take"
 
 
 @pytest.mark.parametrize(("format", "view"), [(rules.MIXIN_FIELDS - 1, {"n": 1}), (rules.MIXIN_FIELDS, {"n": 2})])
@@ -477,3 +484,61 @@ def test_presence_with_a_policy_is_mutual(format, names):
 
 def test_a_decorator_explains_that_it_needs_a_function():
     assert "can only decorate a function" in verdict(source("n = read.view(5)"), rules.DECLARATION_CHECKS)
+
+
+@pytest.mark.parametrize(
+    ("format", "code", "reason"),
+    [
+        (rules.IDENTITY_CLAIMS - 1, handler("return timezone"), "write `from datetime import timezone`"),
+        (rules.IDENTITY_CLAIMS, handler("return Identity"), "import Identity`"),
+        (rules.IDENTITY_CLAIMS - 1, source("@on.identify\ndef admit(self, ctx: Command) -> None: ..."), "edition 0.7"),
+        (rules.EXTENDED_SYNTAX, handler("NAMES.append('x')", top="NAMES = []"), "NAMES is a constant that all documents share"),
+        (rules.EXTENDED_SYNTAX, source(top="NAMES = (each for each in 'ab')"), "this mutable value would be shared"),
+        (rules.EXTENDED_SYNTAX, handler("return self.here", "here: Presence[Row] = field.public()\n", ROW), "is not logged"),
+        (rules.EXTENDED_SYNTAX, handler("return ctx._seed", top="class Box:\n    _seed: int = 0"), "_seed"),
+    ],
+)
+def test_a_finding_has_the_advice_of_its_format(format, code, reason):
+    assert reason in verdict(code, format)
+
+
+def test_a_mixin_declares_fields():
+    code = source(
+        top="class Named:\n    names: list[str] = field.public(['ann'])\n    seen: list[str] = []", bases="Named, Document"
+    )
+    assert created(code, rules.MIXIN_FIELDS).view() == {"names": ["ann"]}
+
+
+def test_a_mutable_default_is_frozen_instead_of_rejected():
+    top = "class Box:\n    def __call__(self, seen='a'.split()):\n        seen.append(1)"
+    assert "TypeError" in told(created(handler("return Box()()", top=top), rules.FROZEN_DEFAULTS).run("go"))
+
+
+def test_an_answer_can_be_a_table():
+    code = source(ANSWER.replace("int", "Table[Row]"), "class Row(Record):\n    n: int")
+    (parameter,) = loaded(code, format=rules.TABLE_RESULTS).declaration.answers["got"].parameters
+    assert isinstance(parameter.type, SentTableType)
+
+
+@pytest.mark.parametrize(("format", "count"), [(rules.REDACTION_BY_TYPE - 1, 1), (rules.REDACTION_BY_TYPE, 0)])
+def test_only_the_first_format_identifies_records_in_answers_by_their_fields(format, count):
+    assert len(loaded(source(top=ROW), format=format).answers.records) == count
+
+
+def test_time_zone_rules_are_read_from_their_first_format_on():
+    bundle = Bundle("document", ((RULES_FILE, b"invalid"),))
+    assert not bundle.pinned(rules.LOCAL_TIME - 1).zones().rules
+    with pytest.raises(InvalidBundle, match="time zone rules"):
+        bundle.pinned(rules.LOCAL_TIME).zones()
+
+
+def test_assigning_the_sender_is_an_exposure_only_in_older_formats():
+    code = handler("ctx.sender = ctx.sender", top=f"{OTHER}    n: int = field.visible(sees, 0)")
+    programs = [loaded(code, format=format) for format in (rules.PRIVACY_CHECKS - 1, rules.PRIVACY_CHECKS)]
+    assert [len(each.declaration.exposures) for each in programs] == [1, 0]
+
+
+def test_a_message_with_a_blob_accepts_a_reference_to_an_upload():
+    program = loaded(source("@on.message\ndef put(self, ctx: Command, file: Blob) -> None: ..."), format=rules.FILE_UPLOADS)
+    file = {"hash": "a" * HASH_DIGITS, "size": 9_000_000, "media_type": "text/plain", "upload": "b" * UPLOAD_DIGITS}
+    assert json.loads(program.check("put", json.dumps({"file": file}).encode())) == {"file": file}

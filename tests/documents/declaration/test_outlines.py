@@ -4,7 +4,7 @@ from textwrap import indent
 
 import pytest
 
-from cluster.documents.declaration.aggregates import AGGREGATES_MAX, decode_outline
+from cluster.documents.declaration.aggregates import AGGREGATES_MAX, COUNTED_BYTES_MAX, EXPORT_BYTES_MAX, decode_outline
 from cluster.documents.declaration.scopes import may_have_scope
 from cluster.documents.deploy.edition_changes import CHANGES
 from cluster.errors import InvalidBundle
@@ -86,3 +86,19 @@ def test_a_class_has_a_limited_number_of_aggregates():
     assert len(program(COUNT, "".join(others[1:])).aggregates) == AGGREGATES_MAX
     with pytest.raises(InvalidBundle, match=f"more than {AGGREGATES_MAX} aggregates"):
         program(COUNT, "".join(others))
+
+
+def test_a_top_that_shows_fields_lowers_the_size_limit_of_an_indexed_export():
+    limits = [
+        list(program(OPEN + COUNT + top).declaration.indexed.values()) for top in ("", "best = measure.top(3, by='size')")
+    ]
+    assert limits == [[EXPORT_BYTES_MAX], [COUNTED_BYTES_MAX]]
+
+
+def test_an_outline_includes_an_index_although_its_other_outlets_differ():
+    closed = SOURCE.format("").replace(
+        "Box.row):\n    gate = anyone", "Box.row):\n    @read.gate\n    def enter(self, who: Principal) -> bool: ..."
+    )
+    versions = [loaded(closed + indent(each, "    ")).aggregates["Boxes"] for each in (OPEN, OPEN + OWNED)]
+    assert versions[1].includes(versions[0].outline, "every")
+    assert not versions[1].includes(versions[0].outline, "mine")

@@ -76,3 +76,8 @@ def test_a_stale_rename_does_not_hide_the_record_of_a_field_that_kept_its_name()
     later = loaded(SOURCE.format(note=fields("body=text", "str", "'', "), card="pass", board=boards[0])).declaration
     earlier = loaded(SOURCE.format(note=fields("text", "str", "'', "), card="pass", board=boards[1])).declaration
     assert renames_along([later, earlier], [earlier])[owner_of("Note", "Note")] == {"text": "body"}
+
+
+def test_a_field_that_becomes_a_record_has_no_renames_inside():
+    record = loaded(SOURCE.format(note="pass", card=fields("n", "int", "0, "), board="a: Card | None = None")).declaration
+    assert renames_along([record, flat("a")], [flat("a")]) == {}

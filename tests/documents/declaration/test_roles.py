@@ -35,7 +35,7 @@ def check(self, ctx: Command, org: str, who: Principal) -> bool:
 @on.message
 def skip(self, ctx: Command, org: str, who: Principal) -> bool:
     self.org = org
-    return bool(who)
+    return self.helper(who)
 @read.policy
 def may_close(self, who: Principal) -> bool:
     return not self.is_staff(who)
@@ -167,3 +167,38 @@ def test_a_role_that_decides_on_an_export_is_reported_at_its_own_line():
     export = "@read.export(to=is_staff)\ndef size(self) -> int: ...\n"
     with pytest.raises(InvalidBundle, match=f"^document.py:{FIRST_LINE}: role: the to= policy"):
         deployed(SOURCE + indent(ROLE + export, "    "), "document:Ticket")
+
+
+def test_asking_for_a_verdict_costs_steps(ticket):
+    check(ticket, "", ANN)
+    payload = b'{"org":"","who":"ann@acme"}'
+    asking, skipping = (
+        ticket.run(Invocation(name, payload, ANN, 0, bytes(32), 2)).steps
+        for name in (
+            "check",
+            "skip",
+        )
+    )
+    assert asking > skipping
+
+
+def test_the_senders_verdicts_end_with_the_command(ticket):
+    assert check(ticket, "acme", ANN).answer == b"true"
+    with pytest.raises(LookupError):
+        ticket.document.is_staff(ANN)
+
+
+def test_a_role_that_only_the_asked_class_declares_is_found_through_a_scope():
+    org = SOURCE.replace(
+        "gate = anyone", "@read.gate\n    def enter(self, who: Principal) -> bool: return self.is_boss(who)", 1
+    )
+    org = org.replace("class Ticket", "    firm: str = ''\n    is_boss = read.policy_of(is_agent, key='firm')\nclass Ticket")
+    scope = """    @read.export
+    def row(self) -> Row: ...
+class Rows(Aggregate, source=Ticket.row):
+    gate = anyone
+    some = measure.count(scope="org", allow=Org.is_agent)
+"""
+    head = "from moot import Aggregate, Record, measure\nclass Row(Record):\n    org: str\n"
+    with pytest.raises(InvalidBundle, match=r"role: .* needs it here: enter"):
+        deployed(head + org + scope, "document:Ticket")

@@ -47,3 +47,9 @@ def test_a_package_runs_before_its_modules():
 def test_a_directory_without_an_init_file_is_a_package():
     files = {"box.py": b"from tools.parts import N\n" + DOCUMENT, "tools/parts.py": b"N = 1", "too.py": b"from box import Box"}
     assert load(files, FULL_METERING).declaration.cls.__name__ == "Box"
+
+
+def test_a_missing_class_is_an_error_and_not_a_choice_among_classes():
+    with pytest.raises(InvalidBundle, match="there is no document class Crate") as raised:
+        BundleLoader().load(Bundle("box:Crate", (("box.py", DOCUMENT),)).encode())
+    assert "classes" not in raised.value.details

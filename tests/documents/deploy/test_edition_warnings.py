@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from cluster.documents.deploy.bundle import EXAMPLE_FILE, FORMAT, from_path, from_source
+from cluster.documents.deploy.bundle import EXAMPLE_FILE, FORMAT, Bundle, from_path, from_source
 from cluster.documents.deploy.checks.link_check import may_link
 from cluster.documents.deploy.checks.omitted_files import omission_warnings
 from cluster.documents.deploy.edition_changes import CHANGES
@@ -13,7 +13,7 @@ from cluster.documents.deploy.editions import ignored_pins_in
 from cluster.documents.deploy.fingerprints import examples
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.project import check_keys
-from cluster.documents.edition_rules import ALL_SERVABLE_FILES, REVISED_BASES, STRICT_PROJECT_KEYS
+from cluster.documents.edition_rules import ALL_SERVABLE_FILES, REVISED_BASES, STRICT_BASES, STRICT_PROJECT_KEYS
 from cluster.errors import InvalidBundle
 
 HEAD = """from moot import Aggregate, Command, Document, Principal, Record, anyone, field, link, measure, on, read
@@ -96,8 +96,7 @@ def test_unpinned_code_has_the_revised_bases_but_no_other_rule_of_that_edition()
 
 def test_a_pin_changes_only_the_bases():
     content = b"\n_HAS_0_5_RULES = False\n"
-    bundle = from_source("", name="room")
-    pinned = type(bundle)("room", (("moot/yjs/ydocument.py", content), ("room.py", content))).pinned(5)
+    pinned = Bundle("room", (("moot/yjs/ydocument.py", content), ("room.py", content))).pinned(5)
     assert [path for path, each in pinned.files if b"True" in each] == ["moot/yjs/ydocument.py"]
 
 
@@ -148,3 +147,18 @@ def test_an_example_is_recognized_by_its_mark_or_by_the_hash_of_an_earlier_relea
 
 def test_a_bundle_that_mentions_no_link_or_role_has_none():
     assert [may_link(each) for each in (b"plain", b"link", b"policy_of", b"roles")] == [False, True, True, True]
+
+
+@pytest.mark.parametrize(("pin", "is_strict"), [(STRICT_BASES - 1, False), (STRICT_BASES, True)])
+def test_the_open_default_of_a_base_is_undeployable_from_edition_0_6_on(pin, is_strict):
+    base = b"from moot import Document\nclass YDocument(Document):\n    def may_read(self, who): return True\n"
+    note = b"from moot import anyone\nfrom moot.yjs.ydocument import YDocument\nclass Note(YDocument):\n    gate = anyone\n"
+    bundle = Bundle("note", (("moot/yjs/ydocument.py", base), ("note.py", note))).pinned(pin)
+    findings = BundleLoader().load(bundle.encode()).declaration.undeployable
+    assert ["does not override may_read" in each.reason for each in findings] == [True] * is_strict
+
+
+def test_a_link_to_the_export_of_a_base_with_a_space_is_reported():
+    source = HEAD.format(options=", space='rooms'") + "class Hall(Room, space='halls'):\n" + LINK.replace("(row", "(Room.row")
+    (warning,) = BundleLoader().load(from_source(source, name="room").encode()).warnings()
+    assert "reads the document's own space, and not rooms" in warning

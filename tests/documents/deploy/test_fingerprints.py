@@ -146,7 +146,14 @@ def test_a_function_counts_only_if_an_export_may_reach_it(code, counts):
 
 
 @pytest.mark.parametrize(
-    ("old", "new"), [("A = 1 + 2", "A = 1 - 2"), ("A = [[1], 2]", "A = [[1, 2]]"), ("A = [[], 1]", "A = [[1]]")]
+    ("old", "new"),
+    [
+        ("A = 1 + 2", "A = 1 - 2"),
+        ("A = [[1], 2]", "A = [[1, 2]]"),
+        ("A = f(*a, b)", "A = f(a, *b)"),
+        ("A = {1: 2}", "A = {2: 1}"),
+        ("def g(a, /): pass\nA = g", "def g(a): pass\nA = g"),
+    ],
 )
 def test_the_structure_of_an_expression_counts(old, new):
     assert fingerprints_of(from_source(SOURCE + old)).exports != fingerprints_of(from_source(SOURCE + new)).exports

@@ -2,6 +2,7 @@
 
 import json
 import sys
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,7 +11,7 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.fingerprints.hashing import manifest_fingerprints
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.deploy.wasm_loading import read_schema
+from cluster.documents.deploy.wasm_loading import CompiledManifest, load_manifest, read_schema
 from cluster.documents.edition_rules import STRICT_SOURCE_MAPS
 from cluster.errors import InvalidBundle
 from tests.documents.wasm.auctions import ECHO, compiled
@@ -45,3 +46,16 @@ def test_a_body_with_a_table_is_reported():
     files = bundle(MANIFEST | {"records": {"Row": {"n": "int"}}, "routes": {"post": route}})
     (warning,) = BundleLoader().load(files.encode()).warnings()
     assert "body: " in warning
+
+
+def test_a_chat_that_release_0_5_built_without_its_policy_is_reported():
+    manifest = {"document": "Chat", "module": "chat.js", "gate": "anyone", "messages": {"decide": {}, "claim_reply": {}}}
+    files = {
+        "chat.js": b"(text) => { const parts = chatHandlers(chat, {}); }",
+        "document.json": json.dumps(manifest).encode(),
+        "document.json.map": b'{"sources": [], "mappings": ""}',
+    }
+    guest = Mock(engine="")
+    module, declaration = load_manifest(CompiledManifest(Bundle("document", tuple(files.items())), b"chat", guest), {})
+    module.discard()
+    assert ["chatHandlers has no mayChat" in each for each in declaration.exposures] == [True]

@@ -1,6 +1,7 @@
 """Tests that the leader measures what defaults add to every kind of input, before it logs the command."""
 
 import json
+from contextlib import nullcontext
 
 import pytest
 
@@ -66,3 +67,12 @@ def test_a_repair_is_measured_by_the_type_at_its_path(path, value, monkeypatch):
     )
     with pytest.raises(TooLarge, match="to the patch"):
         check_repair(program, encoded({"reason": "a test", "patch": [{"op": "add", "path": path, "value": value}]}))
+
+
+@pytest.mark.parametrize(("count", "fits"), [(1, True), (3, False), (100, False)])
+def test_a_presence_value_must_fit_its_limit_with_its_defaults(count, fits):
+    source = SOURCE.replace("10_000", "800").replace("Request, Table", "Presence, Request, Table")
+    source = source.replace("class Book(Document):", "class Desk(Record):\n    pages: list[Page]\nclass Book(Document):")
+    presence = loaded(source + "    here: Presence[Desk] = field.public()").declaration.presence
+    with nullcontext() if fits else pytest.raises(TooLarge):
+        assert len(json.loads(presence.canonical(encoded({"pages": [{}] * count}).ljust(1_000)))["pages"]) == count

@@ -91,6 +91,8 @@ CASES = {
         "'B'",
     ),
     "an argument": ("xs = []\nawait self.add(ctx, xs)", "xs", "[]", "['x']"),
+    "an argument in a race": ("xs = []\nawait ctx.first(self.add(ctx, xs), ctx.sleep(DAY))", "xs", None, "['x']"),
+    "an argument of a loser": ("xs = ['a']\nawait ctx.first(self.add(ctx, xs, True), ctx.sleep(SECOND))", "xs", None, "['a']"),
     "an argument in a group": ("xs = []\nawait ctx.all(self.add(ctx, xs), ctx.sleep(SECOND * 2))", "xs", "[]", "['x']"),
     "an argument of a group that raises": (f"xs = []\n{RAISING}", "xs", "[]", "['x']"),
     "an early result": (
@@ -199,3 +201,36 @@ def test_a_branch_that_raises_lets_the_others_consume_their_answers():
     shop.answer("mend")
     fire_until(shop, 2_000)
     assert shop.view()["log"] == ["r17", "raised"]
+
+
+def test_an_exception_is_raised_at_only_one_await():
+    body = "try:\n    await self.add(ctx, [], True)\nexcept LookupError:\n    pass\nself.log = await self.same(ctx, ['caught'])"
+    assert result(body, FLOW_VARIABLES) == "caught"
+
+
+def test_a_flow_that_loses_to_an_early_result_never_resumes():
+    body = "await ctx.first(self.add(ctx, self.log), ctx.sleep(DAY), self.same(ctx, []))\nself.log.append('won')"
+    assert result(body, FLOW_VARIABLES) == "won"
+
+
+def test_an_early_result_leaves_no_wait_behind():
+    shop, _ = begun("await ctx.all(self.same(ctx, []), self.add(ctx, []))", FLOW_VARIABLES)
+    assert len(shop.instance.raw("-waits")) == 1
+
+
+def test_an_answer_that_a_group_has_collected_is_reported_if_the_document_is_deleted():
+    shop, _ = begun("await ctx.all(ctx.ask(ctx.sender, 'pay', str, within=DAY), ctx.sleep(DAY))", HELD_ANSWERS)
+    assert not shop.instance.has_debts
+    answer(shop, "r17")
+    assert shop.instance.has_debts
+
+
+def test_a_time_limit_that_failed_behind_a_kept_answer_still_loses_at_its_retry():
+    shop = paid(
+        "place, _ = await ctx.first(self.pay(ctx), ctx.sleep(SECOND / 1000))\nself.log.append(str(place))", HELD_ANSWERS
+    )
+    assert [each.code for each in fire_until(shop, 1)] == [Code.REFUSED]
+    shop.answer("mend")
+    _, limit = shop.instance.pending.due(10**7, 2)
+    shop.fire(limit.channel, limit.payload, ANN, 10**7)
+    assert shop.view()["log"] == ["r17", "0"]
