@@ -7,12 +7,19 @@ from collections import Counter, defaultdict
 import pytest
 
 from cluster.foundation.session.operations import Kind
-from cluster.foundation.window import WINDOW_BYTES_MAX
+from cluster.foundation.window import NEAR_MS, WINDOW_BYTES_MAX
 from cluster.ids import DocumentId
-from cluster.node.core.bulk_links import QUEUED_BYTES_MAX, SLOWEST_BYTES_PER_MS, BulkLinks
+from cluster.node.core.bulk_links import (
+    MEASURED_BYTES_MIN,
+    QUEUED_BYTES_MAX,
+    SLOW_BYTES_PER_MS,
+    SLOWEST_BYTES_PER_MS,
+    BulkLinks,
+)
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
+from cluster.node.core.snapshot.rate_limit import AdaptiveTimeout
 from cluster.node.core.snapshot.sender import CHUNK_BYTES
 from cluster.raft.config import RaftConfig
 from cluster.shard.messages.files import PartReply
@@ -21,6 +28,7 @@ from cluster.shard.storage.bundles import bundle_hash
 from cluster.shard.storage.files import PART_BYTES
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.files.album import film, has, opened
+from tests.node.core.lone_node import LoneNode
 from tests.node.core.world import SHORT_LOGS, tallies
 
 MIB = 1 << 20
@@ -220,3 +228,44 @@ def test_a_new_measurement_never_shortens_a_wait():
     ends_ms = wait.ends_ms(1_000)
     round_trips_ms["n2"] = 0
     assert wait.ends_ms(1_000) == ends_ms > 1_200, "no event would wake the task that waits"
+
+
+def test_a_request_on_a_distant_link_gets_the_time_that_a_thin_link_needs():
+    timeout = AdaptiveTimeout(1_000, 8_000)
+    timeout.record_request(100, BulkLinks(lambda node: NEAR_MS).of("n2").expect(MIB, 100))
+    assert timeout.ends_ms == 1_100 + 2 * NEAR_MS + MIB / SLOW_BYTES_PER_MS
+
+
+def test_only_a_large_frame_that_was_awaited_measures_the_link():
+    link = BulkLinks().of("n2")
+    for awaited_ms, size, now_ms, transit_ms in [
+        (None, MIB, 100, 0),
+        (100, MEASURED_BYTES_MIN - 1, 200, 0),
+        (200, MEASURED_BYTES_MIN, 300, 200),
+        (300, MIB, 300, 0),
+    ]:
+        if awaited_ms is not None:
+            link.expect(size, awaited_ms)
+        link.note_frame(size, now_ms)
+        assert link.transit_ms(0) == transit_ms
+
+
+def test_frames_from_before_a_wait_do_not_extend_it():
+    link = BulkLinks().of("n2")
+    link.note_frame(MIB, 900)
+    wait = link.expect(MIB, 1_000)
+    link.note_frame(10 * SLOWEST_BYTES_PER_MS, 1_500)
+    assert wait.extension_ms == 10
+    link.note_frame(MIB, 1_600)
+    assert wait.extension_ms == 600
+
+
+def test_a_node_counts_the_bulk_frames_of_the_current_connection():
+    node = LoneNode()
+    links = node.context.bulk_links
+    link = links.of("n1")
+    node.network.on_frame("n1", Lane.RAFT, bytes(5), 2_000)
+    node.network.on_frame("n1", Lane.BULK, bytes(7), 3_000)
+    assert (link.received_bytes, link.heard_ms) == (7, 3_000)
+    node.network.on_disconnected("n1", False, 4_000)
+    assert links.of("n1").received_bytes == 0

@@ -116,3 +116,30 @@ def test_a_replica_that_cannot_be_opened_stays_lost_after_a_power_failure(monkey
     record = load(engine := engine.crash(0)).records[1]
     assert (record.replica, record.lost, record.why) == (0, RECORD.replica, "rot")
     assert not LoneNode("n1", engine=engine).core.replicas
+
+
+@pytest.mark.parametrize(
+    ("share", "is_unshared"),
+    [
+        (lambda engine: None, True),
+        (lambda engine: write(engine, metadata.remember_store, "n2", b"store"), False),
+        (lambda engine: metadata.begin_joined(engine, b"store", b"metadata"), False),
+        (lambda engine: metadata.start_over(engine, b"store"), False),
+    ],
+    ids=["new", "met a peer", "joined", "replaced a lost one"],
+)
+def test_a_directory_is_unshared_only_until_another_node_may_depend_on_it(share, is_unshared):
+    engine = MemoryEngine()
+    share(engine)
+    assert metadata.is_unshared(engine) == is_unshared
+
+
+def test_an_unshared_directory_can_start_again_with_another_map_and_keeps_its_store_id():
+    engine = MemoryEngine()
+    store = metadata.own_store(engine, lambda size: b"a" * size)
+    metadata.read_held(engine, "n1", MAP)
+    write(engine, lambda batch: metadata.forget_first_replicas(engine, batch))
+
+    other = bootstrap(["n1"], 1, 1)
+    assert metadata.read_held(engine, "n1", other) == metadata.read_held(MemoryEngine(), "n1", other)
+    assert metadata.own_store(engine, bytes) == store

@@ -8,8 +8,10 @@ import pytest
 
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, StorageDamaged
 from cluster.foundation.session.operations import Reply
+from cluster.node.core.bulk_links import SLOW_BYTES_PER_MS
 from cluster.node.core.deploy import bundles, compilations, forgotten_code, metadata
 from cluster.node.core.peers.lanes import Lane
+from cluster.node.core.peers.liveness import HeartbeatReply
 from cluster.shard.map.nodes import NODES_MAX, MembershipState, RegisteredNode
 from cluster.shard.map.recoveries import RecoveredShard, Recovery
 from cluster.shard.messages.ready import (
@@ -319,3 +321,43 @@ def test_metadata_wakes_the_replicas_whose_alarms_or_documents_it_affects_and_re
 
     node.revise(held_alarms=HeldAlarms(until_ms=5))
     assert list(schedule.ready) == [1, 2]
+
+
+def ask_distant_peer(node, after_ms=0):
+    """Ask n1, which is 50 ms away, for the missing code. Returns whether a request was sent."""
+    node.now_ms += after_ms
+    node.core.code.bundles.ask(node.core.programs.missing, ["n1"], node.now_ms, node.context.turn)
+    return bool(node.take_sent(BundleRequest))
+
+
+def miss_distant_code():
+    """Return a node that has just asked n1 for code that it needs now, and the hash of that code."""
+    node = LoneNode()
+    node.context.liveness.begin_round(["n1"], node.now_ms)
+    node.now_ms += 50
+    node.receive("n1", HeartbeatReply(1, b"n1", node.context.liveness.round, False, (), held_us=0))
+    code_hash = node.deploy(BUNDLE, stored=False)
+    node.core.programs.missing.add(code_hash)
+    assert ask_distant_peer(node)
+    return node, code_hash
+
+
+def test_a_bundle_that_may_be_crossing_a_thin_link_is_awaited_for_twice_as_long_each_time():
+    node, _ = miss_distant_code()
+    assert prefetch(node) == []
+    for size in (bundles.EXPECTED_BYTES, 2 * bundles.EXPECTED_BYTES):
+        wait_ms = bundles.ASK_EVERY_MS + 2 * 50 + size / SLOW_BYTES_PER_MS
+        assert [ask_distant_peer(node, wait_ms - bundles.ASK_EVERY_MS), ask_distant_peer(node, bundles.ASK_EVERY_MS)] == [
+            False,
+            True,
+        ]
+
+
+@pytest.mark.parametrize("ending", ["denied", "lost"])
+def test_a_bundle_is_no_longer_awaited_once_the_response_has_come_or_is_lost(ending):
+    node, code_hash = miss_distant_code()
+    if ending == "denied":
+        node.receive_items("n1", BundleReply(code_hash, b""), lane=Lane.BULK)
+    else:
+        node.core.code.bundles.responses_lost("n1")
+    assert ask_distant_peer(node, bundles.ASK_EVERY_MS)

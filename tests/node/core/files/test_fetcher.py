@@ -4,6 +4,7 @@ import math
 
 import pytest
 
+from cluster.node.core.bulk_links import BulkLinks
 from cluster.node.core.files import fetcher as module
 from cluster.node.core.files.fetcher import ANSWER_MS, AT_ONCE_MAX, PAUSE_MS
 from cluster.shard.messages.files import HoldReply, PartReply, PartRequest
@@ -231,3 +232,14 @@ def test_a_node_serves_the_chunks_that_it_has_and_refetches_a_corrupt_file():
     node.end_turn()
     assert (request(0), node.files.lacking) == ([("n2", PartReply(HASH, 0, 0, b""))], {HASH: 4})
     assert node.count_rows(keys.file_whole("")) == 0
+
+
+def test_a_distant_source_is_asked_for_several_chunks_at_once_and_for_each_only_once():
+    node = Downloader()
+    node.context.bulk_links = BulkLinks(lambda peer: 100)
+    node.start()
+    node.fetcher = node.task.fetcher
+    hold = hold_of(LARGE)
+    node.fetcher.fetch(hold, "n2")
+    sent = [node.tick(0), node.deliver("n2", LARGE, 0, 100), node.deliver("n2", LARGE, 1, 200)]
+    assert [[request.number for _, request in each] for each in sent] == [[0], [1, 2, 3], [4]]

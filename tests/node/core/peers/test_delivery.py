@@ -6,7 +6,7 @@ import pytest
 
 from cluster.node.core.peers.delivery import PADDING_BYTES, RECEIPTS_MIN, REPLACE_WAITS, Delivery
 from cluster.node.core.peers.lanes import Lane
-from cluster.node.core.peers.receipts import Count
+from cluster.node.core.peers.receipts import NO_COUNTS, Count
 
 WAIT_MS = 1_000
 ROUND_MS = 100
@@ -101,3 +101,20 @@ def test_neither_pauses_nor_a_frame_that_trickles_in_look_like_a_stall(seed):
         for _ in range(source.randint(1, RECEIPTS_MIN)):
             path.receipt(source.choice((0, ROUND_MS, 60 * WAIT_MS)))
             assert not path.delivery.suspect
+
+
+def test_only_data_that_arrives_after_a_stall_tests_a_connection_that_has_recovered():
+    path = Path()
+    path.deliver(Lane.BULK, PADDING_BYTES)
+    path.lose(Lane.RAFT)
+    path.frames[Lane.RAFT] += 1
+    for size, verdict in [(PADDING_BYTES - 1, None), (1, False)]:
+        path.deliver(Lane.BULK, size)
+        path.receipt()
+        assert path.delivery.verdict is verdict
+
+
+def test_no_padding_is_sent_without_a_connection():
+    delivery = Delivery(suspect=True)
+    delivery.on_receipt(NO_COUNTS, NO_COUNTS, WAIT_MS, 0)
+    assert not delivery.needs_padding

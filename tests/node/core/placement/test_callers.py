@@ -13,12 +13,13 @@ from cluster.node.core.clients.call_counter import CallCounter
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.inbox import check_report
 from cluster.node.core.placement.callers import CALLS_MIN, REPORTED_MAX, WINDOW_MS, CallerSampler
-from cluster.node.core.placement.distances import SAMPLES, Distances
+from cluster.node.core.placement.distances import AGREEING, SAMPLES, Distances
 from cluster.shard.messages.placement import ReportItem, ShardState
 from cluster.shard.model.entries import ADDERS, SUBSCRIBER, principal_of
+from cluster.shard.placement.latency import FAR_MS
 from cluster.shard.placement.rules import PlacementRules
 from tests.node.core.placement.stand_ins import RULES, Node
-from tests.node.core.world import World
+from tests.node.core.world import World, tallies
 
 SEND = Operation(1, Kind.SEND, "tally", "a", "alice@acme")
 
@@ -47,6 +48,31 @@ def test_one_quick_reply_ends_a_distance():
     assert measure([20] * SAMPLES + [0.2])[-2:] == [20, 0]
 
 
+@pytest.mark.parametrize(
+    ("samples_ms", "distance_ms"),
+    [
+        ([FAR_MS] * AGREEING, FAR_MS),
+        ([20] + [22] * (AGREEING - 1), 20),
+        ([20] * (AGREEING - 1), 0),
+        ([20] * SAMPLES + [0.2, 20], 0),
+        ([20] * SAMPLES + [18], 20),
+        ([20] * SAMPLES + [22] * SAMPLES, 20),
+    ],
+)
+def test_a_distance_needs_enough_samples_that_agree_and_ignores_changes_within_the_tolerance(samples_ms, distance_ms):
+    assert measure(samples_ms)[-1] == distance_ms
+
+
+def test_a_router_that_has_gone_is_no_longer_far():
+    heard = itertools.count(1.0)
+    distances = Distances(SimpleNamespace(round_trip_ms=lambda peer: 20, alive_ms=lambda peer: next(heard)))
+    for _ in range(SAMPLES):
+        distances.measure(["r1"])
+    assert distances.far == {"r1"}
+    distances.forget("r1")
+    assert (distances.far, distances.round_trips) == (set(), ())
+
+
 def test_the_last_sample_of_a_silent_peer_is_no_distance():
     assert not any(measure([40] * 60, is_silent=True))
 
@@ -68,6 +94,15 @@ def test_only_calls_of_clients_that_need_the_leader_are_counted(shard, fields, c
     counter = CallCounter()
     counter.count(shard, "b", Operation(**{"id": 1, "kind": Kind.SEND, "space": "s", "key": "k", "principal": "a@b"} | fields))
     assert counter.take() == ({shard: {"b": 1}} if counts else {})
+
+
+def test_a_leader_counts_the_calls_of_each_gateway_only_once_that_is_enabled():
+    world, client = tallies("a", nodes=1, shards=1, replication_factor=1)
+    calls = client.node.core.clients.routes.calls
+    assert calls.take() == {}
+    calls.enabled = True
+    client.result(Kind.SEND, "a", "add")
+    assert calls.take() == {world.shard_of("a"): {"n1": 1}}
 
 
 class Leader:
@@ -94,6 +129,25 @@ def test_a_busy_shard_forgets_within_two_windows_and_an_idle_one_remembers():
     assert leader.sampler.callers(1) == (("c", 50),)
     leader.sampler.forget(1)
     assert leader.sampler.callers(1) == ()
+
+
+def test_a_sample_covers_two_windows_and_no_window_ends_early():
+    leader = Leader()
+    for gateway in "abc":
+        leader.window(gateway * 50)
+    leader.counter.count(1, "d", SEND)
+    assert list(leader.sampler.sample(leader.now_ms + WINDOW_MS - 1)) == []
+    assert leader.sampler.callers(1) == (("b", 50), ("c", 50))
+
+
+def test_a_leader_change_discards_the_calls_and_the_pending_report_of_a_shard():
+    leader = Leader()
+    last = REPORTED_MAX + 1
+    assert last not in leader.window("a" * CALLS_MIN, range(1, last + 1))
+    leader.sampler.forget(last)
+    assert leader.window("") == []
+    leader.window("c" * CALLS_MIN, [last])
+    assert leader.sampler.callers(last) == (("c", CALLS_MIN),)
 
 
 def test_a_quiet_shard_gathers_enough_calls():

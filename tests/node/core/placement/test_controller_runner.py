@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import msgspec
 import pytest
 
 from cluster.ids import SHARD_ID_MAX
+from cluster.node.admin.leader_messages import ExplainPlacementRequest
+from cluster.node.admin.shards.placement import explain_placement_as_leader
 from cluster.node.core.placement.controller import SPLIT_AGAIN_MS
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.nodes import MembershipState
@@ -214,3 +218,23 @@ def test_the_view_of_the_nodes_combines_the_registry_gossip_disks_and_clocks(nod
         NodeView("c", MembershipState.ACTIVE, Liveness.UNKNOWN, 50, labels_known=False),
         NodeView("d", MembershipState.ACTIVE, Liveness.UNKNOWN, 50),
     ]
+
+
+def test_the_controller_plans_with_the_round_trips_that_registered_nodes_report(node) -> None:
+    for sender in ("b", "stranger"):
+        node.agent.on_item(sender, ReportItem(0, 1, [], [], [], (("c", 30),)), 100)
+    decide(node)
+    assert node.agent.controller.view.round_trips_ms == {"b": {"c": 30}}
+
+
+@pytest.mark.parametrize(("only", "shards"), [(None, [0, 2]), (1, []), (2, [2])])
+async def test_the_plan_explains_all_unsettled_shards_or_one_shard_with_its_callers(node, only, shards) -> None:
+    called = msgspec.structs.replace(state(1), callers=(("c", 20),))
+    for sender, led in [("a", [called]), ("b", []), ("c", [])]:
+        round_trips = tuple((other, 30) for other in "abc" if other != sender)
+        node.agent.on_item(sender, ReportItem(0, 1, led, [], [], round_trips), 100)
+    decide(node)
+    node.replica_set = SimpleNamespace(placement=node.agent)
+    context = SimpleNamespace(core=node, monotonic_ms=lambda: 100)
+    explained = await explain_placement_as_leader(context, ExplainPlacementRequest(shard_id=only))
+    assert ([each.shard_id for each in explained.shards], bool(explained.callers)) == (shards, only == 1)

@@ -90,3 +90,11 @@ def test_a_replica_is_a_witness_again_after_an_abandoned_recovery(has_leader, mo
     witnesses.is_ending = lambda shard, timeline: True
     witnesses.on_query("n1", CopyQuery(1, 1, HASH_SPACE, LABEL), 0)
     assert context.turn.send_when_durable.called == has_leader
+
+
+def test_only_connected_voters_are_asked():
+    node = Node("YYY")
+    node.context.connected = {"n1"}
+    node.context.turn.reset_mock()
+    node.custody.begin_round(0)
+    assert {peer for (peer, _), _ in node.context.turn.send_now.call_args_list} == {"n1"}

@@ -11,6 +11,7 @@ from cluster.node.core.retention.log_budget import RETRY_MS, LogBudget
 from cluster.raft.log import ENTRY_OVERHEAD_BYTES
 from cluster.shard.compaction import NOTHING_RETAINED, CompactionConfig
 from cluster.shard.log_size import LogSize
+from cluster.shard.map.recoveries import RESTORED_BY
 from tests.node.core.snapshot.stubs import Stub, make_context, make_replica, raise_damage
 
 BUDGET = CompactionConfig(bytes_max=8_000, cached_bytes_max=800)
@@ -291,3 +292,26 @@ def test_a_starting_node_truncates_retained_entries_by_their_timestamps(monkeypa
     context.expired = False
     retention.look(0)
     assert ([log.cuts for log in logs], context.changed) == ([[3], [], [1], [], [1], []], [4, 2, 0])
+
+
+def test_the_entries_from_a_restore_are_dropped_once_when_a_replica_has_applied_past_them(monkeypatch):
+    context = make_context()
+    restore = Stub(by=RESTORED_BY, shards=[Stub(shard=shard, last_index=10) for shard in (1, 2, 3)])
+    context.metadata = Stub(deleted=(), current=Stub(recoveries=[restore]))
+    for shard, truncated in [(1, 9), (2, 10)]:
+        replica = make_replica(shard, request_tracker=Stub(led_term=None), log=Stub(snapshot=Stub(index=truncated)))
+        replica.cache = Stub(purged=Stub(unswept=()))
+        context.replicas[shard] = replica
+    dropped = []
+
+    def drop_replayed(replica):
+        dropped.append((replica.id, replica.applied))
+        return iter(())
+
+    monkeypatch.setattr(purger, "Sweeper", lambda replica, *_: Stub(drop_replayed=lambda: drop_replayed(replica)))
+    task = purger.Purger(context, math.inf, 0)
+    for applied in (10, 11, 12):
+        for replica in context.replicas.values():
+            replica.applied = applied
+            task.look_at(replica)
+    assert dropped == [(1, 11)]

@@ -7,13 +7,16 @@ import pytest
 from cluster.foundation.session.operations import Kind
 from cluster.ids import router_id
 from cluster.node.core import node_metadata
+from cluster.node.core.files.fetcher import ANSWER_MS
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
-from cluster.node.core.peers.liveness import Fenced, Heartbeat, HeartbeatReply, digest_of
+from cluster.node.core.peers.liveness import Fenced, GroupLiveness, Heartbeat, HeartbeatReply, digest_of
+from cluster.node.core.peers.receipts import NO_COUNTS, Receipt
 from cluster.node.core.routers import FORGET_TIMEOUTS, AttachedRouter
-from cluster.shard.messages.files import FileArchived
-from cluster.shard.messages.ready import AnswerItem, CloseItem, CompiledItem, ForwardItem, InquiryItem, ResetItem
+from cluster.shard.messages.files import FileArchived, PartRequest
+from cluster.shard.messages.ready import AnswerItem, BundleRequest, CloseItem, CompiledItem, ForwardItem, InquiryItem, ResetItem
 from tests.node.core.lone_node import LoneNode, summarize
+from tests.node.core.snapshot.stubs import make_replica
 from tests.node.core.tally import BUNDLE
 
 UNPACK = {Lane.RAFT: frames.unpack_raft, Lane.BULK: frames.unpack_bulk, Lane.LIVENESS: frames.unpack_liveness}
@@ -266,3 +269,78 @@ def test_an_exception_resets_the_connection_only_if_it_concerns_nothing_but_that
 
     node.now_ms += 100
     assert (reporter.connection_failed.call_count, list_receivers(node, ResetItem)) == (contained, ["n1"] * contained)
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        lambda node: node.network.on_frame_lost("n1", Lane.BULK, node.now_ms),
+        lambda node: node.network.forget_router(ROUTER),
+        lambda node: node.hear("n1", {2: 9}),
+        lambda node: node.hear("n1", receipt=Receipt(NO_COUNTS, True)),
+        lambda node: node.hear(ROUTER, receipt=Receipt(NO_COUNTS, True)),
+        lambda node: node.context.look_at_all(node.now_ms),
+        lambda node: node.network.on_connected("n1", node.now_ms),
+        lambda node: node.core.rounds.beat_for_reads(node.network.heartbeats.due_ms),
+    ],
+    ids=[
+        "lost frame",
+        "router gone",
+        "new leader",
+        "blocked peer",
+        "blocked router",
+        "node-wide change",
+        "new connection",
+        "full round",
+    ],
+)
+def test_an_event_that_concerns_the_background_tasks_wakes_them_before_the_next_round(event):
+    node = start()
+    attach(node)
+    node.hear(ROUTER)
+    list_receivers(node)
+    node.network.paths.connections = Mock(count_sent=lambda peer: NO_COUNTS)
+    node.core.tasks.poll()
+    assert not node.context.schedule.tasks_due
+    event(node)
+    assert node.context.schedule.tasks_due
+
+
+def test_a_router_that_connects_but_never_sends_a_heartbeat_becomes_silent():
+    node = start()
+    attach(node)
+    node.now_ms += 1_000
+    list_receivers(node)
+    assert ROUTER in node.core.liveness.silent
+
+
+def test_a_round_trip_excludes_the_time_for_which_the_peer_held_its_reply():
+    node = start()
+    node.now_ms += 50
+    node.receive("n1", HeartbeatReply(1, b"n1", node.core.liveness.round, False, (), held_us=20_000))
+    group = GroupLiveness(node.core.liveness, 1, make_replica().members)
+    assert [group.round_trip_ms(replica) for replica in (1, 2, 9)] == [30, 0, 0]
+
+
+@pytest.mark.parametrize(("silent", "asked"), [({"n1", "n2"}, {"n3"}), ({"n1", "n2", "n3"}, {"n1", "n2", "n3"})])
+def test_missing_code_is_requested_from_silent_peers_only_if_none_responds(silent, asked):
+    node = start()
+    node.core.liveness.silent |= silent
+    node.core.programs.missing.add(b"code")
+    for minute in range(1, 4):
+        node.core.code.ask_for_missing(minute * 60_000)
+    assert {peer for peer, _ in node.take_sent(BundleRequest)} == asked
+
+
+def test_a_download_is_retried_at_once_when_its_source_disconnects():
+    node = start()
+    fetcher = node.core.replica_set.files.fetcher
+    node.core.files.need("0" * 64, 5)
+    fetcher.tick(node.now_ms)
+    ((source, _),) = node.take_sent(PartRequest)
+    node.network.on_disconnected(source, False, node.now_ms)
+    assert fetcher.deadline_ms <= node.now_ms
+
+    fetcher.tick(node.now_ms)
+    ((other, _),) = node.take_sent(PartRequest)
+    assert (other != source, fetcher.deadline_ms) == (True, node.now_ms + ANSWER_MS)
