@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from cluster.errors import InvalidRequest
 from cluster.foundation.session.operations import Kind
 from cluster.gossip.messages import MEBIBYTES_MAX, Address, Load, State, Tags
-from cluster.ids import DocumentId, NodeId
+from cluster.ids import DocumentId, NodeId, router_id
 from cluster.node.admin import context as admin_context
 from cluster.node.admin.context import PIECE, AdminContext, in_pieces
 from cluster.node.admin.faults import list_halted
@@ -396,3 +396,20 @@ async def test_history_that_the_local_parent_has_is_not_missing(monkeypatch):
     lost.crash()
     monkeypatch.undo()
     world.run_until(lambda: survivor.core.replicas[CHILD].stored.lacking is None)  # it needed no other node
+
+
+async def test_only_a_blocked_link_between_members_makes_the_cluster_unhealthy(monkeypatch):
+    world = World(nodes=1, shards=1, replication_factor=1)
+    node = world.start().node
+    router = router_id("r1", bytes)
+    for sender, receiver, healthy in [("n1", "n2", False), ("n1", router, True), (router, "n1", True)]:
+        monkeypatch.setattr(node.core.network.paths, "list_blocked", [(sender, receiver)].copy)
+        told = await status(node)
+        assert (told["healthy"], told["blocked_links"]) == (healthy, [{"sender": sender, "receiver": receiver}])
+
+
+async def test_lost_code_is_reported_with_the_spaces_that_need_it(monkeypatch):
+    node = World(nodes=1, shards=1, replication_factor=1).start().node
+    code_hash = node.core.metadata.space("tally").code_hash
+    monkeypatch.setattr(node.core.code, "find_lost", lambda: [code_hash])
+    assert (await status(node))["code_lost"] == [{"code_hash": code_hash, "spaces": ["tally"], "current": True}]

@@ -1,20 +1,24 @@
-"""Tests for the validation of admin requests for one document before they reach a shard."""
+"""Tests for the admin requests for one document: their validation before they reach a shard, and what they report."""
 
 from __future__ import annotations
 
 import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
-from cluster.errors import InvalidPatch, InvalidRequest, TooLarge
-from cluster.foundation.session.operations import Kind
+from cluster.errors import CodeMissing, InvalidPatch, InvalidRequest, TooLarge
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import ShardId
 from cluster.node.admin.context import AdminContext, EpochCache
 from cluster.node.admin.spaces import documents
 from cluster.shard.model.entries import decode_row
 from cluster.shard.storage.history import HistoryStore
+from cluster.shard.system.program import REQUIRE_CHANNEL, bundle_hash
+from tests.node.admin.simulated_service import Admin
+from tests.node.core.tally import BUNDLE
 from tests.node.core.world import SimulatedNode, World
 
 NOTHING = cast(AdminContext, SimpleNamespace())
@@ -88,3 +92,69 @@ async def test_epochs_are_looked_up_once_for_all_pages(monkeypatch: pytest.Monke
     assert ([page["epochs"] for page in pages], len(looked)) == ([[1, 2, 3, 4]] * 4, 1)
     assert client.insist(Kind.CREATE, "a").failure is None
     assert (await documents.read_history(context, request()))["epochs"] == [1, 2, 3, 4, 5]
+
+
+async def test_history_shows_the_latest_epoch_by_default_and_marks_the_command_that_starts_the_chain() -> None:
+    admin = Admin()
+    client = admin.client
+    client.submit_all(client.operation(Kind.CREATE, "a"), client.operation(Kind.SEND, "a", "add"))
+    client.result(Kind.SEND, "a", "add")
+    client.result(Kind.DELETE, "a")
+    client.create("a")
+
+    first = (await admin.call("ReadHistory", document=DOCUMENT, epoch=1))["commands"]
+    assert [(each["position"]["index"], each["starts_chain"]) for each in first] == [
+        (1, True),
+        (2, False),
+        (3, False),
+        (4, False),
+    ]
+    latest = (await admin.call("ReadHistory", document=DOCUMENT))["commands"]
+    assert [each["position"] for each in latest] == [{"epoch": 2, "index": 1}]
+
+
+async def test_history_shows_the_limits_under_which_a_command_ran() -> None:
+    admin = Admin()
+    await admin.call("FinishUpgrade")
+    await admin.call("ConfigureSpace", space="tally", settings={"steps_max": "50000"})
+    admin.client.create("a")
+    (command,) = (await admin.call("ReadHistory", document=DOCUMENT))["commands"]
+    assert (command["steps_max"], command["state_bytes_max"]) == (50_000, 0)
+
+
+async def test_a_restore_that_older_nodes_would_misread_waits_until_the_upgrade_is_finished_at_any_node() -> None:
+    admin = Admin(nodes=3)
+    fields = {"document": DOCUMENT, "idempotency_key": bytes(16), "code_hash": bundle_hash(BUNDLE), "state": b"\x90"}
+    for what, options in [
+        ("this", {}),
+        ("this", {"create": True, "dry_run": True}),
+        ("alarms", {"create": True, "with_alarms": True}),
+    ]:
+        with pytest.raises(InvalidRequest, match=f"cannot restore {what} while nodes of an older release may join"):
+            await admin.call("RestoreDocument", **fields, **options)
+
+    admin.miss(REQUIRE_CHANNEL, protocol=8)
+    with pytest.raises(InvalidRequest, match="never deployed"):
+        await admin.call("RestoreDocument", **fields | {"code_hash": bytes(32)}, create=True, dry_run=True)
+
+
+@pytest.mark.parametrize(
+    ("protocol", "history", "is_code_lost", "purges", "keeps_claims"),
+    [
+        (7, False, True, True, False),
+        (7, True, False, False, False),
+        (7, True, True, False, True),
+        (8, True, True, False, False),
+    ],
+)
+async def test_an_erasure_reports_whether_the_key_goes_and_whether_claims_may_stay(
+    protocol: int, history: bool, is_code_lost: bool, purges: bool, keeps_claims: bool
+) -> None:
+    async def ask(operation: Operation, timeout_ms: float) -> Reply:
+        return Reply(operation.id)
+
+    programs = Mock(get=Mock(side_effect=CodeMissing("lost") if is_code_lost else None))
+    core = Mock(metadata=Mock(semantics=protocol), programs=programs)
+    context = Mock(core=core, ask=ask, archive_days=None, code=Mock(run_long=lambda work: asyncio.sleep(0, work())))
+    erased = await documents.erase_document(context, {"document": DOCUMENT, "history": history, "reason": ""}, "root@acme")
+    assert ("key_clear_ms" in erased, erased["keeps_claims"]) == (purges, keeps_claims)

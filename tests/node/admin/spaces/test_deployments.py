@@ -1,0 +1,183 @@
+"""Tests for what a node checks and reports when it deploys code, rolls it back, and lists it."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.documents.deploy import bundle
+from cluster.documents.edition_rules import POLICY_RESOLUTION
+from cluster.errors import InvalidBundle
+from cluster.foundation.session.operations import Kind
+from tests.node.admin.simulated_service import OPERATOR, Admin
+
+NOTE = """
+from datetime import timedelta
+from cluster import Command, Document, anyone, on
+
+class Note(Document, version=1):
+    gate = anyone
+    text: str = ""
+"""
+SECOND = NOTE.replace("version=1", "version=2")
+THIRD = NOTE.replace("version=1", "version=3")
+WRITE = """
+    @on.message
+    def write(self, ctx: Command, text: str) -> None:
+        self.text = text
+"""
+REMIND = """
+    @on.construct
+    def start(self, ctx: Command) -> None:
+        ctx.after(timedelta(days=1), self.remind)
+
+    @on.alarm
+    def remind(self, ctx: Command) -> None:
+        pass
+"""
+OVERRIDDEN = """
+from cluster import Command, Document, Principal, anyone, on, read
+
+class Report(Document):
+    gate = anyone
+
+    @read.policy
+    def is_reader(self, who: Principal) -> bool:
+        return True
+
+    @on.message(allow=is_reader)
+    def quote(self, ctx: Command) -> None:
+        pass
+
+class Board(Report):
+    @read.policy
+    def is_reader(self, who: Principal) -> bool:
+        return False
+"""
+
+
+def encode(source):
+    return bundle.from_source(source, name="note").encode()
+
+
+def as_example(source):
+    code = bundle.from_source(source, name="note")
+    return replace(code, files=tuple(sorted([*code.files, (bundle.EXAMPLE_FILE, b"")]))).encode()
+
+
+async def deploy(admin, source, **fields):
+    return await admin.call("DeploySpace", space="note", bundle=encode(source), **fields)
+
+
+async def deploy_files(admin, source):
+    """Deploy code without an edition, and return the format that it gets."""
+    answer = await admin.call("DeploySpace", space="note", files=[{"path": "note.py", "content": source.encode()}])
+    return bundle.format_of(admin.core.code.bundles.get(answer["space"]["code_hash"]))
+
+
+async def list_versions(admin):
+    return [each["version"] for each in (await admin.call("GetSpace", space="note"))["timeline"]]
+
+
+async def test_a_dry_run_describes_the_space_and_only_a_real_one_changes_it():
+    admin = Admin()
+    code = encode(NOTE)
+    space = {"name": "note", "code_hash": bundle.code_hash(code), "version": 1, "deployments": 0, "bundle_bytes": len(code)}
+    unchanged = {"changed": False, "fields_dropped": [], "warnings": []}
+    assert await deploy(admin, NOTE, check_only=True) == {"space": space, **unchanged}
+
+    space["deployments"] = 1
+    deployed = await deploy(admin, NOTE)
+    assert deployed["changed"]
+    assert deployed["space"] == space | {"deployed_by": OPERATOR, "deployed_at_ms": deployed["space"]["deployed_at_ms"]}
+    assert await deploy(admin, NOTE, check_only=True) == {"space": space, **unchanged}
+
+
+async def test_code_that_a_connected_router_cannot_run_is_refused():
+    admin = Admin()
+    admin.router_versions["old"] = 4
+    with pytest.raises(InvalidBundle, match="release: old cannot run code of release"):
+        await deploy(admin, NOTE)
+
+
+@pytest.mark.parametrize(("routers", "format"), [({}, 6), ({"old": 5}, 5)])
+async def test_unpinned_code_gets_the_latest_format_that_all_peers_support(routers, format):
+    admin = Admin()
+    admin.router_versions = routers
+    assert await deploy_files(admin, NOTE) == format
+
+
+async def test_code_that_no_edition_accepts_is_refused_with_its_findings():
+    with pytest.raises(InvalidBundle, match=r"note\.py:1"):
+        await deploy_files(Admin(), "import socket\n")
+
+
+async def test_code_that_removes_a_message_needs_force():
+    admin = Admin()
+    await deploy(admin, NOTE + WRITE)
+    with pytest.raises(InvalidBundle, match="write"):
+        await deploy(admin, SECOND)
+    assert (await deploy(admin, SECOND, force=True))["changed"]
+
+
+async def test_a_change_that_breaks_typed_clients_is_deployed_with_a_warning():
+    admin = Admin()
+    await deploy(admin, NOTE + WRITE)
+    answer = await deploy(admin, NOTE + WRITE + WRITE.replace("def write", "def Write"))
+    assert "grpc: write has no typed method, because another handler also maps to Write" in answer["warnings"]
+
+
+async def test_a_handler_cannot_be_removed_while_an_alarm_needs_it():
+    admin = Admin()
+    await deploy(admin, NOTE + REMIND)
+    assert (await deploy(admin, SECOND, check_only=True))["space"]["version"] == 2
+    admin.client.result(Kind.CREATE, "a", space="note")
+    with pytest.raises(InvalidBundle, match="remind"):
+        await deploy(admin, SECOND)
+
+
+async def test_a_wider_rollout_of_the_same_code_is_checked_for_the_values_that_it_would_drop():
+    admin = Admin()
+    await deploy(admin, NOTE + WRITE)
+    admin.client.result(Kind.CREATE, "a", space="note")
+    admin.client.result(Kind.SEND, "a", "write", {"text": "kept"}, space="note")
+    without_text = SECOND.replace('    text: str = ""\n', "")
+    assert (await deploy(admin, without_text, force=True, plan={"keys": ["b"], "percent": 0}))["fields_dropped"] == []
+    with pytest.raises(InvalidBundle, match="text"):
+        await deploy(admin, without_text)
+
+
+async def test_a_rollback_that_loses_nothing_is_not_held_back_and_its_code_can_be_deployed_again():
+    admin = Admin()
+    for source in (NOTE, SECOND, THIRD):
+        await deploy(admin, source)
+    for version in (2, 1):
+        answer = await admin.call("RollbackSpace", space="note", keep_fields=True, keep_audience=True)
+        assert (answer["space"]["version"], "held_back" in answer) == (version, False)
+    assert (await deploy(admin, SECOND))["changed"]
+
+
+@pytest.mark.parametrize(("created", "versions"), [("tally", [2]), ("note", [1, 2])])
+async def test_other_code_replaces_an_example_only_if_that_has_no_documents(created, versions):
+    admin = Admin()
+    await admin.call("DeploySpace", space="note", bundle=as_example(NOTE))
+    admin.client.result(Kind.CREATE, "a", space=created)
+    await deploy(admin, SECOND)
+    assert await list_versions(admin) == versions
+
+
+async def test_an_example_that_has_followed_other_code_is_not_replaced():
+    admin = Admin()
+    await deploy(admin, NOTE)
+    await admin.call("DeploySpace", space="note", bundle=as_example(SECOND))
+    await deploy(admin, THIRD)
+    assert await list_versions(admin) == [1, 2, 3]
+
+
+async def test_an_exposure_is_listed_for_as_long_as_a_document_may_run_its_code():
+    admin = Admin()
+    fixed = bundle.from_source(OVERRIDDEN, name="board", entry="board:Board")
+    exposed = replace(fixed, format=POLICY_RESOLUTION - 1)
+    exposure = {"space": "board", "what": "allow= of quote ignores the override of is_reader"}
+    for code, percent, exposures in [(exposed, 100, [exposure]), (fixed, 50, [exposure]), (fixed, 100, [])]:
+        await admin.call("DeploySpace", space="board", bundle=code.encode(), plan={"percent": percent})
+        assert (await admin.call("ListSpaces", with_exposures=True))["exposures"] == exposures
