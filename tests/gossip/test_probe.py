@@ -368,3 +368,9 @@ def answered(core: Core, duration_ms: int) -> list[Message]:
                 core.hear(int(message.node[1:]), Ack(message.sequence, message.node, message.generation))
     core.now_ms = ends_ms
     return said
+
+
+def test_a_probe_of_a_distant_member_has_time_for_both_phases() -> None:
+    config = GossipConfig(probe_interval_ms=1000)
+    stretched = [config.stretch_probe(500, 1000, rtt_ms) for rtt_ms in (10, 200, 400, 9000)]
+    assert stretched == [(500, 1000), (500, 1300), (600, 2200), (1500, 5500)]

@@ -7,6 +7,7 @@ import pytest
 
 from cluster.errors import ConfigurationInvalid, IdentityFenced, NodeRemoved
 from cluster.foundation.config import load
+from cluster.node import succession
 from cluster.node.membership.data_directory import identity_for_joining, load_directory_identity
 from cluster.node.succession import prepare_successor, record_instance, resolve_node
 
@@ -79,6 +80,31 @@ def test_the_next_start_finishes_an_interrupted_move(used, monkeypatch, renames)
     resolve_node(instance(used, "new"))
     assert [each.name for each in used.iterdir()] == ["predecessors"]
     assert [contents(each) for each in (used / "predecessors").iterdir()] == [before]
+
+
+@pytest.mark.parametrize("lost", ["store", "IDENTITY"])
+def test_either_a_store_or_a_past_boot_keeps_a_fenced_node_from_being_replaced(used, lost):
+    (used / lost).rename(used / "elsewhere")
+    assert not prepare_successor(instance(used, "new"), FENCED)
+
+
+def test_the_reserve_of_a_predecessor_is_freed(used):
+    before = contents(used)
+    (used / "store" / succession.RESERVE_FILE).write_bytes(b"reserved")
+    prepare_successor(instance(used, "new"), REMOVED)
+    assert [contents(each) for each in (used / "predecessors").iterdir()] == [before]
+
+
+def test_each_stage_of_a_move_is_durable_before_the_next_begins(used, monkeypatch):
+    def record_sync(directory):
+        (target,) = (used / "predecessors").iterdir()
+        stage = "marked" if (used / "store").exists() else "moved" if target.suffix == succession.UNFINISHED else "kept"
+        synced.setdefault(stage, set()).add("target" if directory == target else str(directory.relative_to(used)))
+
+    synced = {}
+    monkeypatch.setattr(succession, "sync_directory", record_sync)
+    prepare_successor(instance(used, "new"), REMOVED)
+    assert synced == {"marked": {".", "predecessors"}, "moved": {".", "target"}, "kept": {"predecessors"}}
 
 
 def test_only_listed_nodes_create_a_cluster(tmp_path):

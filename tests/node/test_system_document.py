@@ -56,3 +56,17 @@ async def test_a_command_that_found_no_leader_fails_so_that_clients_repeat_it(
     with pytest.raises(Unavailable, match="not here") as raised:
         await send_until_answered(ask, Operation(1, Kind.REPAIR, "notes", "a", "ann@acme"))
     assert raised.value.applied is Applied.NO
+
+
+async def test_each_keyed_command_has_a_new_key_and_any_other_has_none() -> None:
+    keys = []
+
+    async def ask(operation: Operation, timeout_ms: float) -> Reply:
+        keys.append(operation.session)
+        return Reply(operation.id)
+
+    operation = Operation(1, Kind.REPAIR, "notes", "a", "ann@acme")
+    await send_until_answered(ask, operation, entropy=lambda size: b"first")
+    await send_until_answered(ask, operation, entropy=lambda size: b"second")
+    await send_until_answered(ask, operation, keyed=False)
+    assert keys == [b"first", b"second", b""]

@@ -37,7 +37,15 @@ def read(solo, took_ms):
 
 @pytest.mark.parametrize(
     ("round_trip_ms", "took_ms", "gap_ms"),
-    [(0, 2, math.inf), (0.9, 1, math.inf), (4, 4, 1), (64, 64, 64 / GAPS_MAX), (64, 74, 10), (64, 128, math.inf)],
+    [
+        (0, 2, math.inf),
+        (0.9, 1, math.inf),
+        (1, 1, math.inf),
+        (4, 4, 1),
+        (64, 64, 64 / GAPS_MAX),
+        (64, 74, 10),
+        (64, 128, math.inf),
+    ],
 )
 def test_a_request_follows_after_the_local_time_of_the_last_unless_that_exceeds_the_round_trip(round_trip_ms, took_ms, gap_ms):
     solo = far_leader(round_trip_ms)

@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 import grpc
 import pytest
+from google.protobuf.wrappers_pb2 import BytesValue
 from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-untyped]
 from grpc_status import rpc_status
 
@@ -18,7 +19,7 @@ from cluster.foundation.http2.messages import CallFailed
 from cluster.foundation.http2.status import StatusCode
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Failure
-from cluster.router.grpc_errors import CODES, code_of, explain_failure, fill_error, status_of
+from cluster.router.grpc_errors import CODES, DETAIL_BYTES_MAX, code_of, explain_failure, fill_error, status_of
 from cluster.v1 import documents_pb2 as wire
 from tests.router.echo_backend import EchoBackend
 from tests.router.serving import ADMIN, info_of, serving
@@ -174,3 +175,22 @@ def test_calls_ended_by_the_server_carry_a_reason(failed: CallFailed, reason: st
     assert status.details[0].Unpack(info)
     assert (status.code, status.message) == (failed.code, failed.details)
     assert (info.reason, info.metadata["retryable"]) == (reason, retryable)
+
+
+def status_in(trailers):
+    return status_pb2.Status.FromString(dict(trailers)["grpc-status-details-bin"])
+
+
+@pytest.mark.parametrize(("excess", "details"), [(0, 2), (1, 1)])
+def test_a_further_detail_is_sent_only_if_it_is_small(excess, details):
+    size = DETAIL_BYTES_MAX + excess - len(BytesValue.DESCRIPTOR.full_name)
+    detail = BytesValue(value=bytes(size - 3))
+    assert detail.ByteSize() == size
+    assert len(status_in(status_of(Failure("HANDLER_REFUSED", "", False, "no"), [detail]).trailers).details) == details
+
+
+@pytest.mark.parametrize(("attempts", "applied"), [(None, "no"), (b"0", "no"), (b"1", "unknown")])
+def test_a_retry_that_the_transport_rejects_may_have_run_before(attempts, applied):
+    headers = [(b"grpc-previous-rpc-attempts", attempts)] if attempts else []
+    trailers = explain_failure(CallFailed(StatusCode.RESOURCE_EXHAUSTED, "too many calls", bound="calls_max"), headers)
+    assert error_details_pb2.ErrorInfo.FromString(status_in(trailers).details[0].value).metadata["applied"] == applied

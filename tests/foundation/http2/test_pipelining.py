@@ -130,3 +130,48 @@ def test_cancellation_leaves_no_call():
         return leader.flying
 
     assert (run(cancel()), leader.flying_max) == (0, 9)
+
+
+def test_cancellation_does_not_wait_for_the_calls_in_flight():
+    leader = Leader()
+
+    async def before(number):
+        if number:
+            await asyncio.sleep(60)
+
+    async def cancel():
+        began_ms = loop_ms()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(leader.upload(32), 1)
+        return round(loop_ms() - began_ms)
+
+    leader.before = before
+    assert (run(cancel()), leader.stored) == (1000, 1)
+
+
+def test_a_rejected_chunk_is_repeated_after_the_later_ones_that_competed_with_it_have_ended():
+    leader = Leader()
+    failures = [Overloaded("too many bytes")]
+    ended = []
+
+    async def before(number):
+        if number == 1 and failures:
+            raise failures.pop()
+        await asyncio.sleep(number / 1000)
+        ended.append(number)
+
+    leader.before = before
+    run(leader.upload(3))
+    assert ended == [0, 2, 1, 2]
+
+
+def test_a_transfer_that_does_not_know_its_round_trip_measures_it():
+    async def peak(round_trip_ms):
+        await asyncio.sleep(1000)
+        leader = Leader(300)
+        async for _ in pipelined(leader.take, each_of(range(8)), CHUNK_BYTES, round_trip_ms):
+            pass
+        return leader.flying_max
+
+    leader_ms = ROUND_TRIP_MS + CHUNK_BYTES / 300
+    assert run(peak(math.inf)) == run(peak(leader_ms)) > 1

@@ -67,3 +67,9 @@ def test_the_roles_of_zitadel_are_the_keys_of_an_object():
 def test_a_malformed_list_is_an_error(value):
     with pytest.raises(InvalidRequest):
         groups_of({"groups": value})
+
+
+@pytest.mark.parametrize("other", [True, {"2019": "acme.example", "2020": 7}])
+def test_one_malformed_role_of_zitadel_is_an_error(other):
+    with pytest.raises(InvalidRequest):
+        groups_of({"groups": {"leads": {"2019": "acme.example"}, "other": other}})

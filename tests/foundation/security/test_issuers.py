@@ -261,3 +261,18 @@ def test_an_issuer_is_polled_periodically_even_if_all_tokens_are_cached() -> Non
     checking.verify(token, HERE, NOW_S)
     checking.verify(token, HERE, NOW_S + 1)
     assert keys.asked == [issuers.CONFIRMED_S] * 2
+
+
+def test_a_verified_token_counts_while_its_key_is_among_those_of_its_authority() -> None:
+    checking = verifier()
+    token = checking.verify(KEYCLOAK.token(NOW_S), HERE, NOW_S)
+    keys = registered(KEYCLOAK).issuer.keys
+    others = registered(supabase(BASE)).issuer.keys
+    cases = [
+        (registered(KEYCLOAK, keys=(*others, *keys)), True),
+        (registered(KEYCLOAK, keys=others), False),
+        (registered(KEYCLOAK, "renamed"), False),
+    ]
+    for authority, counts in cases:
+        checking.know([authority])
+        assert checking.counts(token, NOW_S) == counts

@@ -10,8 +10,10 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import Overloaded, Unauthenticated
-from cluster.foundation.access import REVOKED_AHEAD_S, Authority, Revocation
+from cluster.foundation.access import REVOKED_AHEAD_S, Authority, Issuer, Revocation
 from cluster.foundation.guests import guest_of
+from cluster.foundation.security.issuers import IssuerTokenVerifier
+from cluster.foundation.security.key_sets import read_key_set
 from cluster.foundation.security.tokens import LEEWAY_S, TokenVerifier
 from cluster.router.auth import audit, guest_admission
 from cluster.router.auth.claims import NAMED_CLAIMS_MS, write_claims
@@ -19,8 +21,11 @@ from cluster.router.auth.guest_admission import GuestAdmission
 from cluster.router.auth.identity import Caller
 from cluster.router.auth.stream_token import AHEAD_MS, StreamToken
 from cluster.router.auth.token_identity import PAGE_TOKEN_S, VISIT_S, TokenIdentity
+from cluster.router.calls import end
+from tests.foundation.security.providers import supabase
+from tests.foundation.security.signing_keys import Keys
 from tests.router.auth.guest_token import TOKEN
-from tests.router.scripted import PEER, advance, attempt, expect_after, read_audit_log
+from tests.router.scripted import PEER, Call, advance, attempt, expect_after, read_audit_log
 from tests.router.secure import ACCESS, CLUSTER, SIGNER, TOKEN_KEY
 
 NOW_S, ANN, GUEST = 1_800_000_000, "ann@staff", guest_of(TOKEN)
@@ -136,6 +141,30 @@ async def test_claims_come_from_the_token_or_else_from_a_trusted_caller():
     assert list(json.loads(write_claims(named, ANN, None, 5)).values()) == ["ann@acme.example", 5 + NAMED_CLAIMS_MS, ["a"], 5]
     assert attempt(write_claims, named, ANN, ann.claims, 5) == attempt(write_claims, b"[]", ANN, None, 5) == "INVALID_REQUEST"
     assert attempt(visitor.claims) == attempt(write_claims, b"", GUEST, None, 5) == "PERMISSION_DENIED"
+
+
+def test_only_a_token_of_the_issuer_has_claims_and_only_while_it_is_trusted():
+    provider = supabase("https://login.example")
+    issuer = Issuer(url=provider.issuer, audience=provider.audience, keys=read_key_set(json.dumps(provider.key_set)))
+    access = replace(ACCESS, authorities=(Authority("acme", "", 0, issuer),))
+    verifier = TokenVerifier([TOKEN_KEY.public_key()], CLUSTER, IssuerTokenVerifier(Keys()))
+    identity = TokenIdentity(verifier, lambda: access, lambda: NOW_S, signer=SIGNER)
+    login = [present(provider.token(NOW_S))]
+    caller, own = identity.examine(PEER, login)
+    _, of_page = identity.examine(PEER, [present(identity.page_token(PEER, login, "text"))])
+
+    assert json.loads(identity.claims_of(own, caller.principal))["issued_ms"] == NOW_S * 1000
+    assert attempt(identity.claims_of, of_page, caller.principal) == "PERMISSION_DENIED"
+    access = replace(access, revocations=(Revocation(caller.principal, NOW_S + 100),))
+    assert attempt(identity.claims_of, own, caller.principal) == "UNAUTHENTICATED"
+
+
+def test_a_call_that_ends_for_a_bad_token_is_audited(caplog):
+    caplog.set_level(logging.INFO, "cluster.audit")
+    call = Call()
+    end(call, Unauthenticated("the token is forged", cause="signature"), "Read")
+    assert call.outcome == "UNAUTHENTICATED"
+    assert [(line["address"], line["method"]) for line in read_audit_log(caplog)] == [("127.0.0.1", "Read")]
 
 
 def test_an_origin_never_widens_the_spaces_of_a_caller():

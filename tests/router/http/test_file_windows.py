@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from chaos.sim.bare_admin import run_command
-from cluster.errors import UploadLost
+from cluster.errors import Unavailable, UploadLost
 from cluster.foundation.http2.server.request_budget import RequestBudget
 from cluster.foundation.session.failures import failure_of
-from cluster.foundation.session.operations import Kind, Reply
+from cluster.foundation.session.operations import Consistency, Kind, Reply
 from cluster.ids import DocumentId
 from cluster.router.http.files import WINDOWS_BYTES_MAX, HttpFiles
 from cluster.router.http.upload_body import UploadBody
@@ -84,3 +84,24 @@ def test_all_transfers_share_one_limit():
 
     run_command(download_all(), lambda passed_ms: None)
     assert gateway.flying_max == WINDOWS_BYTES_MAX // PART_BYTES
+
+
+def test_a_finished_transfer_returns_its_share():
+    gateway = Gateway()
+    for _ in range(16):
+        run_command(gateway.download(size=1), lambda passed_ms: None)
+    assert round_trips(gateway.download()) == 4
+
+
+@pytest.mark.parametrize(("local_parts", "asked"), [(3, ["ANY"] * 3), (1, ["ANY", "ANY", "LINEARIZABLE", "LINEARIZABLE"])])
+def test_a_download_uses_the_local_replica_until_it_fails_once(local_parts, asked):
+    class LaggingGateway(Gateway):
+        async def run(self, operation, remaining_ms):
+            seen.append(Consistency(operation.consistency).name)
+            if seen[-1] == "ANY" and len(seen) > local_parts:
+                return failure_of(Unavailable("the replica is behind"))
+            return await super().run(operation, remaining_ms)
+
+    seen = []
+    run_command(LaggingGateway().download(("192.0.2.1", 1), size=3 * PART_BYTES), lambda passed_ms: None)
+    assert seen == asked

@@ -15,6 +15,7 @@ from tests.router.scripted import Exchange, advance, expect_after, read_audit_lo
 
 RULES = GuardRules(body_bytes_max=4, requests_max=1, json_only=False, headers=((b"guarded", b"yes"),), body_timeout_ms=300)
 PLAIN, SECURE = Site(80), Site(443, ["Moot.example", "[::1]"])
+PUBLIC = (b"cache-control", guard.PUBLIC_FOREVER.encode())
 LINK = {"sec_fetch_site": "cross-site", "sec_fetch_mode": "navigate", "sec_fetch_dest": "document"}
 
 
@@ -100,3 +101,18 @@ async def test_a_json_server_accepts_no_form_and_no_websocket():
     socket.scope["type"], lifespan.scope["type"] = "websocket", "lifespan"
     assert (await socket.start(app)).sent == [{"type": "websocket.close", "code": 1008}]
     assert (await lifespan.start(app)).status == 200
+
+
+@pytest.mark.parametrize(
+    ("own", "added"),
+    [
+        ([], [guard.POLICY, b"vary"]),
+        ([(b"etag", b"1"), (guard.POLICY, b"sandbox")], [b"vary"]),
+        ([guard.BY_ENCODING], [guard.POLICY, b"vary"]),
+        ([PUBLIC], [guard.POLICY, b"vary"]),
+        ([guard.BY_ENCODING, PUBLIC], [guard.POLICY]),
+    ],
+)
+def test_a_response_keeps_its_own_policy_and_varies_by_caller_unless_it_is_a_public_file(own, added):
+    app = Guard(echo, PLAIN, replace(RULES, headers=((guard.POLICY, b"default-src 'none'"), (b"vary", b"authorization"))))
+    assert [name for name, _ in app.headers("/", 200, own)] == added

@@ -18,6 +18,7 @@ from tests.router.scripted import attempt
 
 ANN, DOCUMENT, HASH = "ann@acme", {"space": "text", "key": "a"}, "ab" * 32
 LIMITS = Limits(payload_bytes_max=100, watch_credit_bytes=10, watch_credit_bytes_max=20)
+SCOPE = b'{"scope":"eu"}'
 SAY = {"channel": "say", "payload": b"{}"}
 
 
@@ -188,3 +189,17 @@ def test_the_page_token_of_a_live_query_does_not_count_toward_its_arguments():
         watch("a", resumed)
     with pytest.raises(TooLarge):
         watch("", b'{"start":"%b"}' % (b"a" * 5_000), query="Library.titles")
+
+
+@pytest.mark.parametrize(
+    ("name", "page", "query"),
+    [("Board", b"", ("Board", b"")), ("Board.best", b"", ("Board.best", b"{}")), ("Board.best", SCOPE, ("Board.best", SCOPE))],
+)
+def test_an_aggregate_request_names_an_aggregate_or_one_of_its_measures(name, page, query):
+    operation = codec.measures_operation(wire.AggregateRequest(space="text", name=name, page=page), ANN)
+    assert (operation.aggregate, operation.payload) == query
+
+
+def test_only_a_scoped_measure_takes_a_scope():
+    request = wire.AggregateRequest(space="text", name="Board", page=SCOPE)
+    assert attempt(codec.measures_operation, request, ANN) == "INVALID_REQUEST"

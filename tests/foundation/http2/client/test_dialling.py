@@ -189,3 +189,43 @@ async def test_a_server_without_http2_is_refused_by_alpn(certificate: tuple[Path
         port = listening.sockets[0].getsockname()[1]
         with pytest.raises(OSError, match="does not offer HTTP/2"):
             await Dialer(f"{HOST}:{port}", trusted, "localhost")(Heard)
+
+
+async def test_only_a_lookup_that_has_not_returned_is_blamed_for_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    blamed = []
+
+    async def resolve(host: str, port: int) -> list[Any]:
+        blamed.append(dial.progress.slow_lookup)
+        if host == "unknown.example":
+            raise socket.gaierror("no such name")
+        return [(socket.AF_INET, (HOST, port))]
+
+    async def connect(*address: Any) -> socket.socket:
+        blamed.append(dial.progress.slow_lookup)
+        raise ConnectionRefusedError("refused")
+
+    monkeypatch.setattr(dialling, "_resolve", resolve)
+    monkeypatch.setattr(dialling, "_connect_socket", connect)
+    for host in ("known.example", "unknown.example"):
+        dial = Dialer(f"{host}:1")
+        with pytest.raises(OSError, match=r"refused|no such name"):
+            await dial(Heard)
+        assert dial.progress.slow_lookup == ""
+    assert blamed == ["the DNS lookup of known.example timed out", "", "the DNS lookup of unknown.example timed out"]
+
+
+async def test_the_lookup_the_connection_and_the_handshake_each_count_as_progress(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = []
+    note_step = dialling.DialProgress.note_step
+
+    def record(progress: dialling.DialProgress) -> None:
+        began_s = asyncio.get_running_loop().time()
+        note_step(progress)
+        steps.append(progress.stepped_s >= began_s)
+
+    monkeypatch.setattr(dialling.DialProgress, "note_step", record)
+    handshakes = []
+    async with server(saying(b"hello")) as port:
+        assert await heard(Dialer(f"{HOST}:{port}", on_handshake=lambda *made: handshakes.append(made))) == b"hello"
+    assert steps == [True] * 3
+    assert handshakes == [], "a plaintext connection has no certificate to report"

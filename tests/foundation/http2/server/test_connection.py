@@ -313,3 +313,21 @@ def test_an_error_ends_the_connection_once() -> None:
     assert int.from_bytes(goaway[13:17], "big") == ErrorCode.PROTOCOL_ERROR
     assert pair.server.receive(b"\0\0\0\5\0\0\0\0\1", 0.0) == []
     assert not pair.server.has_output
+
+
+@pytest.mark.parametrize("sent", ["headers", "data"])
+def test_a_ping_earns_no_strike_if_the_server_has_sent_something_since_the_last(sent: str) -> None:
+    pair = Pair(Http2Limits(ping_strikes_max=0))
+    stream = pair.request()
+    if sent == "data":
+        pair.server.send_headers(stream, HEAD)
+    pair.client.ping(b"12345678")
+    pair.exchange()
+
+    if sent == "data":
+        pair.server.send_data(stream, b"part")
+    else:
+        pair.server.send_headers(stream, HEAD)
+    pair.client.ping(b"12345678")
+    pair.exchange()
+    assert sum(isinstance(each, h2.events.PingAckReceived) for each in pair.client_events) == 2

@@ -27,6 +27,7 @@ def api_of(parameters, options=""):
         ("key: str, größe: int, size: int, size_bytes: int, has_key: bool", []),
         ("body: str, body_bytes: int", [("body_bytes", "Java")]),
         ("has_owner: bool, owner: str", [("has_owner", "C++"), ("has_owner", "C#")]),
+        ("body: bytes, mutable_body: int, size: int, mutable_size: int", [("mutable_body", "C++")]),
         ("parser: str", [("parser", "C#")]),
         ("цена: int, остаток: int", [("цена", ""), ("остаток", "")]),
         ("line_1: str, line1: str", [("line1", "")]),
@@ -44,6 +45,21 @@ def test_a_chosen_name_ends_a_clash_and_keeps_the_numbers(parameters, expected):
     before, after = (each.methods["Put"].request.fields for each in (api, renamed))
     assert [each.number for each in before] == [each.number for each in after]
     assert {each.name for each in after} >= set(chosen.values())
+
+
+def test_records_and_refusals_clash_under_the_names_of_their_classes():
+    records = "".join(f"class {name}(Record):\n    n: int\n" for name in ("Swap", "Cart", "CartOrBuilder", "LoneOrBuilder"))
+    classes = f"from moot import Refused\nclass Full(Refused): ...\n{records}class Shop("
+    code = source("a: Swap, b: Cart, c: CartOrBuilder, d: LoneOrBuilder").replace("class Shop(", classes)
+    api = Api(load(code.replace("-> None: ...", "-> None: raise Full()")).schema(), "shop")
+
+    assert [(each.name, each.language) for each in clashes(api)] == [("Swap", "C++"), ("CartOrBuilder", "Java")]
+    assert api.classes["FullRefusal"] == "Full"
+
+
+def test_a_space_that_is_named_like_a_c_function_has_a_warning():
+    api = Api(load(source("a: int")).schema(), "clock")
+    assert name_warnings(api) == ["grpc: the package clock.v1 does not work in C++ stubs, unless you rename the space"]
 
 
 def test_an_entry_without_effect_has_a_warning():

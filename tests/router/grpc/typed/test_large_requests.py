@@ -2,9 +2,12 @@
 
 import pytest
 from google.protobuf import json_format
+from google.protobuf.descriptor_pb2 import DescriptorProto
+from google.protobuf.struct_pb2 import Value
 
 from cluster.errors import InvalidPayload, InvalidRequest
 from cluster.router.grpc.typed import translator
+from cluster.router.grpc.typed.large_requests import DEPTH_MAX, LargeMessage, RequestParser
 from cluster.router.grpc.typed.translator import Translator
 from tests.router.grpc.typed.random_classes import Author, members
 from tests.seeds import seeds
@@ -37,3 +40,37 @@ def test_a_request_in_parts_equals_the_whole_request(seed, monkeypatch):
         merged, cut, changed = data + request(), data[:at], data[:at] + author.random.randbytes(1) + data[at + 1 :]
         for each in (data, merged, cut, changed):
             assert outcome(in_parts, each) == outcome(whole, each), each
+
+
+def test_only_a_message_above_the_limit_that_can_contain_others_is_parsed_in_parts():
+    def is_in_parts(size):
+        return isinstance(RequestParser("Request", data, size).parse(DescriptorProto), LargeMessage)
+
+    fitting = DescriptorProto(name="x" * 8)
+    larger = DescriptorProto(name="x" * 9)
+    flat = DescriptorProto.ReservedRange(start=-1, end=-1)
+    data = DescriptorProto(nested_type=[fitting, larger], reserved_range=[flat]).SerializeToString()
+    assert [is_in_parts(len(data)), is_in_parts(len(data) - 1)] == [False, True]
+
+    request = RequestParser("Request", data, fitting.ByteSize()).parse(DescriptorProto)
+    assert [type(each) for each in request.nested_type] == [DescriptorProto, LargeMessage]
+    assert list(request.reserved_range) == [flat]
+
+
+def test_nesting_is_limited_as_in_the_runtime():
+    def innermost(depth):
+        """Values and lists alternate, so every second level is a repeated field."""
+        outermost = Value()
+        message = outermost
+        for level in range(depth):
+            message = message.values.add() if level % 2 else message.list_value
+        message.MergeFromString(b"\x0a\x00" if depth % 2 else b"\x20\x01")
+
+        parsed = RequestParser("Request", outermost.SerializeToString(), 0).parse(Value)
+        for level in range(depth):
+            parsed = next(iter(parsed.values)) if level % 2 else parsed.list_value
+        return parsed
+
+    assert innermost(DEPTH_MAX).bool_value
+    with pytest.raises(InvalidRequest, match="cannot decode"):
+        innermost(DEPTH_MAX + 1)

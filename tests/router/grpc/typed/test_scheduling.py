@@ -67,3 +67,16 @@ def test_busy_spaces_get_equal_shares_whatever_their_watches(seed):
 
     assert list(sent.values()) == pytest.approx([seconds * WATCH_BYTES_PER_S / 3] * 3, rel=0.05)
     assert not any(vars(pacer).values()), "an idle pacer retains nothing"
+
+
+def test_a_space_may_fill_exactly_half_of_the_queue_and_a_job_without_a_size_always_fits():
+    queue = FairQueue()
+    queue.add("a", "key", "half", QUEUE_BYTES_MAX // 2)
+    with pytest.raises(Overloaded):
+        queue.add("a", "key", "more", 1)
+
+    queue.add("b", "key", "quarter", QUEUE_BYTES_MAX // 4)
+    queue.add("a", "key", "free", 0)
+    queue.remove("a", "key", "half")
+    queue.remove("b", "key", "quarter")
+    assert queue.first == "free"

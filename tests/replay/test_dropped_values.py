@@ -1,0 +1,112 @@
+"""Tests for the recovery of dropped values from the histories of simulated documents."""
+
+import pytest
+
+from cluster.errors import InvalidRequest
+from cluster.replay import dropped_values
+from cluster.replay.dropped_values import RecoveredValues, regained
+from cluster.replay.verify import Replay
+from cluster.simulate import simulate
+from tests.node.admin.field_versions import code
+
+DISCARD = """
+    @on.message
+    def discard(self, ctx: Command) -> None:
+        ctx.delete()
+"""
+
+
+class Notes:
+    """A simulated document whose code the test replaces."""
+
+    def __init__(self, define):
+        self.define = define
+        self.version = 1
+        self.simulation = simulate(define(code(1, "name", "title")).Notes)
+        self.ann = self.simulation.visitor("ann@acme")
+
+    def upgrade(self, *names):
+        self.version += 1
+        self.simulation.deploy(self.define(code(self.version, *names) + DISCARD).Notes)
+        self.ann.touch()
+
+    def drop_and_declare_again(self):
+        self.upgrade("label", "headline")
+        self.upgrade("name", "title")
+
+    def recover(self, **changed):
+        history = self.simulation.history()
+        replay = Replay(history)
+        replay.begin()
+        for row in history["commands"]:
+            replay.step(row)
+        return regained(history | changed, replay.live.program, replay.live.instance.dump(), {})
+
+    def repair(self, values):
+        self.simulation.repair(values.patch, reason=values.reason)
+
+    def row(self, number):
+        return f"/items/{list(self.simulation.state['items'])[number]}"
+
+
+@pytest.fixture
+def notes(define):
+    made = Notes(define)
+    made.ann.add(text="one")
+    return made
+
+
+def replacing(value, *paths):
+    return [{"op": "replace", "path": path, "value": value} for path in paths]
+
+
+def test_dropped_values_return_under_their_current_names(notes):
+    notes.upgrade("label", "headline")
+    assert notes.recover() == RecoveredValues([]), "the current code has no place for them"
+
+    notes.upgrade("label", "headline", "name", "title")
+    patch = replacing("one", "/label", f"{notes.row(0)}/headline", "/listed/0/headline")
+    assert notes.recover() == RecoveredValues(patch, "values that the upgrade at 1.3 dropped: Item.title, name")
+
+
+def test_newer_values_and_changed_lists_are_kept(notes):
+    notes.drop_and_declare_again()
+    notes.ann.add(text="two")
+    values = notes.recover()
+    assert (values.patch, values.left_out) == (replacing("one", f"{notes.row(0)}/title"), ("/listed",))
+
+
+def test_a_value_that_was_cleared_after_its_recovery_stays_cleared_unless_the_repair_was_cut_short(notes, monkeypatch):
+    notes.drop_and_declare_again()
+    values = notes.recover()
+    notes.repair(values)
+    notes.simulation.repair(replacing("", "/name"), reason="no longer wanted")
+    assert notes.recover() == RecoveredValues([])
+
+    monkeypatch.setattr(dropped_values, "OPERATIONS_MAX", len(values.patch))
+    assert notes.recover().patch == replacing("one", "/name")
+
+
+def test_the_latest_loss_is_recovered_first_and_supersedes_older_values(notes):
+    notes.drop_and_declare_again()
+    notes.ann.add(text="two")
+    notes.drop_and_declare_again()
+    latest = notes.recover()
+    assert latest.patch == replacing("two", "/name", f"{notes.row(1)}/title", "/listed/1/title")
+
+    notes.repair(latest)
+    notes.simulation.repair(replacing("", "/name"), reason="no longer wanted")
+    assert notes.recover().patch == replacing("one", f"{notes.row(0)}/title")
+
+
+def test_a_new_document_regains_nothing_from_a_deleted_one(notes):
+    notes.drop_and_declare_again()
+    notes.ann.discard()
+    notes.ann.create()
+    assert notes.recover() == RecoveredValues([])
+
+
+def test_nothing_was_lost_only_if_the_history_reaches_back_to_the_creation(notes):
+    assert notes.recover(whole=False) == RecoveredValues([])
+    with pytest.raises(InvalidRequest, match="retained history contains no upgrade"):
+        notes.recover(whole=False, commands=[])
