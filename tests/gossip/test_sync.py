@@ -182,3 +182,8 @@ def test_old_deaths_are_not_propagated_to_others() -> None:
         (reply,) = core.asked(9, SyncRequest(alive(9), NO_HASHES, 0))
         assert isinstance(reply, SyncReply)
         assert (node(1) in [record.alive.node for record in reply.records]) is taught
+
+
+def test_a_node_does_not_ask_for_its_own_record_even_if_a_peer_lists_it_outside_the_compared_buckets() -> None:
+    reply = SyncReply(0, [DigestEntry(node(0), 1, 3, DEAD)], [], False)
+    assert compare(table(3), reply, 0) == SyncDelta([], [])

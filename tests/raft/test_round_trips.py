@@ -8,8 +8,9 @@ from dataclasses import replace
 import pytest
 
 from cluster.raft.effects import Role
-from cluster.raft.events import LeaderLost, PeerAcked, Read
-from cluster.raft.pacing import GAPS_MAX
+from cluster.raft.events import ChangeConfiguration, Deadline, LeaderLost, PeerAcked, Read
+from cluster.raft.log import size_of
+from cluster.raft.pacing import GAP_MS_MIN, GAPS_MAX
 from cluster.raft.replication import THIN_BYTES_PER_MS
 from tests.raft.network import TEST_CONFIG
 from tests.raft.solo import Solo, accept, append, appends, leading, to, vote_reply, vote_request
@@ -87,6 +88,34 @@ def test_an_owner_that_follows_the_pace_is_never_rejected():
         assert solo.propose(payload).ticket is not None
         assert not solo.step(Read(len(payload), by_lease=False)).reads_refused
         assert (solo.core.next_proposal_ms < math.inf) == (solo.core.next_read_ms < math.inf) == has_room
+
+
+@pytest.mark.parametrize(("excess", "has_room"), [(1, True), (0, False)])
+def test_the_pace_stops_exactly_where_a_proposal_would_be_rejected(excess, has_room):
+    solo = far_leader(uncommitted_bytes_max=size_of([b"x"]) + excess)
+    solo.propose(b"x")
+    assert (solo.core.next_proposal_ms < math.inf) == has_room
+    assert (solo.propose(b"x").refusal is None) == has_room
+
+
+@pytest.mark.parametrize(("lag", "is_promoted"), [(13, True), (14, False)])
+def test_a_distant_learner_may_lag_by_what_is_in_transit(lag, is_promoted):
+    solo = leading(learners=1, config=replace(TEST_CONFIG, promotion_lag_entries=3))
+    solo.round_trips_ms = {4: 10 * GAP_MS_MIN}
+    solo.propose(*[b"x"] * lag)
+    assert (solo.step(ChangeConfiguration((1, 2, 3, 4))).refusal is None) == is_promoted
+
+
+@pytest.mark.parametrize(("round_trip_ms", "is_probed"), [(GAP_MS_MIN, True), (300, False)])
+def test_an_acknowledgement_leaves_time_in_transit_for_the_next_append(round_trip_ms, is_probed):
+    solo = far_leader(round_trip_ms, 0)
+    for index in (2, 3):
+        solo.propose(b"x")
+        solo.receive(3, accept(1, index))
+    solo.receive(2, accept(1, 2))
+    solo.now_ms += TEST_CONFIG.resend_timeout_ms
+    solo.acked = {(2, 1): solo.now_ms, (3, 1): solo.now_ms}
+    assert bool(to(solo.step(Deadline()), 2)) == is_probed
 
 
 def test_the_window_of_each_follower_covers_its_round_trip():

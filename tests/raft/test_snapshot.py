@@ -138,6 +138,18 @@ def test_log_is_kept_from_the_snapshot_in_flight_on() -> None:
     assert solo.core.snapshot.index == 11
 
 
+@pytest.mark.parametrize(("early_ms", "kept_from"), [(1, 6), (0, 11)])
+def test_log_is_kept_for_a_snapshot_only_until_its_receiver_has_been_silent_for_a_timeout(
+    early_ms: int, kept_from: int
+) -> None:
+    solo = compacted_leader()
+    offered(solo)
+    solo.now_ms += 10 * solo.core_config.election_timeout_ms_min
+    solo.acked = {(3, 1): solo.now_ms - solo.core_config.election_timeout_ms_min + early_ms}
+    solo.step(Compact(LogIndex(11)))
+    assert solo.core.snapshot.index == kept_from
+
+
 def test_entries_that_are_not_durable_here_are_not_compacted() -> None:
     """A majority of others may commit, and apply may run, before the own disk has them."""
     solo = leading()
