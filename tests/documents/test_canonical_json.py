@@ -168,3 +168,8 @@ def test_brackets_in_strings_do_not_count_as_nesting():
         assert canonical_json.parse(payload, bytes_max=100, depth_max=3)[first][0] == second
         with pytest.raises(TooLarge):
             canonical_json.parse(payload, bytes_max=100, depth_max=2)
+
+
+@pytest.mark.parametrize(("number", "expected"), [(2**53 - 1, True), (2**53, False), (-(2**53), False)])
+def test_integers_are_range_checked_at_any_depth(number, expected):
+    assert canonical_json.in_range({"a": [0, {"b": [number]}]}) is expected

@@ -2,11 +2,12 @@
 
 import itertools
 import sys
+from collections import deque
 
 import pytest
 
-from cluster.documents.discarded import DISCARDED, STATES_MAX
-from cluster.documents.state import root
+from cluster.documents.discarded import DISCARDED, STATES_MAX, DiscardedStates
+from cluster.documents.state import Journal, StateRoot, field_spec, root
 from tests.documents.conftest import Stage
 
 SOURCE = """
@@ -53,3 +54,18 @@ def test_only_a_few_states_wait(sheet):
     for _ in range(STATES_MAX + 1):
         sheet.program.load(sheet.instance._id, state)
     assert len(DISCARDED.waiting) == STATES_MAX
+
+
+def test_no_state_waits_unless_a_node_frees_it():
+    assert not DiscardedStates().has_room
+
+
+@pytest.mark.parametrize(("enabled", "excess", "waiting"), [(True, 1, 1), (True, 0, 0), (False, 1, 0)])
+def test_a_state_waits_only_if_it_is_large_and_there_is_room(monkeypatch, enabled, excess, waiting):
+    journal = Journal()
+    state = StateRoot({"cells": field_spec("cells", list[int], [1], owner=Journal)}, journal)
+    monkeypatch.setattr(root, "LARGE_BYTES", journal.size - excess)
+    monkeypatch.setattr(DISCARDED, "enabled", enabled)
+    monkeypatch.setattr(DISCARDED, "waiting", deque())
+    state.unlink()
+    assert len(DISCARDED.waiting) == waiting

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import cluster.examples
-from cluster.documents.source import children, parsed, walk
+from cluster.documents.source import children, parsed, utf8_source, walk
 
 UNSEEN = (ast.expr_context, ast.operator, ast.unaryop, ast.boolop, ast.cmpop)
 
@@ -23,3 +23,17 @@ def test_tree_nodes_match_pythons_except_for_operators_and_contexts(path: Path) 
     assert walk(tree) == [node for node in ast.walk(tree) if not isinstance(node, UNSEEN)]
     for node in walk(tree):
         assert children(node) == [child for child in ast.iter_child_nodes(node) if not isinstance(child, UNSEEN)]
+
+
+@pytest.mark.parametrize(
+    ("content", "expected"),
+    [
+        ("# coding: latin-1\n'é'".encode("latin-1"), "# coding: utf-8\n'é'".encode()),
+        ("# coding: latin-1\n'é'".encode(), "# coding: latin-1\n'é'".encode()),
+        ("'é'".encode("latin-1"), "'é'".encode("latin-1")),
+        ("'é'".encode("utf-16"), "'é'".encode()),
+        ("# coding: latin-1\n'e'".encode("utf-16"), b"# coding: latin-1\n'e'"),
+    ],
+)
+def test_source_is_converted_only_if_it_declares_another_encoding(content: bytes, expected: bytes) -> None:
+    assert utf8_source(content) == expected

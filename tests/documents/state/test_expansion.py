@@ -1,11 +1,14 @@
 """Tests that the measured expansion of an input is what validation really adds to it."""
 
 import random
+from enum import Enum
 
 import pytest
 
 from cluster.documents.canonical_json import conversion_steps, decode, encode
+from cluster.documents.state import expansion
 from cluster.documents.state.expansion import Expansion, exceeds, safe_bytes
+from cluster.documents.state.values.annotations import state_type
 from tests.documents.conftest import loaded
 from tests.documents.state.sparse_records import HEAD, Sheets
 from tests.seeds import seeds
@@ -80,3 +83,18 @@ def test_a_recursive_type_is_measured():
 def test_input_of_a_type_without_defaults_is_never_measured():
     _, kind = taking("dict[str, list[int]]")
     assert safe_bytes([kind], Expansion(1, 1)) > ANY
+
+
+LONG_NAME = "N" * 40
+Ratio = Enum("Ratio", {LONG_NAME: 0.5})
+
+
+def test_a_name_that_replaces_an_enum_value_counts_beyond_32_characters():
+    kind = state_type(Ratio, owner=Ratio)
+    assert not expansion.exceeds([(kind, 0.5)], expansion.Expansion(0, 8))
+    assert expansion.exceeds([(kind, 0.5)], expansion.Expansion(0, 7))
+    assert expansion.safe_bytes([kind], expansion.Expansion(0, 80)) == 10 * 2
+
+
+def test_surplus_items_of_a_tuple_add_nothing():
+    assert not expansion.exceeds([(state_type(tuple[int], owner=Ratio), [1, 2])], expansion.NOTHING)

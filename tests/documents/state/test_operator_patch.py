@@ -343,3 +343,16 @@ def test_scalars_are_written_as_everything_else_is(patch: Patch) -> None:
         return told, shown(root), root._journal.log
 
     assert ends(scalars=True) == ends(scalars=False)
+
+
+def test_scalars_are_written_in_order_and_a_misfit_is_named(make_desk: Any) -> None:
+    desk = make_desk({"a": (int, 0), "b": (int, 0)})
+
+    def write(*values: object) -> None:
+        patch = [{"op": "replace", "path": path, "value": value} for path, value in zip(("/a", "/b"), values, strict=True)]
+        desk.run(lambda root: write_scalars(root, patch))
+
+    write(1, 2)
+    with pytest.raises(ValueError, match="/b"):
+        write(3, "four")
+    assert desk.view() == {"a": 1, "b": 2}

@@ -391,3 +391,14 @@ def test_a_page_reads_a_duration_as_a_number_of_seconds(milliseconds: int) -> No
     """JavaScript has no parser for durations. The documentation has this line instead."""
     text = of(timedelta).to_json(timedelta(milliseconds=milliseconds))
     assert float(text.replace("PT", "").removesuffix("S")) == milliseconds / 1000
+
+
+@pytest.mark.parametrize("plains", [[1, "2"], [1, 2**63], [-(2**63) - 1, 1], [1, 2.5]])
+def test_a_stored_list_of_integers_is_validated(plains: list[Any]) -> None:
+    with pytest.raises((TypeError, ValueError)):
+        state_type(list[int], owner=Record).from_plain(plains)
+
+
+def test_the_error_for_a_clients_value_has_no_hint_for_authors() -> None:
+    with pytest.raises(TypeError, match=r"^expected int, got float$"):
+        state_type(int, owner=Record).admit(1.5)

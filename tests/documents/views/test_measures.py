@@ -7,7 +7,11 @@ import random
 
 import pytest
 
+from cluster import Blob
+from cluster.documents.state.values.annotations import state_type
 from cluster.documents.views import measures
+from cluster.documents.views.contributions import Contribution, shapes_of
+from cluster.documents.views.scoped_measures import changed_measures
 from tests.seeds import tiered
 from tests.shard.indexes.stored import StoredIndex, declare, merge_totals
 
@@ -119,3 +123,33 @@ def test_a_top_list_equals_the_start_of_a_sorted_list(lowest):
         shard.put(key, {"value": values[key]})
         ranked = sorted([(value, key) for key, value in values.items() if value is not None], reverse=not lowest)
         assert _result(shard) == [{"document": key, "value": {"value": value}} for value, key in ranked[:2]]
+
+
+@pytest.mark.parametrize(
+    ("parts", "expected"), [((2**53 - 2, 1), 2**53 - 1), ((2**53 - 1, 1), str(2**53)), ((str(2**53), -1), 2**53 - 1)]
+)
+def test_a_sum_is_a_string_only_beyond_the_safe_integers(parts, expected):
+    assert _result(*(_shard("int", 'sum("value")', part) for part in parts)) == expected
+
+
+@pytest.mark.parametrize(("shards", "expected"), [([()], None), ([(), (3, 5), ()], 5), ([(7,), (3, 5)], 7)])
+def test_a_maximum_ignores_empty_shards(shards, expected):
+    assert _result(*(_shard("int", 'max("value")', *values) for values in shards)) == expected
+
+
+@pytest.mark.parametrize(("count", "told"), [(0, 0), (3, 1)])
+def test_a_result_that_hides_the_count_tells_only_whether_documents_are_left_out(count, told):
+    total = measures.AggregateTotal({}, hides_count=True)
+    total.absorb(total.partial([], count, {}))
+    assert total.result() == {"documents": 0, "left_out": told, "value": {}}
+
+
+def test_only_measures_in_which_contributions_differ_have_changed():
+    old = Contribution(b"", groups={"same": ("a", b"1"), "moved": ("a", b"1")}, ranks={"gone": (b"", b"1")})
+    new = Contribution(b"", groups={"same": ("a", b"1"), "moved": ("b", b"1")})
+    assert changed_measures(old, new) == ["gone", "moved"]
+    assert changed_measures(None, new) == ["moved", "same"]
+
+
+def test_the_outline_of_an_export_tells_blobs_from_scalars():
+    assert [next(shapes_of(state_type(kind, owner=Blob))).form for kind in (Blob, int)] == ["blob", ""]

@@ -191,3 +191,14 @@ def test_only_a_ranked_index_gets_a_new_id():
     sources = SOURCE, RANKED.replace("ranked=True", "ranked=False"), RANKED
     plain, unranked, ranked = (Stage(each).program.aggregates["Notes"].indexes["mine"].id for each in sources)
     assert plain == unranked != ranked
+
+
+def test_a_search_is_ranked_by_its_words_although_it_also_has_tags():
+    shard = StoredIndex(
+        declare(
+            "text: str; tags: list[str]; size: int", 'found = measure.index("size", words="text", tags="tags", ranked=True)'
+        )
+    )
+    for size, text in enumerate(["red", "red red red", "red red"]):
+        shard.put(str(size), {"text": text, "tags": ["a"], "size": size})
+    assert keys_of(merge_pages([shard], "found", {"where": {"text": "red", "tags": ["a"]}})) == ["1", "2", "0"]

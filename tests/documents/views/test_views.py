@@ -332,3 +332,23 @@ def test_a_view_fails_with_an_error_whose_str_raises(stage: Callable[..., Any], 
     assert document.view()["-errors"].keys() == {"odd"}
     (failure,) = document.instance.read_failures()
     assert failure.error.endswith("Odd (its message could not be formatted)")
+
+
+@pytest.mark.parametrize(("key", "is_index"), [(2**32 - 2, True), (2**32 - 1, False)])
+def test_a_table_states_its_order_only_if_javascript_would_reorder_its_keys(stage: Any, key: int, is_index: bool) -> None:
+    source = f"""
+        from moot import Command, Document, Record, Table, anyone, field, latest, on
+
+        class Row(Record):
+            name: str
+
+        class Sheet(Document):
+            gate = anyone
+            rows: Table[Row] = field.public(key="name", window=latest(5))
+
+            @on.construct
+            def start(self, ctx: Command) -> None:
+                self.rows.put(Row("a"))
+                self.rows.put(Row("{key}"))
+    """
+    assert (json.dumps(["a", str(key)]) in json.dumps(stage(source).view())) is is_index

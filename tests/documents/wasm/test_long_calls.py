@@ -10,7 +10,7 @@ import pytest
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.fibers import FIBERS
+from cluster.documents.fibers import FIBERS, pausable
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked
 from cluster.documents.runtime import Code, Settings
 from cluster.documents.wasm import long_calls
@@ -135,3 +135,36 @@ def test_the_cpu_time_of_a_thread_is_added_to_its_paused_fiber(threads, monkeypa
             pass
     assert fiber.outcome() == CallOutcome(b"1")
     assert 3_500_000 < fiber.threads_ms < 3_600_000, "the waits of the fiber are charged as its own time"
+
+
+@pytest.mark.parametrize(
+    ("in_fiber", "fuel", "needed", "given"),
+    [
+        (False, 500, 200, [500]),
+        (True, 100, 200, [100]),
+        (True, 50, 20, [50]),
+        (True, 500, 20, [100]),
+        (True, 500, 200, [100, 500]),
+    ],
+)
+def test_a_call_is_repeated_only_if_its_quick_attempt_in_a_fiber_runs_out(monkeypatch, in_fiber, fuel, needed, given):
+    monkeypatch.setattr(LONG_CALLS, "quick_fuel", 100)
+    attempts = []
+
+    def attempt(fuel):
+        attempts.append(fuel)
+        return CallOutcome(b"1", fuel=min(fuel, needed), limit="steps" if needed > fuel else "")
+
+    guest = SimpleNamespace(call_fresh=lambda request, fuel, read: attempt(fuel))
+    call = partial(long_calls.call, attempt, guest, b"", fuel, read_nothing)
+    with pausing():
+        FIBERS.enabled = in_fiber
+        FIBERS.run(call)
+    assert attempts == given
+
+
+def test_a_fiber_may_pause_before_a_call_is_repeated_on_its_thread():
+    with pausing():
+        fiber = paused(pausable(lambda: repeat_here(lambda read: CallOutcome(b"1"), read_nothing)))
+        assert FIBERS.resume(fiber)
+    assert fiber.outcome() == CallOutcome(b"1")

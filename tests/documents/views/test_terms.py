@@ -1,0 +1,40 @@
+"""Tests how a query's patterns match and score the packed terms of one document."""
+
+import pytest
+
+from cluster.documents.views.ranking import score_of, weigh
+from cluster.documents.views.terms import SearchFields, matches
+
+FIELDS = SearchFields(words="text")
+
+
+def score(text, query):
+    packed = FIELDS.pack({"text": text})
+    return score_of(packed, weigh(text, packed), FIELDS.patterns({"text": query}))
+
+
+@pytest.mark.parametrize(
+    ("text", "query", "needs_pairs", "expected"),
+    [
+        ("北京", "北京", True, True),
+        ("京北", "北京", True, False),
+        ("京北", "北京", False, True),
+        ("上海", "北京", False, False),
+        ("red", "blue", False, False),
+        ("reddish", "red", True, False),
+        ("reddish", "red*", True, True),
+        ("red", "*", True, True),
+    ],
+)
+def test_a_query_matches_whole_words_a_final_prefix_and_adjacent_ideographs(text, query, needs_pairs, expected):
+    fields = FIELDS._replace(needs_pairs=needs_pairs)
+    assert matches(fields.pack({"text": text}), fields.patterns({"text": query})) is expected
+
+
+def test_a_prefix_scores_as_the_heaviest_of_its_words():
+    text = "red rest rest rest"
+    assert score(text, "re*") == score(text, "rest") > score(text, "red")
+
+
+def test_adjacent_ideographs_score_for_their_pair():
+    assert score("北京", "北京") > score("京北", "北京")
