@@ -45,3 +45,8 @@ def test_every_duration_has_its_bucket(took_ms: float) -> None:
     cumulated = list(times.cumulative_buckets())
     assert cumulated[-1] == (float("inf"), 3)
     assert all(count == (3 if seconds >= took_ms / 1000 else 0) for seconds, count in cumulated)
+
+
+def test_each_bucket_for_prometheus_doubles_the_previous_one() -> None:
+    *bounds, _ = (seconds for seconds, _ in LatencyHistogram().cumulative_buckets())
+    assert bounds == pytest.approx([BOUNDS_MS[0] / 1000 * 2**number for number in range(len(bounds))])

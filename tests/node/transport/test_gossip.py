@@ -28,9 +28,8 @@ from cluster.node.transport import gossip
 from cluster.node.transport.gossip import GossipTransport, clock_ms
 from cluster.tools.local.ports import choose_ports
 from tests.listening import TIMEOUT_S
+from tests.node.skipped_time import run
 from tests.node.transport.recorder import HOST, eventually
-
-pytestmark = pytest.mark.slow
 
 QUICK = GossipConfig(
     probe_interval_ms=200, probe_timeout_ms=80, gossip_interval_ms=20, sync_interval_ms=3_000, reconnect_interval_ms=400
@@ -116,6 +115,7 @@ async def all_see_all(*members: Member) -> None:
     await eventually(lambda: all(a.holds(b) is State.ALIVE for a in members for b in members if a is not b))
 
 
+@pytest.mark.slow
 async def test_a_stopped_node_is_declared_dead_and_a_restarted_one_alive_again() -> None:
     n0, n1, n2 = trio()
     async with n0, n1:
@@ -131,6 +131,7 @@ async def test_a_stopped_node_is_declared_dead_and_a_restarted_one_alive_again()
     assert [state for state in states if state is not State.SUSPECT] == [State.ALIVE, State.DEAD, State.ALIVE]
 
 
+@pytest.mark.slow
 async def test_the_metadata_of_a_node_reaches_its_peers() -> None:
     n0, n1, n2 = trio()
     async with n0, n1, n2:
@@ -149,6 +150,7 @@ async def test_the_metadata_of_a_node_reaches_its_peers() -> None:
         assert (seen.address.peer_port, seen.address.client_port, seen.tags) == (1, 2, Tags("host", "zone"))
 
 
+@pytest.mark.slow
 async def test_a_node_that_announces_its_leave_is_marked_as_left() -> None:
     n0, n1, n2 = trio()
     async with n0, n1:
@@ -159,6 +161,7 @@ async def test_a_node_that_announces_its_leave_is_marked_as_left() -> None:
         assert n0.holds(n1) is n1.holds(n0) is State.ALIVE
 
 
+@pytest.mark.slow
 async def test_a_node_without_peers_leaves_without_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gossip, "LEAVE_MS_MAX", 3_600_000)
     n0, _, _ = trio()
@@ -167,6 +170,7 @@ async def test_a_node_without_peers_leaves_without_waiting(monkeypatch: pytest.M
         assert n0.transport.core.updates_waiting, "nobody was told"
 
 
+@pytest.mark.slow
 async def test_removed_ids_are_forgotten_permanently() -> None:
     n0, n1, n2 = trio()
     async with n0, n1, n2:
@@ -176,6 +180,7 @@ async def test_removed_ids_are_forgotten_permanently() -> None:
         assert n0.holds(n2) is None
 
 
+@pytest.mark.slow
 async def test_streams_keep_a_node_alive_whose_datagrams_are_lost() -> None:
     """The fallback probe: a broken datagram path alone is no death."""
     n0, n1, n2 = trio()
@@ -190,6 +195,7 @@ async def test_streams_keep_a_node_alive_whose_datagrams_are_lost() -> None:
         assert State.DEAD not in [change.member.state for change in n0.changes + n1.changes]
 
 
+@pytest.mark.slow
 async def test_a_node_that_only_the_data_path_reaches_is_alive_and_the_broken_paths_are_reported() -> None:
     """Gossip that is filtered and a data path that is not are told apart."""
     n0, n1, n2 = trio()
@@ -207,6 +213,7 @@ async def test_a_node_that_only_the_data_path_reaches_is_alive_and_the_broken_pa
         await eventually(lambda: n0.holds(n2) is n1.holds(n2) is State.DEAD)
 
 
+@pytest.mark.slow
 async def test_host_names_are_resolved() -> None:
     n0, n1, n2 = trio("localhost")
     async with n0, n1, n2:
@@ -215,6 +222,7 @@ async def test_host_names_are_resolved() -> None:
         assert n0.holds(n1) is n1.holds(n2) is n2.holds(n0) is State.ALIVE
 
 
+@pytest.mark.slow
 async def test_an_unknown_host_name_costs_its_datagrams_and_nothing_else() -> None:
     n0, n1, n2 = trio()
     async with n0, n1:
@@ -226,6 +234,7 @@ async def test_an_unknown_host_name_costs_its_datagrams_and_nothing_else() -> No
             await all_see_all(n0, n1, n2)
 
 
+@pytest.mark.slow
 async def test_an_address_of_the_other_family_costs_its_datagrams_and_nothing_else() -> None:
     """uvloop raises an error for such an address."""
     n0, n1, n2 = trio()
@@ -238,6 +247,7 @@ async def test_an_address_of_the_other_family_costs_its_datagrams_and_nothing_el
             await all_see_all(n0, n1, n2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", [HOST, "localhost"])
 async def test_a_dual_stack_node_exchanges_datagrams_with_ipv4_addresses(host: str) -> None:
     n0, n1, _ = trio(host)
@@ -247,6 +257,7 @@ async def test_a_dual_stack_node_exchanges_datagrams_with_ipv4_addresses(host: s
         await eventually(lambda: all(each.transport.counters.datagrams_received for each in (n0, n1)))
 
 
+@pytest.mark.slow
 async def test_garbage_is_counted_and_harmless() -> None:
     n0, n1, n2 = trio()
     async with n0, n1, n2:
@@ -273,6 +284,7 @@ async def test_garbage_is_counted_and_harmless() -> None:
         await all_see_all(n0, n1, n2)
 
 
+@pytest.mark.slow
 def test_probes_of_a_load_balancer_leave_nothing_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
     """They reset their connections at once. The loop of nodes knows no address of a connection that is lost."""
 
@@ -306,6 +318,7 @@ async def test_an_address_in_use_leaves_nothing_running(kind: socket.SocketKind)
         assert n0.transport.core.members() == []
 
 
+@pytest.mark.slow
 async def test_nothing_is_reported_after_stop() -> None:
     n0, n1, n2 = trio()
     async with n1, n2:
@@ -318,6 +331,7 @@ async def test_nothing_is_reported_after_stop() -> None:
         assert n0.transport.core.deadline_ms == deadline_ms
 
 
+@pytest.mark.slow
 async def test_sealed_gossip_is_readable_only_by_members() -> None:
     n0, n1, n2 = members = trio(keys=(KEY, KEY, KEY))
     async with n0, n1, n2:
@@ -328,6 +342,7 @@ async def test_sealed_gossip_is_readable_only_by_members() -> None:
     assert not any(HOST.encode() in data for data in sent)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [b"", bytes(32)], ids=["plain", "another key"])
 async def test_a_node_without_the_key_can_neither_send_nor_read_gossip(key: bytes, caplog: pytest.LogCaptureFixture) -> None:
     n0, stranger, _ = trio(keys=(KEY, key, KEY))
@@ -337,6 +352,7 @@ async def test_a_node_without_the_key_can_neither_send_nor_read_gossip(key: byte
     assert caplog.text.count(DropReason.OTHER_KEY) == 1
 
 
+@pytest.mark.slow
 async def test_replayed_gossip_has_no_effect() -> None:
     n0, n1, _ = trio(keys=(KEY, KEY, KEY))
     async with n0, n1:
@@ -355,3 +371,46 @@ async def test_replayed_gossip_has_no_effect() -> None:
             assert await reader.read() == b""
         writer.close()
         assert n0.holds(n1) is State.DEAD
+
+
+async def test_two_nodes_exchange_datagrams_and_free_their_ports_when_they_stop() -> None:
+    n0, n1, _ = trio()
+    async with n0, n1:
+        await all_see_all(n0, n1)
+        await eventually(lambda: all(each.transport.counters.datagrams_received for each in (n0, n1)))
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
+        free.bind((HOST, n0.port))
+
+
+async def test_a_stream_with_an_oversized_frame_is_closed() -> None:
+    async with trio()[0] as node:
+        reader, writer = await asyncio.open_connection(HOST, node.port)
+        writer.write(struct.pack("<I", STREAM_BYTES_MAX + 1))
+        async with asyncio.timeout(TIMEOUT_S):
+            assert await reader.read() == b""
+        writer.close()
+        assert node.transport.counters.streams_refused == 1
+
+
+@pytest.mark.parametrize(
+    ("family", "found", "destination"),
+    [
+        (socket.AF_INET, [HOST], HOST),
+        (socket.AF_INET, ["::1"], None),
+        (socket.AF_UNSPEC, [HOST], f"::ffff:{HOST}"),
+        (socket.AF_UNSPEC, [HOST, "::1"], "::1"),
+    ],
+)
+def test_a_name_resolves_to_an_address_that_the_socket_can_send_to(family, found, destination) -> None:
+    async def getaddrinfo(host, port, **_):
+        return [(socket.AF_INET if each == HOST else socket.AF_INET6, 0, 0, "", (each, 0)) for each in found]
+
+    async def resolve():
+        asyncio.get_running_loop().getaddrinfo = getaddrinfo
+        resolver = gossip._Resolver()
+        resolver.family = family
+        assert resolver.address("n2.test") is None, "a lookup delays no datagram"
+        await asyncio.gather(*resolver.tasks)
+        return resolver.address("n2.test")
+
+    assert run(resolve()) == destination

@@ -113,3 +113,76 @@ def test_what_full_collections_free_is_counted(heap) -> None:
     heap.grow("large", 2_000)
     freed, counts = 2_000 * MIB - heap.large, heap.collector
     assert (counts.full_collections, counts.freed_objects, counts.freed_bytes) == (2, freed // MIB, freed)
+
+
+@pytest.mark.parametrize(("portions", "left"), [(3, 0), (10, 6)])
+def test_a_turn_frees_discarded_states_for_a_limited_time(heap, monkeypatch, portions, left) -> None:
+    discarded = SimpleNamespace(waiting=[None] * portions)
+    discarded.free_portion = discarded.waiting.pop
+    clock = SimpleNamespace(monotonic=lambda: (portions - len(discarded.waiting)) * gc_schedule.FREEING_S / 4)
+    monkeypatch.setattr(gc_schedule, "DISCARDED", discarded)
+    monkeypatch.setattr(gc_schedule, "time", clock)
+    heap.collector.after_turn(0)
+    assert len(discarded.waiting) == left
+
+
+def test_survivors_wait_for_paused_work_until_their_exact_number_reaches_the_bound(heap, monkeypatch) -> None:
+    collections = []
+    fibers = SimpleNamespace(paused=True)
+    monkeypatch.setattr(gc_schedule, "FIBERS", fibers)
+    monkeypatch.setattr(gc_schedule, "UNFROZEN_MAX", 10)
+    monkeypatch.setattr(gc_schedule, "collect_young", lambda now_ms: collections.append("freeze"))
+    heap.collect = lambda generation=None: collections.append("young" if generation == 0 else "unfrozen")
+
+    def turn(young, surviving):
+        heap.get_objects = lambda generation=None: [None] * (young if generation == 0 else surviving)
+        collections.clear()
+        heap.grow("live", 1, step=0)
+        return collections
+
+    assert turn(young=10, surviving=2) == ["young"]
+    assert turn(young=50, surviving=9) == ["young"]
+    assert turn(young=1, surviving=10) == ["young", "unfrozen", "freeze"]
+    assert turn(young=1, surviving=1) == ["young"]
+    fibers.paused = False
+    assert turn(young=1, surviving=2) == ["unfrozen", "freeze"]
+    assert turn(young=1, surviving=1) == ["freeze"]
+
+
+@pytest.mark.parametrize(
+    ("remaining_mib", "limit_mib"), [(0, 960), (970, 1_008), (1_000, 1_016), (1_008, 1_024), (1_200, 1_500)]
+)
+def test_the_memory_that_a_collection_left_determines_the_next_threshold(heap, remaining_mib, limit_mib) -> None:
+    """Without a collection it is the headroom. During a cooldown it is the margin, or growth once the bound is reached."""
+    if remaining_mib:
+        heap.live = remaining_mib * MIB
+        heap.grow("live", 2, step=0, turn_ms=100)
+        assert heap.pauses == 1
+    heap.live = limit_mib * MIB
+    heap.grow("live", 4, step=0, turn_ms=100)
+    assert heap.pauses == 0
+    heap.grow("live", 2, step=1, turn_ms=100)
+    assert heap.pauses == 1
+
+
+@pytest.mark.parametrize(("freed", "waited_ms"), [(-1, gc_schedule.COOLDOWN_MS_MIN), (0, 0)])
+def test_only_a_collection_that_frees_few_objects_starts_a_cooldown(heap, monkeypatch, freed, waited_ms) -> None:
+    monkeypatch.setattr(gc_schedule, "time", SimpleNamespace(monotonic=lambda: 0))
+    heap.live = 970 * MIB
+    heap.small = (gc_schedule.LEAKED_OBJECTS_MIN + freed) * 64
+    heap.grow("live", 2, step=0, turn_ms=100)
+    assert heap.pauses == 1
+    heap.grow("live", 1, turn_ms=max(100, waited_ms))
+    heap.grow("live", 1, turn_ms=100)
+    assert heap.pauses == 1
+
+
+def test_free_pages_are_released_after_a_fixed_growth_since_the_last_collection(heap) -> None:
+    heap.large = 900 * MIB
+    heap.grow("live", 1, step=0, turn_ms=100)
+    heap.grow("live", 1, step=0, turn_ms=100)
+    assert heap.pauses == 1
+    heap.grow("free", 1, gc_schedule.RELEASED_EVERY_BYTES, turn_ms=100)
+    assert heap.free == gc_schedule.RELEASED_EVERY_BYTES
+    heap.grow("free", 1, 1, turn_ms=100)
+    assert heap.free == 0

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.documents.meter import ALLOWANCE_PER_STEP, METER, charge_since
+from cluster.documents.meter import ALLOWANCE_PER_STEP, METER, charge, charge_since
 from cluster.documents.runtime import Settings
 from cluster.node.watchdogs.last_resort import BLOCKED_CHECKS_MAX, Watchdog
 from cluster.node.watchdogs.poison import PageMarker
@@ -65,3 +65,32 @@ def test_a_command_is_blocked_only_after_consecutive_checks_without_cpu_time(pro
 def test_a_process_between_commands_is_left_alone(process):
     process.marker.clear()
     assert {process.check_after(cpu_ms) for cpu_ms in [0] * 2 * BLOCKED_CHECKS_MAX + [2 * LIMIT_MS]} == {None}
+
+
+def test_a_command_inherits_neither_the_steps_nor_the_idle_checks_of_the_previous_one(process):
+    METER.begin(10**6, 10)
+    charge(500_000)
+    assert {process.check_after(0) for _ in range(BLOCKED_CHECKS_MAX - 1)} == {None}
+    METER.end()
+    process.marker.note(3, 7, 1, COMMAND)
+    assert [process.check_after(cpu_ms) for cpu_ms in (0, 0, LIMIT_MS + 1)] == [None, None, "overrun"]
+
+
+def test_a_paused_command_keeps_its_time_and_its_steps_but_not_its_idle_checks(process):
+    METER.begin(10**6, 10)
+    charge(500_000)
+    process.cpu_ms += LIMIT_MS
+    restore = process.watchdog.set_aside()
+    METER.end()
+    assert process.check_after(3 * LIMIT_MS) is None, "the time of other work does not count"
+    assert {process.check_after(0) for _ in range(BLOCKED_CHECKS_MAX - 1)} == {None}
+
+    restore()
+    assert [process.check_after(cpu_ms) for cpu_ms in (0, 500_000 * STEP_MS - 1, 2)] == [None, None, "overrun"]
+
+
+def test_a_command_that_pauses_before_its_first_check_is_not_charged_for_the_previous_one(process):
+    process.cpu_ms += LIMIT_MS
+    process.marker.note(3, 7, 1, COMMAND)
+    process.watchdog.set_aside()()
+    assert [process.check_after(cpu_ms) for cpu_ms in (LIMIT_MS - 1, 2)] == [None, "overrun"]

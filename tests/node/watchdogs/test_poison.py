@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
+from cluster.documents.sandbox.author_types import PREFIX
 from cluster.node.watchdogs.poison import PageMarker
 from tests.node.watchdogs.poison_command import COMMAND
 
@@ -43,3 +45,11 @@ def test_a_damaged_count_file_is_an_empty_one(tmp_path: Path) -> None:
     (tmp_path / "suspects.json").write_text("{garbage")
     die_while_running(tmp_path, 7)
     assert PageMarker(tmp_path).suspects() == []
+
+
+def test_a_command_that_was_stuck_is_a_suspect_at_once_and_its_line_is_known(tmp_path: Path) -> None:
+    marker = PageMarker(tmp_path)
+    marker.note(3, 7, 1, COMMAND)
+    os.write(marker.stack_file, f'  File "{PREFIX}ab12/chat.py", line 12 in say\n'.encode())
+    marker = PageMarker(tmp_path)
+    assert (marker.suspects(), marker.stuck_at) == ([(3, 7, 1)], {(3, 7, 1): "chat.py:12"})

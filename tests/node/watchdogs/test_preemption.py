@@ -7,17 +7,19 @@ import weakref
 
 import pytest
 
+from cluster.documents.discarded import DISCARDED
 from cluster.documents.fibers import FIBERS, Paused, pausable
 from cluster.documents.meter import METER, charge, pause_point
 from cluster.documents.quarantine import QUARANTINE
 from cluster.documents.runaways import Interrupt
 from cluster.documents.sandbox.author_builtins import step
+from cluster.documents.wasm.long_calls import LONG_CALLS, repeat_here
 from cluster.node.watchdogs import gc_schedule
 from cluster.node.watchdogs.gc_schedule import GcScheduler
 from cluster.node.watchdogs.last_resort import Watchdog
 from cluster.node.watchdogs.poison import PageMarker
 from cluster.node.watchdogs.preemption import GRACE_S, SLICE_S_MAX, SLICE_S_MIN, STEPS_PER_CHECK, TICK_MS, Preemption
-from cluster.node.watchdogs.runaway_guard import RunawayGuard
+from cluster.node.watchdogs.runaway_guard import LOOK_MS, RunawayGuard
 from cluster.node.watchdogs.stuck_reads import StuckReads
 from tests.documents.pauses import paused, pausing
 from tests.node.watchdogs.poison_command import COMMAND
@@ -33,7 +35,8 @@ class Process:
     def __init__(self, folder):
         self.cpu_us, self.resident = 0, 0
         self.guard = RunawayGuard(100, 100 * MIB, 10_000, self.cpu_s, lambda: self.resident)
-        self.guard.set_timer = lambda *_: None
+        self.timers = []
+        self.guard.set_timer = lambda *timer: self.timers.append(timer)
         self.marker = PageMarker(folder)
         self.watchdog = Watchdog(self.marker, 1_000, self.cpu_s)
         self.reads = StuckReads(folder, self.guard, was_stuck=False)
@@ -177,6 +180,41 @@ def test_a_shutdown_cancels_paused_work(process):
     process.preemption.stop()
     assert fiber.dead
     assert (FIBERS.paused, FIBERS.enabled, process.marker.active) == ({}, False, False)
+
+
+def test_a_node_takes_over_long_work_only_until_it_stops(process):
+    assert process.timers == [(TICK_MS, process.preemption.on_tick)]
+    assert (DISCARDED.has_room, LONG_CALLS.repeat is repeat_here) == (True, False)
+    process.preemption.stop()
+    assert (DISCARDED.has_room, LONG_CALLS.repeat is repeat_here) == (False, True)
+
+    process.marker.note(3, 7, 0, COMMAND)
+    FIBERS.set_aside()
+    assert process.marker.active, "fibers no longer know the watchdogs"
+
+
+def test_the_guard_looks_as_often_as_with_its_own_timer(process):
+    looks = []
+    process.guard.look = lambda frame: looks.append(process.cpu_us // 1000)
+    process.use(2 * LOOK_MS * 1000 // UNIT_US)
+    assert looks == [LOOK_MS // TICK_MS * TICK_MS * number for number in (1, 2)]
+
+
+def test_a_slice_counts_cpu_time_and_reads_that_clock_only_when_it_can_have_ended(process):
+    """The process gets half of a core."""
+    reads = []
+
+    def cpu_s():
+        reads.append(process.cpu_us)
+        return process.cpu_s()
+
+    watchdogs = process.guard, process.watchdog, process.marker, process.reads
+    process.preemption.stop()
+    process.preemption = Preemption(*watchdogs, cpu_s, lambda: 2 * process.cpu_s())
+    process.preemption.start()
+    FIBERS.cancel(paused(process.command, 200))
+    assert [(each - reads[0]) // UNIT_US for each in dict.fromkeys(reads)][:3] == [0, 4, 6]
+    assert process.cpu_s() == pytest.approx(TICK_MS / 1000 + GRACE_S, abs=UNIT_US / 1e6 * 1.1)
 
 
 class Cycle:

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.documents.meter import METER, ExecutionGroup, Exhausted, charge, uncounted
 from cluster.documents.runaways import Interrupt, unguarded
-from cluster.node.watchdogs.runaway_guard import STEP_MS, STUCK_SIGNAL, RunawayGuard
+from cluster.node.watchdogs.runaway_guard import LOOK_MS, STEP_MS, STUCK_SIGNAL, RunawayGuard
 
 MIB = 1 << 20
 
@@ -89,6 +89,43 @@ def test_what_must_finish_is_not_interrupted(machine, exempt):
     with exempt():
         machine.use(60, 1_000)
     assert METER.fault is None
+
+
+def test_a_series_is_not_charged_for_the_work_during_its_pause(machine, monkeypatch):
+    series = ExecutionGroup(steps=0)
+    monkeypatch.setattr(METER, "series", series)
+    machine.cpu_s += 0.25
+    restore = machine.guard.set_aside()
+    machine.cpu_s += 60
+    restore()
+    machine.use(0.25)
+    assert series.cpu_ms == 500
+
+
+def test_a_run_that_pauses_before_its_first_look_is_not_charged_for_the_previous_one(machine):
+    machine.use(0.9)
+    METER.end()
+    METER.begin(1_000, 100)
+    machine.guard.set_aside()()
+    machine.use(0.9)
+    assert METER.fault is None
+
+
+def test_the_guard_owns_the_cpu_timer_only_while_it_is_installed(tmp_path):
+    looks = []
+    guard = Machine().guard
+    guard.look = looks.append
+    former = signal.signal(signal.SIGVTALRM, signal.SIG_IGN)
+    with (tmp_path / "stack").open("w") as stack:
+        guard.install(stack.fileno())
+        try:
+            assert signal.getitimer(signal.ITIMER_VIRTUAL)[1] == pytest.approx(LOOK_MS / 1000)
+            signal.raise_signal(signal.SIGVTALRM)
+        finally:
+            guard.uninstall()
+            restored = signal.signal(signal.SIGVTALRM, former)
+    assert looks
+    assert (restored, signal.getitimer(signal.ITIMER_VIRTUAL)) == (signal.SIG_IGN, (0, 0))
 
 
 STUCK = """
