@@ -1,6 +1,7 @@
 """Tests for what the first start fixes in a data directory, and for what a later start may still correct."""
 
 import shutil
+import socket
 from dataclasses import replace
 from unittest.mock import AsyncMock
 
@@ -12,6 +13,7 @@ from cluster.node.core import node_metadata
 from cluster.node.membership import bootstrap, data_directory
 from cluster.node.membership.bootstrap import check_initializable, initialize
 from cluster.node.membership.cluster_file import CLUSTER_FILE, load_cluster_file, store_cluster_file
+from cluster.node.membership.credentials import first_credentials
 from cluster.node.membership.data_directory import (
     DAMAGED,
     FENCED_FILE,
@@ -30,6 +32,7 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.format import NodeIdentity, load_identity, store_identity
 from cluster.shard.storage.memory import MemoryEngine
+from cluster.tools.local.ports import choose_ports
 from tests.node.membership.founding import configured
 from tests.node.membership.registries import OTHER
 from tests.node.skipped_time import run
@@ -227,3 +230,20 @@ def test_a_corrupt_store_is_kept_if_it_has_the_only_copy_of_any_shard(directory,
     note_failure(directory.path, StorageDamaged("a block is corrupt", engine="rocksdb"))
     directory.start()
     assert (directory.path / DAMAGED).exists() == is_replaced
+
+
+@pytest.mark.parametrize("setting", ["http_port", "metrics_port"])
+async def test_a_new_node_notices_that_an_optional_port_is_in_use(tmp_path, setting):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        config = configured(tmp_path, ports=choose_ports(1, 3)[0], **{setting: taken.getsockname()[1]})
+        with pytest.raises(OSError, match="ddress already in use"):
+            await bootstrap.check_addresses(config)
+
+
+def test_an_interrupted_first_start_keeps_its_secrets_if_the_file_is_gone(directory):
+    config = directory.config(secrets_file=str(directory.path / "gone"))
+    with pytest.raises(ConfigurationInvalid):
+        first_credentials(config, directory.path)
+    directory.path.mkdir(exist_ok=True)
+    created = first_credentials(directory.config(), directory.path)
+    assert first_credentials(config, directory.path).secrets.fingerprint == created.secrets.fingerprint

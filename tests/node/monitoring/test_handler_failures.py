@@ -79,3 +79,11 @@ def test_stuck_flows_are_counted_separately():
     for failure in parcel._node.failures:
         failures.note(failure)
     assert (failures.by_space, failures.flows) == ({"shop": 3}, {"shop": 2}), "the alarm, the part, and the part again"
+
+
+def test_a_space_whose_failures_have_expired_can_overflow_its_share_again():
+    failures = HandlerFailures(lambda: 0.0)
+    note(failures, "shop", 1)
+    failures.expire(KEPT_MS)
+    note(failures, "shop", KEPT_MAX + 1)
+    assert len(failures.recent) == KEPT_MAX

@@ -17,6 +17,7 @@ from cluster.node.loop import monotonic_ms
 from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.shard.accounting.traces import CALL, Span
 from tests.node.core.alarm_cluster import Worker, clocks
+from tests.node.core.world import World
 
 pytest.importorskip("opentelemetry.sdk", reason="`make setup` installs the extra `traces`")
 
@@ -317,3 +318,18 @@ def test_spans_have_the_time_of_day_after_the_machine_has_slept(monkeypatch: pyt
     export.send([Span(CALL, bytes(range(24)), b"12345678", now_ms, now_ms, {}, "")])
     (span,) = exporter.get_finished_spans()
     assert span.end_time == pytest.approx(time.time_ns(), abs=60e9)
+
+
+@pytest.mark.parametrize(("took_ms", "spans"), [(199, 0), (200, 1)])
+def test_a_call_is_timed_and_is_slow_from_the_threshold_on(took_ms, spans):
+    exporter = InMemorySpanExporter()
+    config = NodeConfig(node_id="n1", data_dir="d", traces_permille=0, traces_slow_ms=200)
+    traces = World(nodes=1, shards=1, replication_factor=1).nodes["n1"].core.context.traces
+    tracing = Tracing(config, traces, random.Random(0), SpanExport(config, SimpleSpanProcessor(exporter)))
+    times = LatencyHistogram()
+    calls = TracedCalls(times, tracing, ("n1", 1))
+
+    calls.record_calls([Operation(1, Kind.SEND, "chat", "a", "ann@acme")], 1_000)
+    calls.record_replies([Reply(1)], 1_000 + took_ms)
+    tracing.flush()
+    assert (times.total_ms, len(exporter.get_finished_spans())) == (took_ms, spans)

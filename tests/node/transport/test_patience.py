@@ -2,11 +2,14 @@
 
 import asyncio
 from contextlib import suppress
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from cluster.node.transport import introduction
 from cluster.node.transport.dialling import SLOW_LOOKUP_MS, dial
 from cluster.node.transport.patience import note_progress, patience, suspended
+from cluster.node.transport.peer_wire import HELLO_BYTES_MAX, Refused, encode_opening
 from tests.node.skipped_time import elapsed_s, run
 
 
@@ -72,3 +75,16 @@ def test_a_slow_lookup_is_logged_and_a_connection_counts_as_progress(caplog, loo
 
     assert expiry_of(work) == lookup_ms / 1000 + 1 + 2
     assert [record.args["took_ms"] for record in caplog.records] == logged
+
+
+def test_each_part_of_a_response_counts_as_progress(monkeypatch):
+    response = encode_opening(Refused("superseded"))
+
+    async def work():
+        reader = asyncio.StreamReader()
+        monkeypatch.setattr(introduction, "dial", AsyncMock(return_value=(reader, Mock())))
+        for second, byte in enumerate(response, 1):
+            asyncio.get_running_loop().call_later(second, reader.feed_data, bytes([byte]))
+        await introduction.ask("n2.example", 7401, Refused(""), None, HELLO_BYTES_MAX)
+
+    assert expiry_of(work) == len(response) + 2

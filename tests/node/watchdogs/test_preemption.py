@@ -213,8 +213,27 @@ def test_a_slice_counts_cpu_time_and_reads_that_clock_only_when_it_can_have_ende
     process.preemption = Preemption(*watchdogs, cpu_s, lambda: 2 * process.cpu_s())
     process.preemption.start()
     FIBERS.cancel(paused(process.command, 200))
-    assert [(each - reads[0]) // UNIT_US for each in dict.fromkeys(reads)][:3] == [0, 4, 6]
+    assert [(each - reads[0]) // UNIT_US for each in reads][:3] == [0, 4, 6]
     assert process.cpu_s() == pytest.approx(TICK_MS / 1000 + GRACE_S, abs=UNIT_US / 1e6 * 1.1)
+
+
+def test_a_slice_checks_the_clock_once_in_many_steps(process):
+    checks = []
+
+    @pausable
+    def work():
+        METER.begin(10**9, 10)
+        process.preemption.on_tick(None)
+        for _ in range(16):
+            step(STEPS_PER_CHECK // 4 + 1)
+        METER.end()
+
+    watchdogs = process.guard, process.watchdog, process.marker, process.reads
+    process.preemption.stop()
+    process.preemption = Preemption(*watchdogs, process.cpu_s, lambda: checks.append(0) or 0)
+    process.preemption.start()
+    FIBERS.run(work)
+    assert len(checks) == 1 + 4, "the tick reads the clock too"
 
 
 class Cycle:

@@ -112,10 +112,13 @@ def test_a_run_that_pauses_before_its_first_look_is_not_charged_for_the_previous
 
 
 def test_the_guard_owns_the_cpu_timer_only_while_it_is_installed(tmp_path):
+    def ignore(number, frame):
+        pass
+
     looks = []
     guard = Machine().guard
     guard.look = looks.append
-    former = signal.signal(signal.SIGVTALRM, signal.SIG_IGN)
+    former = signal.signal(signal.SIGVTALRM, ignore)
     with (tmp_path / "stack").open("w") as stack:
         guard.install(stack.fileno())
         try:
@@ -125,7 +128,7 @@ def test_the_guard_owns_the_cpu_timer_only_while_it_is_installed(tmp_path):
             guard.uninstall()
             restored = signal.signal(signal.SIGVTALRM, former)
     assert looks
-    assert (restored, signal.getitimer(signal.ITIMER_VIRTUAL)) == (signal.SIG_IGN, (0, 0))
+    assert (restored, signal.getitimer(signal.ITIMER_VIRTUAL)) == (ignore, (0, 0))
 
 
 STUCK = """
