@@ -35,3 +35,8 @@ def test_only_the_names_of_older_releases_have_no_digest(digest: str) -> None:
     name = pack_name(0, NodeId("n-00000001"), 1, 1, digest)
     older = name.removesuffix(f"-{digest}")
     assert (digest_in(name), digest_in(older), is_pack_name(older)) == (digest, None, True)
+
+
+def test_a_pack_without_a_digest_cannot_be_read_under_another_name() -> None:
+    with pytest.raises(ArchiveDamaged, match="content of another object"):
+        decode_pack("cold/2026-12-01/n1-1-2", encode_pack("c", 2, NAME, Pack(RECORDS, [])), "c")

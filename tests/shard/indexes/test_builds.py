@@ -1,15 +1,23 @@
 """Tests for the survey and the builds that index checkpoints which arrived without an index, and for single entries."""
 
+from types import SimpleNamespace
+
 import pytest
 
+from cluster.errors import CodeMissing, InvalidBundle
 from cluster.ids import DocumentId
 from cluster.shard.indexes import indexer as indexing
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.indexes.store import NO_ENTRY
 from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.map.map import Split
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import decode_record
+from cluster.shard.persistence.split_data import GENERATION, SplitStaging
+from cluster.shard.storage.engine import Family
 from tests.node.core.alarm_cluster import AnyLoader
-from tests.shard.persistence.disk import KEYS, Disk, name
+from tests.shard.parts import SHARD
+from tests.shard.persistence.disk import HASHES, KEYS, Disk, name
 from tests.shard.reads.authored import COUNTER, Authored
 
 
@@ -115,3 +123,104 @@ def test_an_entry_stays_stale_until_it_is_amended_or_its_document_is_deleted():
         assert (new.is_stale, new.code_hash, new.parts) == (False, b"", {})
         assert indexer.amend(batch, name("a"), is_stale=True) is None
         assert indexer.update(batch, name("a"), None)[1] is NO_ENTRY
+
+
+def test_a_space_without_exports_gets_no_index():
+    disk = Disk("a")
+    with disk.batch() as batch:
+        assert [disk.cache.indexer.update(batch, name("a"), state) for state in (disk.live("a"), None)] == [None, None]
+    assert not disk.cache.indexer.has_indexes
+
+
+def test_a_build_that_the_survey_has_started_survives_a_restart(source):
+    disk, indexer = restore(source, {"tally": "x"})
+    build(disk, indexer, 1)
+    assert reopen(disk).building == ("tally",)
+
+
+def test_the_survey_reads_no_more_of_a_space_than_one_slice(source, monkeypatch):
+    monkeypatch.setattr(indexing, "SLICE_BYTES", 1)
+    disk, indexer = restore(source, {"tally": ".x"})
+    build(disk, indexer)
+    assert (indexer.is_busy, indexer.has_indexes) == (False, False)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_range_that_shrinks_without_a_segment_is_rebuilt_without_the_documents_that_left(source, restarts):
+    disk, indexer = restore(source, {"tally": "x" * len(KEYS)})
+    build(disk, indexer)
+    if restarts:
+        indexer = reopen(disk, HASHES[3])
+    else:
+        indexer.narrow(HASHES[3])
+    assert indexer.building == ("tally",)
+    build(disk, indexer)
+    assert list_keys(indexer) == sorted(KEYS[:3])
+
+
+def test_both_halves_of_a_split_have_complete_indexes_at_once_and_after_a_restart(source):
+    disk, _ = restore(source, {"tally": "x" * len(KEYS)})
+    cache = disk.cache
+    cache.indexer = reopen(disk)
+    build(disk, cache.indexer)
+    target = disk.records.beside(SHARD + 1)
+    staging = SplitStaging(Split(SHARD, HASHES[3], SHARD + 1), HASH_SPACE, disk.records, target, cache)
+    while not staging.copied:
+        with disk.batch() as batch:
+            staging.step(batch)
+    with disk.batch() as batch:
+        staging.finish(batch)
+    cache.narrow((0, HASHES[3]))
+
+    for parent in cache.indexer, reopen(disk, HASHES[3]):
+        assert (parent.require("tally"), parent.store("tally").census(HASHES[3]).codes.total()) == (True, 3)
+    child = Indexer(target, GENERATION, disk.programs, HASH_SPACE)
+    assert (child.require("tally"), list_keys(child)) == (True, sorted(KEYS[3:]))
+
+
+def test_an_index_is_incomplete_while_its_code_compiles_but_not_once_that_has_failed(source):
+    errors = [CodeMissing("compiling")]
+
+    def load(bundle):
+        raise errors[-1]
+
+    disk, _ = restore(source, {"tally": "x"})
+    disk.programs = ProgramCache(disk.bundles, SimpleNamespace(load=load), {})
+    indexer = reopen(disk)
+    build(disk, indexer)
+    for _ in range(indexing.LONG_BUILD_ROUNDS):
+        indexer.count_round()
+    assert (indexer.building, indexer.is_building, indexer.is_build_long) == (("tally",), True, True)
+
+    errors.append(InvalidBundle("unsupported"))
+    indexer.retry_code()
+    indexer.count_round()
+    assert (indexer.building, indexer.is_building, indexer.is_build_long) == ((), False, False)
+
+
+def test_a_complete_index_remembers_that_a_later_document_lacked_its_code(source):
+    disk, indexer = restore(source, {}, has_code=False)
+    indexer.require("tally")
+    build(disk, indexer)
+    with disk.batch() as batch:
+        indexer.update(batch, name("a"), decode_record(source.live("a").record()))
+    assert (indexer.is_building, reopen(disk).is_unfinished) == (False, True)
+
+
+@pytest.mark.parametrize("is_known", [False, True])
+def test_the_first_write_that_knows_of_corruption_clears_the_indexes(source, is_known):
+    writes = [lambda indexer, batch: indexer.update(batch, name("a"), None)]
+    writes.append(Indexer.build if is_known else lambda indexer, batch: indexer.amend(batch, name("a")))
+    for write in writes:
+        disk, indexer = restore(source, {"tally": "xx"})
+        build(disk, indexer)
+        with disk.batch() as batch:  # so that no build restores the entries
+            for key in "ab":
+                disk.records.delete(batch, 0, name(key))
+        if is_known:
+            indexer.note_damage()
+        else:
+            disk.corrupt(Family.WAITS, lambda key, value: True)
+        with disk.batch() as batch:
+            write(indexer, batch)
+        assert (list_keys(indexer), indexer.failures) == ([], 1)

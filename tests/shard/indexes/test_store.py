@@ -1,16 +1,25 @@
 """Tests that the keys of an index follow its entries, and that an index is dropped with its space."""
 
 from collections import Counter
+from itertools import product
+from types import SimpleNamespace
 
+import pytest
+
+from cluster.errors import StorageDamaged
+from cluster.ids import DocumentId
 from cluster.shard.indexes import store as storing
 from cluster.shard.indexes.indexer import Indexer
-from cluster.shard.indexes.store import NO_ENTRY, Entry, IndexStore
+from cluster.shard.indexes.store import NO_ENTRY, Entry, IndexDamaged, IndexStore
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.link_freshness import EMPTY_COPY
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.memory import MemoryEngine
 from tests.node.core.clients import office
 from tests.seeds import chance
 from tests.shard.apply.operations import offloaded
+from tests.shard.indexes.stored import StoredIndex, declare
 from tests.shard.persistence.disk import Disk, name
 from tests.shard.reads.authored import COUNTER, Authored
 
@@ -67,3 +76,30 @@ def test_a_cold_document_keeps_its_known_links_and_otherwise_depends_on_all_sour
         rebuilt = Indexer(shard.records, 1, shard.programs, HASH_SPACE)
         _, entry = rebuilt.update(batch, name("a"), decode_record(shard.live("a").record()))
     assert entry.links == {link.partition("/")[0]: EMPTY_COPY for link in known}
+
+
+def test_only_a_write_to_its_own_keys_changes_an_index():
+    store = IndexStore(MemoryEngine(), b"index")
+    for family, key in product([Family.WAITS, Family.RECORDS], [b"index-a", b"other"]):
+        batch = Batch()
+        batch.put(family, key, b"")
+        assert store.is_changed_by(batch) == ((family, key) == (Family.WAITS, b"index-a"))
+
+
+@pytest.mark.parametrize("read", [IndexStore.last_position, lambda store: list(store.withheld())])
+def test_a_failed_scan_is_damage_of_the_index_and_not_of_the_replica(read):
+    def fail(*arguments, **options):
+        raise StorageDamaged("a block is corrupt")
+
+    with pytest.raises(IndexDamaged):
+        read(IndexStore(SimpleNamespace(scan=fail, scan_keys=fail), b"index"))
+
+
+def test_a_cohort_counts_its_empty_and_its_stale_documents():
+    shard = StoredIndex(declare("n: int", "all = measure.count()"))
+    shard.put("empty", None)
+    shard.put("stale", {"n": 1})
+    batch = Batch()
+    shard.indexer.amend(batch, DocumentId("items", "stale"), is_stale=True)
+    shard.engine.write(batch)
+    assert [each.sums for each in shard.store.census(HASH_SPACE).cohorts] == [{storing.EMPTY: 1, storing.STALE: 1}]

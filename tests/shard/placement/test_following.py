@@ -2,6 +2,7 @@
 
 import random
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 from hypothesis import given, settings
@@ -10,10 +11,12 @@ from hypothesis import strategies as st
 from cluster.shard.map.nodes import MembershipState, PlacementSettings
 from cluster.shard.messages.placement import Weight
 from cluster.shard.placement.controller import LOAD_PERIODS_MAX
-from cluster.shard.placement.following import PATIENCE_MS
+from cluster.shard.placement.draft import Draft
+from cluster.shard.placement.following import PATIENCE_MS, Following
 from cluster.shard.placement.plan import Cause
 from cluster.shard.placement.view import Liveness
 from tests.shard.placement.executor import RULES, STEP_MS, Executor, nodes
+from tests.shard.placement.views import report, view_of
 
 PATIENCE = int(PATIENCE_MS / STEP_MS)
 REGIONS = {"a": 0, "b": 1, "c": 2, "d": 0, "e": 1, "f": 2, "router": 2}
@@ -201,3 +204,50 @@ def test_a_shard_that_has_left_a_busy_node_does_not_return_to_it():
     assert cluster.call(measuring, a=50) == 0
     cluster.shards[2].weight = None
     assert cluster.call(2 * PATIENCE, a=50) == 1
+
+
+def follow(following, now_ms, *reports, gateway="c", first=1, rules=RULES):
+    """Plan for shards whose calls all come through one gateway. Return the new leaders, and the time of the next plan."""
+    view = view_of([replace(each, callers=((gateway, 50),)) for each in reports], "abc", first=first)
+    draft = Draft(replace(view, round_trips_ms=Regions(["abc"]).round_trips_ms), rules, now_ms)
+    list(draft.take_in())
+    list(following.order_transfers(draft, draft.looked_at))
+    return "".join(order.to for order in draft.orders.values()), draft.again_ms
+
+
+@pytest.mark.parametrize(
+    ("reports", "options", "leaders"),
+    [
+        ([report("abc")] * 3, {"rules": replace(RULES, handovers_max=2)}, "cc"),
+        ([report("abc", load=200)] * 2, {}, "cb"),
+        ([report("abc")], {"first": 0}, ""),
+        ([report("abc", committed=False)], {}, ""),
+    ],
+    ids=["concurrency", "load", "system shard", "changing"],
+)
+def test_one_plan_transfers_only_stable_data_shards_within_the_limits(reports, options, leaders):
+    following = Following()
+    follow(following, 0, *reports, **options)
+    assert follow(following, PATIENCE_MS, *reports, **options)[0] == leaders
+
+
+def test_a_held_shard_is_examined_again_when_its_hold_ends():
+    following = Following()
+    following.hold(1, 7_000)
+    assert follow(following, 0, report("abc")) == ("", 7_000)
+
+
+@pytest.mark.parametrize(("now_ms", "patience_ms"), [(101_999, 20_000), (102_000, 10_000)])
+def test_patience_doubles_with_a_second_transfer_but_not_with_a_repeated_order_and_then_expires(now_ms, patience_ms):
+    following = Following()
+    assert [follow(following, at_ms, report("abc"))[0] for at_ms in (0, 10_000, 11_000)] == ["", "c", "c"]
+    assert follow(following, 12_000, report("cab"), gateway="a") == ("", 22_000)
+    assert follow(following, 22_000, report("cab"), gateway="a")[0] == "a"
+    assert follow(following, now_ms, report("abc")) == ("", now_ms + patience_ms)
+
+
+def test_patience_starts_again_in_a_new_term_of_the_controller():
+    cluster = Regions(["abc"])
+    assert cluster.call(PATIENCE, c=50) == 0
+    cluster.term += 1
+    assert [cluster.call(steps, c=50) for steps in (PATIENCE, 1)] == [0, 1]

@@ -161,3 +161,13 @@ def test_recent_code_versions_are_those_that_a_key_has_had() -> None:
     space = space.with_deployment(Deployment(b"preview", 1, "", 0, Plan(keys=("staff",))))
     assert space.recent_codes("home") == [b"withdrawn"]
     assert space.recent_codes("staff") == [b"first", b"withdrawn"]
+
+
+def test_code_that_was_deployed_twice_stands_at_its_latest_deployment() -> None:
+    space = deployed(1, 2, 1, 3)
+    assert space.codes_after(b"1", None) == [b"3"]
+    assert [each.withdrawn for each in space.rolled_back("", 0, returns=True).timeline] == [False, False, False, True, False]
+
+
+def test_only_the_latest_code_upgrades_directly_to_a_new_deployment() -> None:
+    assert deployed(1, 2).predecessors(b"3") == [b"2"]

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.shard.model.code.deployments import Deployment, space_of
-from cluster.shard.model.code.routes import Route, route_back
+from cluster.shard.model.code.routes import Route, route_back, route_between
 
 
 def space_after(steps):
@@ -43,3 +43,8 @@ def test_a_document_goes_back_the_way_its_code_came(steps, upgrade, expected) ->
 def test_a_timeline_that_has_forgotten_the_first_deployment_still_leads_back_to_its_code() -> None:
     space = space_after("bc<<")
     assert route_back(replace(space, timeline=space.timeline[1:]), "key", b"c", b"a") == route("cba", "a")
+
+
+@pytest.mark.parametrize(("before", "after"), ["xc", "cx", "xy"])
+def test_the_route_from_or_to_unlisted_code_is_one_step(before, after) -> None:
+    assert route_between([b"a", b"b", b"c"], before.encode(), after.encode()) == route(before, before + after)

@@ -1,0 +1,61 @@
+"""Tests for the predicted effects of a rollback, before and after the cluster undoes renames."""
+
+from functools import cache
+
+import pytest
+
+from cluster.documents.deploy.bundle import from_source
+from cluster.shard.model.code.deployments import Deployment, space_of
+from cluster.shard.model.code.rollbacks import RollbackEffects, predict_rollback
+from cluster.shard.model.code.routes import Route
+from tests.node.core.alarm_cluster import AnyLoader
+
+FIELDS = {
+    "plain": ["a: str = field.public('')", "b: int = field.public(0)"],
+    "x": ["a: str = field.public('')", "b: int = field.public(0)", "x: int = field.public(0)"],
+    "y": ["a: str = field.public('')", "b: int = field.public(0)", "y: int = field.public(0)"],
+    "swapped": ["a: int = field.public(0, was='b')", "b: str = field.public('', was='a')"],
+    "exchanged": ["a: str = field.public('')", "b: int = field.public(0, was='x')", "x: int = field.public(0, was='b')"],
+    "wider": ["a: str | None = field.public(None)", "b: int = field.public(0)"],
+}
+ADVICE = "after `moot node finish-upgrade`, a rollback undoes renames, and "
+
+
+@cache
+def program(code):
+    head = ["from moot import Document, anyone, field\nclass Board(Document):", "gate = anyone"]
+    return AnyLoader().load(from_source("\n    ".join([*head, *FIELDS[code.decode()]])).encode())
+
+
+def predict(steps, *, undoes_renames=True):
+    """Predict a rollback after deployments of `FIELDS`, and rollbacks (<)."""
+    first, *later = steps.encode().split()
+    space = space_of("s", Deployment(first, 0, "", 0))
+    for step in later:
+        space = space.rolled_back("", 0, returns=True) if step == b"<" else space.with_deployment(Deployment(step, 0, "", 0))
+    return predict_rollback(space, program, undoes_renames=undoes_renames)
+
+
+@pytest.mark.parametrize(("steps", "dropped"), [("x plain y", "y"), ("plain x < y", "y"), ("plain x y <", "xy")])
+def test_a_rollback_drops_the_fields_of_just_the_codes_that_it_redirects(steps, dropped):
+    assert predict(steps) == RollbackEffects(True, tuple(dropped))
+
+
+@pytest.mark.parametrize(
+    ("steps", "before", "after"),
+    [
+        ("plain swapped", RollbackEffects(False, advice=f"{ADVICE}documents could revert"), RollbackEffects(True)),
+        (
+            "x exchanged",
+            RollbackEffects(True, ("x", "b"), ("b", "x"), advice=f"{ADVICE}would keep the values of x, b"),
+            RollbackEffects(True),
+        ),
+        ("plain wider", RollbackEffects(False), RollbackEffects(False)),
+    ],
+)
+def test_the_operator_is_advised_to_finish_the_upgrade_only_if_less_is_lost_afterward(steps, before, after):
+    assert [predict(steps, undoes_renames=each) for each in (False, True)] == [before, after]
+
+
+def test_an_ordinary_upgrade_needs_no_logged_renames():
+    assert Route((b"plain",), (b"plain", b"swapped")).renames(program) == {}
