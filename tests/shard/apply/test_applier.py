@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.documents.meter import METER
-from cluster.documents.runtime import Code, Invocation, Limits, Outcome
+from cluster.documents.runtime import DELETE_CHANNEL, Code, Invocation, Limits, Outcome
 from cluster.errors import ApplyHalted, OutcomeUnknown, Poisoned, StorageDamaged
 from cluster.foundation.session.operations import Cause
 from cluster.shard.accounting.recent_work import RecentWork
@@ -19,6 +19,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model import digest
 from cluster.shard.model.cluster_metadata import IsolatedCommand
 from cluster.shard.model.digest import AppliedDigest
+from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE
 from cluster.shard.model.entries import (
     CHEAP_STEPS_MAX,
     ENTRY_STEPS_MAX,
@@ -26,16 +27,19 @@ from cluster.shard.model.entries import (
     CommandKind,
     Entry,
     ExtendedEntry,
+    Isolation,
+    decode_first_row,
     encode_entry,
 )
 from cluster.shard.model.lifetime import Lifetime
 from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.model.usage import MESSAGE_STEPS
-from cluster.shard.storage import refused_heals
+from cluster.shard.storage import keys, refused_heals
 from tests.node.core.tally import TallyInstance, TallyLoader, TallyProgram, session_id
 from tests.node.core.world import Marker
 from tests.shard.apply.operations import A, erase, heal_of, kept, offloaded
 from tests.shard.parts import SHARD, STREAM, Parts, with_tally
+from tests.shard.storage.rows import all_rows
 
 
 def halt(*_: object) -> None:
@@ -218,3 +222,44 @@ def test_only_an_outvoted_replica_records_that_it_refused_a_heal() -> None:
     for parts, expected in [(majority, []), (outvoted, [refused_heals.RefusedHeal(A, 1, 2)])]:
         parts.apply(heal, heal)
         assert refused_heals.read_markers(parts.engine) == expected
+
+
+def list_positions(parts: Parts) -> list[tuple[int, int]]:
+    return [keys.history_position(name) for name, _ in all_rows(parts.history)]
+
+
+def test_an_isolation_removes_the_row_of_the_command_that_this_replica_had_run() -> None:
+    before = with_tally()
+    before.apply(before.add("a", 1))
+    parts = Parts(before.engine)
+    entry = encode_entry(Entry(SEMANTICS, 1_000, bytes(32), [parts.add("a", 1)]))
+    turn = ReadyBuilder()
+    parts.applier.apply(2, entry, None, turn, 0.0, {0: Isolation(2, 0, "tally", "a", "", (1, 1), 2)})
+    parts.write(turn)
+    assert list_positions(parts) == [(1, 1), (2, 2)]
+
+
+def test_an_entry_has_one_history_row_for_each_epoch_of_a_document() -> None:
+    parts = Parts()
+    delete = parts.command(CommandKind.DELETE, "a", DELETE_CHANNEL)
+    parts.apply(parts.create("a"), delete, parts.create("a"), parts.add("a", 1))
+    assert [epoch for epoch, _ in list_positions(parts)] == [1, 2]
+
+
+@pytest.mark.parametrize("state", ["alive", "erased", "diverged"])
+def test_the_row_of_an_erasure_has_a_checkpoint_only_of_a_state_that_all_replicas_keep(state: str) -> None:
+    parts = with_tally()
+    if state == "diverged":
+        parts.live("a").frozen = FREEZE_AFTER_DIVERGENCE
+    parts.apply(erase(parts, history=state != "erased"))
+    row = decode_first_row(parts.history.first(A).body)
+    assert (row.commands[0].kind, bool(row.record)) == (CommandKind.ERASE, state == "alive")
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+def test_a_message_for_a_deleted_document_learns_whether_it_exists_again(is_recreated: bool) -> None:
+    parts = with_tally()
+    parts.apply(parts.command(CommandKind.DELETE, "a", DELETE_CHANNEL), *[parts.create("a")] * is_recreated)
+    entry = ExtendedEntry(SEMANTICS, 1_000, bytes(32), [parts.add("a", 1)], pins={0: (1, False)})
+    (reply,) = apply(parts, entry, leads=True).replies[STREAM]
+    assert reply.failure.message == "tally/a was deleted" + " and created again since this client saw it" * is_recreated

@@ -8,9 +8,11 @@ import pytest
 
 from cluster.documents.views import measures
 from cluster.shard.indexes import groups
+from cluster.shard.indexes.store import Cohort
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.persistence.eviction import GROUPS_SHARE, evict
 from cluster.shard.reads import totals
+from cluster.shard.storage.checkpoints import CheckpointStore
 from tests.shard.indexes.stored import StoredIndex, declare
 from tests.shard.reads.authored import COUNTER
 from tests.shard.reads.leader import Leader
@@ -117,3 +119,57 @@ def test_eviction_cannot_starve_a_query(monkeypatch):
     times(leader)
     query = leader.make_query()
     assert any(leader.totals.forget_groups() or leader.totals.answer(query) for _ in range(9))
+
+
+def with_names(names, measures='a = measure.group("name")'):
+    """Return an index with one document for each name, in two cohorts."""
+    shard = StoredIndex(declare("name: str; n: int", measures))
+    shard.indexer.begin_split(HASH_SPACE // 2, CheckpointStore(shard.engine, 2), 0)
+    for number, name in enumerate(names):
+        shard.put(str(number), {"name": name, "n": 1})
+    return shard
+
+
+def test_a_group_that_appears_exactly_where_the_scan_continues_counts_once(monkeypatch):
+    monkeypatch.setattr(groups, "GROUPS_AT_ONCE", 1)
+    shard = with_names("a" * 8 + "b")
+    found = json.loads(shard.partial(lambda: shard.put("new", {"name": "a\0", "n": 1})))[2]
+    assert found == [{"a": 8, "a\0": 1, "b": 1}]
+
+
+def test_a_step_reads_about_its_allowance_whether_it_scans_or_reads_changes(monkeypatch):
+    monkeypatch.setattr(groups, "GROUPS_AT_ONCE", 8)
+    shard = with_names(map(str, range(24)), 'a = measure.group("name"); b = measure.group("name", measure.sum("n"))')
+    steps = [0]
+    read_one = Cohort.group
+    read_many = Cohort.groups
+
+    def counted(found, count):
+        steps[-1] += count
+        return found
+
+    monkeypatch.setattr(Cohort, "group", lambda *arguments: counted(read_one(*arguments), 1))
+    monkeypatch.setattr(Cohort, "groups", lambda *arguments: counted(found := read_many(*arguments), len(found)))
+    shard.partial(lambda: steps.append(0))
+    assert 8 <= max(steps) <= 8 + 2, "each cohort may add one"
+
+    shard.read = None
+    for number in range(6):
+        shard.put(f"new {number}", {"name": str(number), "n": 1})
+    steps[:] = [0]
+
+    def change_once():
+        if len(steps) == 1:
+            shard.put("during", {"name": "9", "n": 1})
+        steps.append(0)
+
+    shard.partial(change_once)
+    assert steps == [8, 8 + 4, 8], "a change during the query is read once, beyond the allowance"
+
+
+def test_concurrent_queries_leave_one_copy_of_their_groups_whose_memory_covers_names_and_sums():
+    shard = with_names([letter * 100 for letter in "abc"])
+    reads = [groups.GroupsRead(shard.groups, "Market", shard.aggregate.total().groups) for _ in range(2)]
+    for read in reads:
+        (encoded,) = read.advance(shard.store.census(HASH_SPACE).cohorts).values()
+    assert shard.groups.size_bytes == groups.MEASURE_BYTES + 3 * groups.GROUP_BYTES + 2 * len(encoded)

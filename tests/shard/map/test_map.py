@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 from cluster.errors import ConfigurationInvalid
 from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId, ShardId
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
-from cluster.shard.map.map import ShardMap, bootstrap, with_replicas
+from cluster.shard.map.map import Placement, Shard, ShardMap, bootstrap, with_replicas
+from cluster.shard.map.recoveries import IDS_SKIPPED
 
 NODES = [NodeId(name) for name in ("n1", "n2", "n3", "n4", "n5")]
 node_counts = st.integers(1, 5)
@@ -86,3 +87,15 @@ def test_a_change_of_one_shard_is_found_without_scanning_the_others(shards: int,
     assert after.other_than(after) == []
     with pytest.raises(KeyError):
         with_replicas(before.state, ShardId(shards + 1), LogIndex(7), before.shard(shard).replicas)
+
+
+def test_an_entry_precedes_a_recovery_only_if_all_its_replicas_do() -> None:
+    old = Placement(1, NODES[0])
+    new = Placement(IDS_SKIPPED, NODES[1])
+    found = [Shard(1, 0, 1, 1, replicas, 9).precedes(5, IDS_SKIPPED) for replicas in [(old,), (old, new), (new,)]]
+    assert found == [True, False, False]
+
+
+def test_entries_with_equal_replicas_share_them() -> None:
+    one, other = (Shard(shard, 0, 1, 1, (Placement(1, NODES[0]),)) for shard in (1, 2))
+    assert one.replicas is other.replicas

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -15,9 +16,11 @@ from cluster.foundation.session import table
 from cluster.foundation.session.table import Answer
 from cluster.ids import DocumentId
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.document import ExecutedBatch, LiveDocument, decode_head, decode_record
+from cluster.shard.model.deduplication import DedupTable
+from cluster.shard.model.document import NOT_WAITING, ExecutedBatch, LiveDocument, decode_head, decode_record
 from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN, CommandKind
-from tests.node.core.tally import session_id
+from cluster.shard.model.epochs import epoch_after
+from tests.node.core.tally import TallyInstance, session_id
 from tests.shard.parts import Parts, with_tally
 
 
@@ -183,3 +186,38 @@ def test_the_ring_buffer_returns_changes_only_as_far_back_as_it_reaches() -> Non
     assert live.changes_since(2) == [3, 4, 5]
     assert live.changes_since(1) is None
     assert live.changes_since(9) is None
+
+
+def test_a_document_without_state_waits_for_nothing_and_has_no_news() -> None:
+    blank = Parts().live("a")
+    assert (blank.waiting, blank.items_news(), with_tally().live("a").items_news()) == (NOT_WAITING, None, None)
+
+
+def test_a_checkpoint_without_senders_replaces_those_that_a_document_has_heard() -> None:
+    live = with_tally().live("a")
+    record = decode_record(live.record())
+    live.heard = DedupTable()
+    live.take_sent(record)
+    assert live.heard is None
+
+
+def test_a_document_whose_code_exports_nothing_no_longer_shows_its_earlier_exports() -> None:
+    live = with_tally().live("a")
+    live.shown = b'{"line":1}'
+    assert live.show() == b""
+
+
+def test_a_recovery_keeps_the_epoch_of_a_document_that_is_newer_or_was_never_created() -> None:
+    parts = with_tally()
+    assert [epoch_after(parts.live(key), SimpleNamespace(forks=(1,))) for key in ("a", "missing")] == [1, 0]
+
+
+def test_the_files_of_a_command_are_indexed_at_once_and_those_of_an_adopted_checkpoint_are_requested(monkeypatch) -> None:
+    files = {"ab" * 32: 9}
+    parts = with_tally()
+    adopter = Parts()
+    blobs = SimpleNamespace(new_files=lambda: files, files=files)
+    monkeypatch.setattr(TallyInstance, "blobs", blobs)
+    parts.apply(parts.add("a", 1))
+    adopter.cache.adopt(DocumentId("tally", "a"), parts.live("a").record(), ReadyBuilder().batch)
+    assert parts.files.awaited_files() == adopter.files.awaited_files() == list(files)

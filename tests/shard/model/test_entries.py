@@ -107,3 +107,14 @@ def test_a_field_that_an_older_release_omits_reads_as_empty() -> None:
         HeldAlarms,
     ):
         assert not any(field.default for field in msgspec.structs.fields(struct) if isinstance(field.default, int)), struct
+
+
+def test_rows_that_differ_in_a_verdict_differ_from_its_command_on() -> None:
+    rows = [entries.VerdictRow(*astuple(ROW), verdicts={1: {"orgs.is_agent/x": verdict}}) for verdict in (False, True)]
+    one, other = map(entries.command_marks, rows)
+    assert (one[0] == other[0], one[1] == other[1]) == (True, False)
+
+
+def test_an_empty_entry_is_damage() -> None:
+    with pytest.raises(StorageDamaged):
+        entries.decode_entry(b"")

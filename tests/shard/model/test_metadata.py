@@ -11,9 +11,10 @@ import pytest
 
 from cluster.documents.runtime import Limits
 from cluster.errors import InvalidRequest, InvalidSetting, UnderMaintenance, UnknownSpace
+from cluster.foundation.access import Access, Authority, Issuer
 from cluster.shard.archive.names import DAY_MS
 from cluster.shard.map.nodes import MembershipState, PlacementSettings, RegisteredNode, not_to_lead, without
-from cluster.shard.map.recoveries import RecoveredShard, Recovery
+from cluster.shard.map.recoveries import RESTORED_BY, RecoveredShard, Recovery, restored_ends
 from cluster.shard.model.cluster_metadata import ClusterMetadata, HeldAlarms, IsolatedCommand
 from cluster.shard.model.code.compilations import Compilations
 from cluster.shard.model.code.deployments import Space
@@ -126,3 +127,32 @@ def test_every_numeric_default_is_a_legal_setting() -> None:
     defaults = {name: int(each.usual) for name, each in SETTINGS.items() if each.usual.isdigit()}
     assert {name: parse(name, str(value)) for name, value in defaults.items()} == defaults
     assert (defaults["file_bytes_max"], defaults["files_bytes_max"]) == (25 << 20, 256 << 20), "as the manual states"
+
+
+@pytest.mark.parametrize("others", [(), ("other",)])
+def test_an_issuer_with_one_audience_is_encoded_as_in_earlier_releases(others: tuple[str, ...]) -> None:
+    authorities = (Authority("staff", "root@moot", 1, Issuer("https://login.example", "moot", (), other_audiences=others)),)
+    metadata = ClusterMetadata(access=Access(authorities=authorities), removed_authorities=authorities)
+    issuer = ["https://login.example", "moot", [], True, "", [], *[others] * len(others)]
+    assert metadata.encode().count(msgspec.msgpack.encode(issuer)) == 2
+
+
+def test_new_metadata_brings_its_balances_and_settings_into_effect() -> None:
+    usage = Usage(leasing=True)
+    cache = MetadataCache(b"system", usage, Compilations())
+    settings = SpaceSettings("s", history_days=3)
+    cache.absorb(ClusterMetadata(1, balances=(Balance("s", 7),), settings=(settings,)))
+    assert (usage.leases["s"].paid, cache.settings.by_space) == (7, {"s": settings})
+
+
+def test_only_a_restore_ends_the_entries_that_came_from_an_archive() -> None:
+    recoveries = [
+        Recovery(1, by, "", (), (RecoveredShard(1, "n1", 1, last, last),)) for by, last in [(RESTORED_BY, 5), ("ann", 9)]
+    ]
+    assert restored_ends(recoveries) == {1: 5}
+
+
+@pytest.mark.parametrize("encoded", [b"[]", b'["shop.example"]', b"-1"])
+def test_a_numeric_setting_takes_no_list_and_no_number_outside_its_range(encoded: bytes) -> None:
+    with pytest.raises(InvalidSetting):
+        parse("history_days", encoded)

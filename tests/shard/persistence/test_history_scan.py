@@ -10,10 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.ids import DocumentId
+from cluster.shard.model.entries import row_index
 from cluster.shard.persistence import changed_documents
 from cluster.shard.persistence.changed_documents import ChangedDocuments
-from cluster.shard.persistence.history_scan import PAGE_ROWS
+from cluster.shard.persistence.history_scan import PAGE_ROWS, SEEK_BYTES, SEEK_ROWS, scan_since
 from cluster.shard.persistence.snapshot import MissingHistory, read_history
+from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
@@ -101,3 +103,50 @@ def test_a_page_of_many_small_histories_is_bounded_by_rows(first):
     page, _, _ = read_history(history, MissingHistory(first, len(rows), b""), 1 << 30)
     assert len(page) == PAGE_ROWS - first
     assert fill(history, first, len(rows), 1 << 30)[0] == [name for _, name in rows[first:]]
+
+
+def test_a_new_replica_needs_no_list():
+    assert not ChangedDocuments(0).covers(5)
+
+
+def scan(history, since, bytes_max=1 << 20):
+    """Return the entries of the rows in the first page, and the bytes that were read beyond those rows."""
+    page, _, read_bytes = scan_since(history, since, b"", bytes_max)
+    entries = [row_index(body[keys.HISTORY_COUNT_BYTES :]) for _, body in page]
+    return entries, read_bytes - sum(len(name) + len(body) for name, body in page)
+
+
+@pytest.mark.parametrize(
+    ("runs", "row_bytes", "since", "entries"),
+    [
+        ([("a", 0, 22)], 0, 20, [*range(1, SEEK_ROWS + 1), 20, 21, 22]),
+        ([("a", 0, 22)], SEEK_BYTES // 2, 20, [1, 2, 20, 21, 22]),
+        ([("a", 0, 5), ("b", 0, 17)], 0, 20, [*range(1, 5 + SEEK_ROWS + 1), 20, 21, 22]),
+    ],
+)
+def test_a_scan_skips_to_the_last_old_row_once_a_history_is_worth_a_seek(runs, row_bytes, since, entries):
+    found, searched_bytes = scan(stored(runs, row_bytes)[0], since)
+    assert (found, searched_bytes > row_bytes) == (entries, True)
+
+
+@pytest.mark.parametrize(("since", "searches"), [(0, False), (SEEK_ROWS - 1, False), (SEEK_ROWS, True)])
+def test_new_rows_cause_no_search(since, searches):
+    entries, searched_bytes = scan(stored([("a", 0, 20)])[0], since)
+    assert (entries, searched_bytes != 0) == ([*range(1, 21)], searches)
+
+
+def test_a_page_has_the_rows_that_fit_beside_its_searches():
+    history, _ = stored([("a", 0, 20)], SEEK_BYTES)
+    row_bytes = sum(map(len, next(history.walk(b"", None))))
+    assert [scan(history, 0, 2 * row_bytes - short)[0] for short in (0, 1)] == [[1, 2], [1]]
+    assert scan(history, 10, 3 * row_bytes)[0] == [1]
+
+
+def test_the_search_passes_a_row_at_the_very_start_of_an_epoch():
+    engine = MemoryEngine()
+    history = HistoryStore(engine, 1)
+    batch = Batch()
+    for entry, position in enumerate([*[(1, index) for index in range(1, 21)], (2, 0)], 1):
+        history.append(batch, DocumentId("s", "a"), *position, 1, msgspec.msgpack.encode([entry, 0]))
+    engine.write(batch)
+    assert scan(history, 20)[0] == [*range(1, SEEK_ROWS + 1), 20, 21]

@@ -16,6 +16,7 @@ from cluster.shard.model.parked import CommandLocation, DocumentParked, ParkedSt
 from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.persistence import cache as caching
 from cluster.shard.persistence import holds, split_data
+from cluster.shard.persistence.changed_documents import ChangedDocuments
 from cluster.shard.persistence.snapshot import MissingHistory, ShardMetadata
 from cluster.shard.persistence.split_data import GENERATION, NO_HEIR
 from cluster.shard.storage import keys
@@ -352,3 +353,21 @@ def test_a_child_learns_up_to_which_entry_the_history_has_no_gaps():
     with disk.turn() as turn:
         disk.stored.history_complete(turn)
     assert split(disk, at=HASHES[1]).heir.whole_through == 2
+
+
+def test_a_corrupt_checkpoint_that_a_truncated_history_starts_from_is_reported():
+    disk = Disk("a")
+    truncate(disk, "a")
+    disk.corrupt(Family.RECORDS, lambda key, _: key.endswith(b"tally\0a"))
+    cleanup = split(disk, at=1)
+    with disk.batch() as batch:
+        cleanup.step(0, (0, 1), disk.cache.indexer, batch, lambda: True)
+    assert cleanup.damaged
+
+
+def test_another_gap_in_the_history_outdates_the_list_of_changed_documents():
+    disk = Disk("a")
+    disk.change("a")
+    disk.stored.changed = ChangedDocuments(1)
+    lose_history(disk, "a", 2)
+    assert disk.stored.changed is None

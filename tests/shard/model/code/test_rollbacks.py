@@ -57,5 +57,5 @@ def test_the_operator_is_advised_to_finish_the_upgrade_only_if_less_is_lost_afte
     assert [predict(steps, undoes_renames=each) for each in (False, True)] == [before, after]
 
 
-def test_an_ordinary_upgrade_needs_no_logged_renames():
-    assert Route((b"plain",), (b"plain", b"swapped")).renames(program) == {}
+def test_an_ordinary_upgrade_needs_neither_logged_renames_nor_any_code():
+    assert Route((b"plain",), (b"plain", b"swapped")).renames({}.__getitem__) == {}

@@ -1,0 +1,64 @@
+"""Tests for the order and the limits of sliced loads, and for loads that fail."""
+
+import pytest
+
+from cluster.errors import StorageDamaged
+from cluster.shard.model.parked import DocumentLoading
+from cluster.shard.persistence import loads
+from cluster.shard.persistence.budget import CacheBudget
+from tests.documents.pauses import pausing
+from tests.shard.persistence.disk import Disk, name
+
+
+@pytest.fixture
+def disk(monkeypatch):
+    """A replica that has requested the loads of `a` and `b`."""
+    monkeypatch.setattr(loads, "SLICE_BYTES", 0)
+    disk = Disk("abcd").restart()
+    with pausing():
+        for key in "ab":
+            with pytest.raises(DocumentLoading):
+                disk.cache.get(*name(key), waits=True)
+        yield disk
+
+
+def test_loads_take_turns_and_each_wakes_its_shard_when_it_ends(disk):
+    cache = disk.cache
+    first, second = cache.loads.values()
+    assert [loads.advance(cache, load, 0.0) for load in (second, first)] == [False, False]
+    assert (loads.next_load(cache.budget), cache.reads.scheduler.notified) == (second, {})
+    assert loads.advance(cache, second, 0.0)
+    assert list(cache.reads.scheduler.notified) == [second.shard]
+
+    assert cache.budget.loaded_bytes == disk.live("b").weighed_bytes
+    cache.budget.end_pass(0)
+    assert cache.budget.loaded_bytes == 0
+
+
+@pytest.mark.parametrize(("overrun", "excess", "starts"), [(0, 0, True), (1, 0, False), (0, 1, False)])
+def test_another_load_starts_unless_a_limit_on_memory_is_exceeded(overrun, excess, starts):
+    budget = CacheBudget(400)
+    running = loads.Load(name("a"), 1, None, 60, fiber=object())
+    queued = loads.Load(name("b"), 1, None, 40 + excess)
+    budget.loads = dict.fromkeys([running, queued])
+    budget.used_bytes = budget.overrun_bytes + overrun
+    assert loads.next_load(budget) is (queued if starts else running)
+
+
+def test_only_the_documents_of_an_entry_that_waits_for_a_load_are_reserved(disk):
+    disk.cache.loads[name("a")].entry = [name("a"), name("c")]
+    assert [loads.is_reserved(disk.cache, disk.live(key), 5_000.0) for key in "cd"] == [True, False]
+
+
+def test_a_load_whose_checkpoint_has_disappeared_is_dropped_as_damage(disk):
+    with disk.batch() as batch:
+        disk.records.delete(batch, 0, name("a"))
+    with pytest.raises(StorageDamaged, match="has disappeared"):
+        loads.advance(disk.cache, disk.cache.loads[name("a")], 0.0)
+    assert list(disk.cache.loads) == [name("b")]
+
+
+def test_a_checkpoint_that_breaks_an_invariant_is_damage():
+    body = Disk("a").live("a").record()
+    with pytest.raises(StorageDamaged, match="cannot be loaded"):
+        loads.restore(name("a"), body, None)
