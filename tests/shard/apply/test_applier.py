@@ -28,8 +28,11 @@ from cluster.shard.model.entries import (
     Entry,
     ExtendedEntry,
     Isolation,
+    VerdictEntry,
     decode_first_row,
+    decode_row,
     encode_entry,
+    verdicts_of,
 )
 from cluster.shard.model.lifetime import Lifetime
 from cluster.shard.model.purge_summary import PurgeBounds
@@ -263,3 +266,12 @@ def test_a_message_for_a_deleted_document_learns_whether_it_exists_again(is_recr
     entry = ExtendedEntry(SEMANTICS, 1_000, bytes(32), [parts.add("a", 1)], pins={0: (1, False)})
     (reply,) = apply(parts, entry, leads=True).replies[STREAM]
     assert reply.failure.message == "tally/a was deleted" + " and created again since this client saw it" * is_recreated
+
+
+def test_a_command_without_verdicts_runs_beside_one_that_has_them() -> None:
+    parts = with_tally()
+    entry = VerdictEntry(
+        SEMANTICS, 1_000, bytes(32), [parts.create("b"), parts.add("a", 5)], verdicts={0: {"orgs.is_agent/x": True}}
+    )
+    apply(parts, entry)
+    assert (parts.live("a").instance.numbers, verdicts_of(decode_row(parts.history.last(A).body))) == ([0, 5], {})

@@ -16,12 +16,12 @@ from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.entries import SEMANTICS, Abort, CommandKind, Entry, Isolation, encode_entry
 from cluster.shard.model.parked import CommandLocation, DocumentBusy, ParkedState
 from cluster.shard.persistence import busy_documents, slicing
-from cluster.shard.persistence.housekeeping import housekeep
+from cluster.shard.persistence.housekeeping import IDLE_MS, housekeep
 from cluster.shard.persistence.space_scan import SpaceScan
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage.engine import Batch
 from tests.documents.pauses import pausing
-from tests.node.core.tally import TallyInstance, TallyLoader
+from tests.node.core.tally import TallyInstance, TallyLoader, TallyProgram
 from tests.node.core.world import Marker
 from tests.shard.lone_replica import raising
 from tests.shard.parts import SHARD, STREAM
@@ -60,10 +60,13 @@ class Slow(Disk):
         for number in range(3):
             if number and FIBERS.current is not None:
                 FIBERS.pause()
-            self.clock_ms += SLICE_MS
+            self.spend_slice()
         if self.errors:
             raise self.errors.pop()
         return False
+
+    def spend_slice(self):
+        self.clock_ms += SLICE_MS
 
     def slow(self, key):
         return self.command(CommandKind.SEND, key, "halt")
@@ -145,7 +148,42 @@ def test_the_sender_of_an_interrupted_command_is_blamed_once_and_its_neighbour_s
 
     shard.finish("b")
     assert [(live.id.key, ran.offsets) for live, ran in shard.scheduler.shares.ran] == [("b", [1])]
-    assert not shard.applier.interrupted
+    assert (len(shard.applier.interrupted), shard.scheduler.cost_of(SLOW).expected_ms("b", "alice@acme")) == (0, 3 * SLICE_MS)
+
+
+def test_a_leader_backs_off_from_background_work_that_has_run_away():
+    shard = Slow(pauses=False)
+    shard.errors.append(runaway())
+    shard.scheduler.cost_of(SLOW).background = True
+    shard.start(shard.slow("a"))
+    assert list(shard.scheduler.backoffs.streaks) == [name("a")]
+
+
+@pytest.mark.parametrize(("keys", "parts"), [("a", {(name("a"), "alice@acme", False): 0.25}), ("ab", {})])
+def test_the_time_of_a_load_is_attributed_only_if_the_entry_has_one_document(keys, parts, monkeypatch):
+    shard = Slow()
+    shard.cache.discard()
+    load = TallyProgram.load
+    monkeypatch.setattr(TallyProgram, "load", lambda *arguments: shard.spend_slice() or load(*arguments))
+    shard.start(*[shard.add(key, 1) for key in keys])
+    assert shard.work.summary().parts == parts
+
+
+def test_the_exports_of_a_checkpoint_count_toward_the_cost_of_its_command(monkeypatch):
+    shard = Slow()
+    monkeypatch.setattr(TallyInstance, "exports", SimpleNamespace(shown=lambda: shard.spend_slice() or b""))
+    shard.start(shard.create("new"))
+    assert shard.scheduler.cost_of(("tally", CommandKind.CREATE, "")).expected_ms("new", "alice@acme") == SLICE_MS
+
+
+def test_a_run_returns_its_document_to_a_cache_that_housekeeping_has_emptied():
+    shard = Slow()
+    shard.change("a")
+    shard.start(shard.slow("a"))
+    for rounds in range(1, 4):
+        shard.housekeep(10 * IDLE_MS * rounds)
+    shard.finish("a")
+    assert (shard.live("a").index, shard.list_unsaved()) == (3, ["a"])
 
 
 @pytest.mark.parametrize("error", [ApplyHalted, StorageDamaged])

@@ -152,7 +152,8 @@ def test_a_range_that_shrinks_without_a_segment_is_rebuilt_without_the_documents
     if restarts:
         indexer = reopen(disk, HASHES[3])
     else:
-        indexer.narrow(HASHES[3])
+        disk.cache.indexer = indexer
+        disk.cache.narrow((0, HASHES[3]))
     assert indexer.building == ("tally",)
     build(disk, indexer)
     assert list_keys(indexer) == sorted(KEYS[:3])

@@ -132,9 +132,9 @@ def with_names(names, measures='a = measure.group("name")'):
 
 def test_a_group_that_appears_exactly_where_the_scan_continues_counts_once(monkeypatch):
     monkeypatch.setattr(groups, "GROUPS_AT_ONCE", 1)
-    shard = with_names("a" * 8 + "b")
-    found = json.loads(shard.partial(lambda: shard.put("new", {"name": "a\0", "n": 1})))[2]
-    assert found == [{"a": 8, "a\0": 1, "b": 1}]
+    shard = with_names("a" * 8 + "b" * 8)
+    found = json.loads(shard.partial(lambda: shard.steps > 2 or shard.put("new", {"name": "a\0", "n": 1})))[2]
+    assert found == [{"a": 8, "a\0": 1, "b": 8}]
 
 
 def test_a_step_reads_about_its_allowance_whether_it_scans_or_reads_changes(monkeypatch):

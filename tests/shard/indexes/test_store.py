@@ -105,11 +105,11 @@ def test_a_cohort_counts_its_empty_and_its_stale_documents():
     assert [each.sums for each in shard.store.census(HASH_SPACE).cohorts] == [{storing.EMPTY: 1, storing.STALE: 1}]
 
 
-def test_a_prefix_ranks_a_document_by_its_heaviest_word_and_finds_no_deleted_one():
+def test_a_prefix_ranks_a_document_by_its_heaviest_word_and_forgets_a_replaced_text():
     shard = StoredIndex(declare("n: int; text: str", 'best = measure.index("n", words="text", ranked=True)'))
     for key, text in {"heavy": "team team team tear", "light": "team team pie pie", "gone": "team"}.items():
         shard.put(key, {"n": 1, "text": text})
-    shard.put("gone", None)
+    shard.put("gone", {"n": 1, "text": "pie"})
     index = shard.aggregate.indexes["best"].id
     (weights,) = shard.store.postings(index, b"tea", 9, is_ranked=True)
     (heaviest,) = shard.store.postings(index, b"team" + storing.SEPARATOR, 9, is_ranked=True)
