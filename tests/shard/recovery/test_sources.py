@@ -478,3 +478,42 @@ def test_a_plan_repeats_the_nodes_of_earlier_recoveries_whose_loss_it_has_to_rec
     found = plan(survey, lost="x")
 
     assert (found.lost, found.barred) == (lost, False)
+
+
+def test_the_copies_of_the_next_range_are_no_loss():
+    (order,) = plan(node("a", replica(end=HALF), replica(2, voters=("a",)), **SPLIT), node("b", **SPLIT)).shards
+
+    assert (order.shard, order.end, order.caution) == (1, HALF, "")
+
+
+def test_an_unusable_archive_of_another_shard_within_the_range_is_named_and_abandoned():
+    (order,) = plan(node("a", replica()), node("b"), archived=[history(shard=7, start=HALF, complete=False)]).shards
+
+    assert order.caution == "the archive has entries of shard 7 in this range, up to 30: they are lost"
+    assert order.abandoned == (7,)
+
+
+@pytest.mark.parametrize(
+    ("archived", "caution"),
+    [
+        (history(20), ""),
+        (history(30, end=HALF, first_index=21, splits=(LoggedSplit(HALF, 25),)), ""),
+        (history(20, shard=2, start=HALF, complete=False), ""),
+        (history(21, shard=2, start=HALF, complete=False), "the archive has entries up to 21, but they cannot be used"),
+    ],
+    ids=["the same entries", "the split", "nothing more of the child", "more of the child"],
+)
+def test_a_surviving_parent_splits_off_its_child_unless_the_archive_can_supply_more(archived, caution):
+    _, child = plan(node("a", replica(), **SPLIT), node("b", **SPLIT), archived=[archived]).shards
+
+    assert (child.origin, child.start, child.end, child.caution) == (Origin.PARENT, HALF, HASH_SPACE, caution)
+
+
+def test_a_child_waits_for_the_split_of_a_parent_with_a_quorum_only_if_it_has_no_survivor():
+    parent = node("a", replica(voters=("a",)), **SPLIT)
+
+    (child,) = plan(parent, node("b", replica(2), **SPLIT)).shards
+
+    assert (child.shard, child.origin, child.source) == (2, Origin.SURVIVOR, "b")
+    with pytest.raises(errors.StaleConfiguration, match="shard 1 still holds the documents of shard 2"):
+        plan(parent, node("b", replica(2, **STOPPED, unwell="corrupt"), **SPLIT), archived=[history(shard=2, start=HALF)])

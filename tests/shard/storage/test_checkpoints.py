@@ -256,3 +256,15 @@ def test_scan_equals_filtering_all_keys_sorted_as_utf8(names: set[str], prefix: 
     above = [name for name in names if after is None or name.encode() > after.encode()]
     wanted = sorted((name for name in above if name.startswith(prefix)), key=str.encode)
     assert listed(store, "chat", prefix, after) == wanted
+
+
+def test_a_document_is_listed_as_failing_exactly_while_it_has_failed_commands() -> None:
+    engine = MemoryEngine()
+    store = CheckpointStore(engine, SHARD)
+    lobby = DocumentId("chat", "lobby")
+    failing = PendingWork(failed=True)
+    for old, new, names in [(NOT_WAITING, failing, [keys.checkpoint_name(lobby)]), (failing, NOT_WAITING, [])]:
+        batch = Batch()
+        store.index(batch, 0, lobby, old, new)
+        engine.write(batch)
+        assert store.list_failing(0, b"", 9) == names

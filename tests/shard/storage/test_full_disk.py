@@ -195,3 +195,25 @@ def test_a_failed_compaction_reopens_the_database_with_backoff(disk, monkeypatch
 
     disk.failing_opens = 2
     expect(StorageFull, lambda: disk.engine.reclaim(6 * RECLAIM_PAUSE_MS + 1), disk.list_keys)
+
+
+def test_a_scan_of_keys_agrees_with_a_scan_in_every_state_of_the_engine(disk):
+    def scan_keys(**options):
+        return b"".join(disk.engine.scan_keys(Family.RECORDS, b"", b"z", **options))
+
+    disk.put(b"c")
+    assert (scan_keys(limit=9), scan_keys(limit=1), scan_keys(limit=9, reverse=True)) == (b"ac", b"a", b"ca")
+    disk.engine.close()
+    expect(StorageError, lambda: scan_keys(limit=9))
+
+    disk.open()
+    disk.fill()
+    assert (scan_keys(limit=9), scan_keys(limit=2), scan_keys(limit=9, reverse=True)) == (b"abc", b"ab", b"cba")
+
+
+def test_a_log_cleaner_costs_no_write_before_or_after_the_switch_to_the_reserve(disk):
+    for log in disk.path.glob("*.log"):
+        log.unlink()
+    disk.fill()
+    assert [log.with_suffix(".wal").samefile(log) for log in disk.path.glob("*.log")] == [True, True]
+    assert disk.list_keys() == b"ab"

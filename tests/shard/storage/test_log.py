@@ -310,3 +310,28 @@ def test_one_write_may_append_entries_after_its_snapshot_or_across_it(first: int
     store(engine, log, run(first, 1, b"c", b"d"), snapshot=meta(through, 1))
     assert read(reopened(engine, log)) == [entry for entry in [(first, 1, b"c"), (first + 1, 1, b"d")] if entry[0] > through]
     assert last_stored_entry(engine, SHARD) == first + 1
+
+
+INCONSISTENCIES = {
+    "cannot decode the metadata value": (Family.META, keys.shard_meta(SHARD, keys.SHARD_HARD_STATE), b"\xc1"),
+    "the term does not increase at index 3": (Family.META, keys.term_start(SHARD, 3), (2).to_bytes(8)),
+    "an entry has term 5, but the hard state has term 4": (Family.META, keys.term_start(SHARD, 3), (5).to_bytes(8)),
+    "entry 3 has term 4, expected 3": (Family.META, keys.term_start(SHARD, 3), (3).to_bytes(8)),
+    "first entry is 2, expected 1": (Family.LOG, keys.log_entry(SHARD, 1), None),
+}
+
+
+@pytest.mark.parametrize("problem", INCONSISTENCIES)
+def test_an_inconsistent_log_does_not_open_although_its_checksums_are_valid(problem: str) -> None:
+    engine = MemoryEngine()
+    store(engine, ShardLog.open(engine, SHARD), run(1, 2, b"a", b"b"), run(3, 4, b"c"))
+    family, key, body = INCONSISTENCIES[problem]
+    batch = Batch()
+    if body is None:
+        batch.delete(family, key)
+    else:
+        batch.put(family, key, keys.seal(family, key, body))
+    engine.write(batch)
+
+    with pytest.raises(StorageDamaged, match=f"the Raft log of shard 7 is corrupt: {problem}"):
+        ShardLog.open(engine, SHARD)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.reserve_log import ReserveLog, family_numbers
 from cluster.shard.storage.rocks import RocksEngine
@@ -64,3 +66,32 @@ def test_each_family_has_its_number_whatever_the_manifest_holds(tmp_path: Path) 
     assert sorted(found.values()) == [bytes([number]) for number in range(1, len(Family) + 1)]
     engine.close()
     assert family_numbers(tmp_path) == found
+
+
+def test_the_families_are_read_from_the_next_manifest_if_a_compaction_replaces_it(tmp_path, monkeypatch):
+    RocksEngine.open(tmp_path).close()
+    current = tmp_path / "CURRENT"
+    name = current.read_text()
+    current.write_text("MANIFEST-000000\n")
+    with pytest.raises(FileNotFoundError):
+        family_numbers(tmp_path)
+
+    def read_after_a_compaction(path):
+        current.write_text(name)
+        return read_bytes(path)
+
+    read_bytes = Path.read_bytes
+    monkeypatch.setattr(Path, "read_bytes", read_after_a_compaction)
+    assert set(family_numbers(tmp_path)) == set(Family)
+
+
+def test_the_reserve_log_stays_the_latest_after_a_failed_recovery(tmp_path):
+    (tmp_path / "000004.log").touch()
+    reserve = tmp_path / "RESERVE"
+    reserve.write_bytes(bytes(100))
+    log = ReserveLog.begin(reserve, {}, 0)
+    (tmp_path / "005000.log").touch()
+
+    log.move_ahead()
+    log.close()
+    assert [each.stat().st_size for each in sorted(tmp_path.glob("*.log"), key=by_age)] == [0, 0, 100]

@@ -4,13 +4,15 @@ import errno
 import itertools
 import os
 import random
+import time
 
 import pytest
 
 from cluster.errors import StorageFull, SyncFailed
+from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.rocks import RocksEngine
 from cluster.shard.storage.wal.audit import PASS_MS
-from cluster.shard.storage.wal.recovery import BLOCK_BYTES
+from cluster.shard.storage.wal.recovery import BLOCK_BYTES, SECTOR_BYTES
 from tests.seeds import thinned
 from tests.shard.storage.logged_store import Store
 
@@ -197,3 +199,29 @@ def test_a_check_reads_a_share_of_the_log_and_an_idle_log_is_not_read(tmp_path, 
     wait(store, random.Random(0), busy=False)
     assert not reads
     store.stop()
+
+
+def test_a_replacement_is_timed_and_linked_and_an_empty_batch_causes_none(tmp_path, monkeypatch):
+    monkeypatch.setattr(time, "time_ns", lambda: 1_234_000_000)
+    store = Store(tmp_path)
+    store.engine.write(Batch())
+    assert store.engine.log_deleted_ms == 0
+
+    os.truncate(max(store.path.glob("*.log")), 1)
+    store.idle()
+    (log,) = store.path.glob("*.log")
+    assert log.with_suffix(".wal").samefile(log)
+    assert store.engine.log_deleted_ms == 1_234
+    store.stop()
+
+
+def test_a_hole_in_the_unsynced_end_of_a_log_is_cut_off_at_the_start(tmp_path):
+    store = Store(tmp_path)
+    store.write()
+    batch = Batch()
+    batch.put(Family.RECORDS, b"key unsynced", b"v" * 4 * SECTOR_BYTES)
+    store.engine.write(batch)
+    store.crash()
+    with max(store.path.glob("*.log"), key=lambda log: log.stat().st_size).open("r+b") as file:
+        os.pwrite(file.fileno(), bytes(SECTOR_BYTES), 2 * SECTOR_BYTES)
+    store.run("start stop")

@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from cluster.errors import StorageFull
 from tests.seeds import thinned
 from tests.shard.storage.logged_store import Store
 
@@ -68,3 +69,39 @@ def test_a_checkpoint_is_complete_and_protected(tmp_path):
     store.engine.checkpoint(tmp_path / "copy")
     store.path = tmp_path / "copy"
     store.run("stop clean start stop")
+
+
+def test_a_log_has_a_link_from_its_creation_and_its_name_after_a_stop(tmp_path):
+    store = Store(tmp_path)
+    store.run("write stop start")
+    log = max(store.path.glob("*.log"))
+    assert log.with_suffix(".wal").samefile(log)
+
+    store.run("flush idle clean stop")
+    assert any(store.path.glob("*.log"))
+
+
+def test_a_log_that_cannot_be_restored_keeps_the_engine_from_opening(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    store = Store(tmp_path)
+    store.run("stop clean")
+    monkeypatch.setattr(os, "link", refuse)
+    with pytest.raises(StorageFull, match="cannot restore the write-ahead log"):
+        store.start()
+
+
+def test_an_engine_whose_directory_was_moved_repairs_nothing_at_the_old_path(tmp_path):
+    store = Store(tmp_path)
+    moved = store.path.rename(tmp_path / "moved")
+    store.write()
+    store.path.mkdir()
+    foreign = store.path / "000900.wal"
+    foreign.write_bytes(b"the log of another database")
+    store.idle()
+    assert (list(store.path.iterdir()), store.engine.log_deleted_ms) == ([foreign], 0)
+
+    foreign.unlink()
+    moved.replace(store.path)
+    store.stop()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import Any
 
 import msgspec
@@ -281,3 +282,23 @@ def test_the_texts_of_refusals_never_change(channel: str, fields: dict[str, obje
     payload = program.check(channel, msgspec.json.encode(fields))
     outcome = instance.run(Invocation(channel, payload, OPERATOR, 5, bytes(32), 2))
     assert (outcome.code, msgspec.json.decode(outcome.answer)["message"]) == (Code.REFUSED, message)
+
+
+def test_the_system_document_has_no_roles() -> None:
+    program, _ = fresh()
+    assert not program.has_roles
+
+
+@pytest.mark.parametrize(("bundle_format", "is_old"), [(1, True), (2, False)])
+def test_only_the_first_bundle_format_has_the_old_size_limit_and_needs_a_higher_version(
+    bundle_format: int, is_old: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bundle = bytes([0x93, bundle_format]) + BUNDLE
+    monkeypatch.setattr(TallyLoader, "load", lambda loader, bundle: TallyProgram(bundle, lambda: False))
+    program, instance = fresh()
+    assert run(program, instance, "deploy", space="a", bundle=code(bundle)) is Code.OK
+    assert run(program, instance, "deploy", space="a", bundle=code(bundle + b" ")) is (Code.REFUSED if is_old else Code.OK)
+
+    monkeypatch.setattr(system, "OLD_BUNDLE_BYTES_MAX", len(bundle) - 1)
+    with pytest.raises(InvalidBundle, match="a bundle has 1 to") if is_old else nullcontext():
+        run(program, instance, "deploy", space="b", bundle=code(bundle))
