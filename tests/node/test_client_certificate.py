@@ -63,6 +63,7 @@ def test_new_connections_get_a_renewed_certificate_also_with_another_type_of_key
     assert seen_by_a_client(context) == first
     certificate.renew()
     assert seen_by_a_client(context) == second
+    assert seen_by_a_client(context, "localhost") == ssl.PEM_cert_to_DER_cert(OWN.certificate.decode())
 
 
 @pytest.mark.slow

@@ -12,9 +12,9 @@ import pytest
 
 from cluster.errors import Overloaded, StorageError
 from cluster.foundation.config import NodeConfig
-from cluster.foundation.session.operations import Consistency, Kind, Reply
+from cluster.foundation.session.operations import Consistency, Failure, Kind, Operation, Reply
 from cluster.ids import NodeId
-from cluster.node.backend import NodeStream
+from cluster.node.backend import ClientStream, NodeStream
 from cluster.node.core.outbox import Ready
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX, Lane
 from cluster.node.loop import NodeLoop
@@ -234,3 +234,25 @@ async def test_an_engine_that_fails_while_operations_are_routed_ends_the_node(mo
     NodeStream(loop, MagicMock()).submit([client.operation(Kind.READ, "b", consistency=Consistency.ANY)])
     loop.stop()
     failed.assert_called_once_with(error)
+
+
+async def test_a_client_stream_counts_the_calls_that_were_refused() -> None:
+    loop = MagicMock()
+    times = MagicMock(refused=0)
+    ClientStream(loop, MagicMock(), times).submit([Operation(1, Kind.READ, "notes", "a", "ann@acme")])
+    (deliver,) = loop.open_stream.call_args.args
+    deliver([Reply(number, failure=Failure("UNAVAILABLE", "", True, "no")) for number in (1, 2)])
+    assert times.refused == 1
+
+
+async def test_long_work_is_measured_and_only_its_own_duration_counts_as_a_standstill(monkeypatch: pytest.MonkeyPatch) -> None:
+    core = quiet_core()
+    clock = MagicMock(return_value=0.0)
+    monkeypatch.setattr("cluster.node.loop.monotonic_ms", clock)
+    loop = NodeLoop(core, MagicMock(), MagicMock(), "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
+
+    clock.return_value = 60_000.0
+    loop.run_long(lambda: clock.configure_mock(return_value=62_000.0))
+    loop.stop()
+    core.network.stood_still.assert_called_once_with(60_000, 62_000)
+    core.context.work.record_turn.assert_called_once_with(2)

@@ -286,6 +286,13 @@ def test_campaign_of_an_operator_waits_for_the_promise() -> None:
     assert solo.core.role is Role.PRE_CANDIDATE
 
 
+def test_campaign_that_a_promise_delays_starts_as_soon_as_it_is_over() -> None:
+    solo = follower(config=replace(LEASES, election_timeout_ms_max=100 * TIMEOUT_MS))
+    solo.step(Campaign())
+    promised_ms = solo.now_ms + TIMEOUT_MS
+    assert promised_ms <= solo.core.deadline_ms <= promised_ms + LEASES.stagger_ms
+
+
 def test_candidate_that_hears_from_a_leader_during_its_pre_vote_gives_up() -> None:
     """The vote that counts is the one after the pre-vote."""
     solo = Solo(term=1, log=[1], config=LEASES)

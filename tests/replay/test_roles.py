@@ -6,8 +6,11 @@ import pytest
 
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.ids import DocumentId, Principal
+from cluster.replay.roles import AssumedRoles
 from cluster.replay.shadow import PastCommand, shadow
-from tests.node.core.roles.help_desk import AGENT, CUSTOMER, SOURCE, code_of
+from cluster.replay.timeline import views_of
+from tests.node.core.roles.help_desk import AGENT, CUSTOMER, SOURCE, HelpDesk, code_of
+from tests.simulate.roles_desk import Ticket
 
 TICKET = DocumentId("tickets", "t")
 IS_AGENT = "orgs.is_agent/north"
@@ -62,3 +65,20 @@ def test_a_command_that_needs_an_unlogged_verdict_is_undecided_and_so_are_later_
     monkeypatch.setattr("cluster.replay.shadow.JOINS_MAX", 1)
     found = compare(program("allow=is_agent", "allow=is_member"), OPEN, *[NOTE] * notes, SAY)
     assert (found.unlogged, found.undecided, found.differences) == ({IS_MEMBER}, undecided, [])
+
+
+def test_a_past_view_follows_the_assumed_roles_and_names_those_that_are_unknown():
+    ticket = Ticket.simulate()
+    agent = Principal.parse(AGENT)
+    for given, notes, unknown in (({"is_agent": True}, [""], set()), ({}, [None], {"is_agent"})):
+        roles = AssumedRoles(given)
+        assert [view.get("notes") for view in views_of(ticket.history(), agent, roles).values()] == notes
+        assert roles.unknown == unknown
+
+
+def test_a_viewer_whom_the_gate_denies_has_no_past_view():
+    desk = HelpDesk()
+    history = desk.history()
+    for is_agent in (True, False):
+        views = views_of(history, Principal.parse(AGENT), AssumedRoles({"is_agent": is_agent}))
+        assert [view is not None for view in views.values()] == [is_agent]

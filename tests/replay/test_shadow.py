@@ -417,3 +417,23 @@ def test_connections_are_replayed_with_both_code_versions() -> None:
     assert ("effect", "came", "2", "4") in [each[1:] for each in told(twice)]
     deaf = lived.under(other.replace("    @on.connect\n", "").replace("    @on.disconnect\n", ""))
     assert {each[1] for each in told(deaf)} == {"effect"}, "nobody is told; what the state then lacks is"
+
+
+TOTALS = """
+from cluster import Aggregate, Document, anyone, measure, read
+
+class Book(Document, version=1):
+    gate = anyone
+
+    @read.export
+    def pages(self) -> int:
+        return 100
+
+class Library(Aggregate, source=Book.pages):
+    gate = anyone
+    books = measure.count()
+"""
+
+
+def test_a_changed_contribution_to_an_aggregate_is_reported() -> None:
+    assert told(Lived(TOTALS).under(TOTALS.replace("100", "200"))) == [("1.1", "aggregate", "pages", "100", "200")]

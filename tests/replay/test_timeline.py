@@ -377,6 +377,26 @@ class Room(Document):
 """
 
 
+def test_an_audit_compares_the_events_of_alarms_that_only_the_changed_history_has(define: Define) -> None:
+    source = BELL.replace("Document, Maybe", "Document, Event, Maybe").replace("self.rings += 1\n", "ctx.emit(Rang())\n")
+    bell = define(source.replace("class Bell", "class Rang(Event):\n    pass\n\nclass Bell")).Bell.simulate(by="ann@acme")
+    ann = bell.visitor("ann@acme")
+    ann.guess(word="pie")
+    bell.advance(timedelta(seconds=1.5))
+    ann.stop()
+    found = audit(bell.history(), BEN, 2, '{"word": ""}')
+    assert found.seen == [{"op": "replace", "path": "/-events", "value": [{"Rang": {}}]}]
+
+
+def test_an_audit_changes_the_answer_to_an_ask(bell: Simulation) -> None:
+    ann = bell.visitor("ann@acme")
+    ann.ask()
+    (asked,) = ann.asks()
+    asked.answer("tea")
+    found = audit(bell.history(), BEN, 4, None)
+    assert (json.loads(found.became)["value"], found.seen) == ("grn", [{"op": "replace", "path": "/rings", "value": 0}])
+
+
 def test_an_audit_continues_despite_a_missing_ask_connection_or_document(bell: Simulation) -> None:
     ann = bell.visitor("ann@acme")
     ann.ask()

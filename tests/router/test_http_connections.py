@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gzip
 import re
+import weakref
 
 import pytest
 from msgspec.structs import replace
@@ -233,3 +234,25 @@ async def test_a_rejected_upgrade_gets_one_error_and_further_input_is_ignored(se
 async def test_no_connection_may_use_a_reserved_descriptor(server, monkeypatch):
     monkeypatch.setattr(http_server.descriptor_reserve, "must_refuse", lambda transport: True)
     assert server.connect().state == "aborted"
+
+
+async def test_a_mapped_ipv4_client_is_seen_as_local(server):
+    server.limit_connections(1)
+    client = Transport()
+    client.get_extra_info = {"peername": ("::ffff:127.0.0.1", 4711), "sockname": ("::1", 80)}.get
+    protocol = server.create()
+    protocol.connection_made(client)
+    assert protocol.client == ("127.0.0.1", 4711)
+    protocol.connection_lost(None)
+
+
+async def test_a_connection_that_is_reset_is_freed_without_a_garbage_collection(server):
+    client = await server.connect().send(encode("GET /-/unknown"))
+    assert client.statuses == [404]
+    server.clients.remove(client)
+    client.protocol.connection_lost(ConnectionResetError())
+    await advance()
+
+    alive = weakref.ref(client.protocol)
+    del client.protocol
+    assert alive() is None

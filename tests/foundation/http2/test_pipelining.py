@@ -175,3 +175,21 @@ def test_a_transfer_that_does_not_know_its_round_trip_measures_it():
 
     leader_ms = ROUND_TRIP_MS + CHUNK_BYTES / 300
     assert run(peak(math.inf)) == run(peak(leader_ms)) > 1
+
+
+def test_a_timeout_counts_if_most_of_it_passed_after_the_earlier_chunks():
+    leader = Leader()
+    failures = [Unavailable("timed out")]
+
+    async def before(number):
+        if number == 2 and failures:
+            await asyncio.sleep(30)
+            raise failures.pop()
+
+    async def upload():
+        await asyncio.sleep(1000)
+        await leader.upload(3)
+
+    leader.before = before
+    with pytest.raises(Unavailable):
+        run(upload())

@@ -3,8 +3,12 @@
 import ssl
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from cluster.foundation.security.certificates import Certificate, CertificateAuthority
+from cluster.foundation.security.certificates import VALID_FROM, VALID_UNTIL, Certificate, CertificateAuthority
 from cluster.foundation.security.site_certificate import SiteCertificate
 
 AUTHORITY = CertificateAuthority.create()
@@ -36,3 +40,17 @@ def test_the_root_comes_from_the_chain_or_the_system(system_roots, source):
     if source == "system":
         system_roots.append(root)
     assert SiteCertificate(Certificate(chain, signed.key)).roots == ("" if source == "nowhere" else root.decode())
+
+
+def test_only_a_self_signed_certificate_is_a_root(system_roots):
+    key = ec.generate_private_key(ec.SECP256R1())
+
+    def issue(subject, issuer):
+        names = [x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, each)]) for each in (issuer, subject)]
+        builder = x509.CertificateBuilder(*names, key.public_key(), 1, VALID_FROM, VALID_UNTIL)
+        return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
+
+    system_roots += [issue("other root", "other root"), issue("root", "root")]
+    chain = issue("app.example", "intermediate") + issue("intermediate", "root")
+    site = SiteCertificate(Certificate(chain, key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())))
+    assert site.roots == system_roots[1].decode()

@@ -295,3 +295,12 @@ def test_many_waiting_clients_get_their_replies_without_reconnecting() -> None:
     assert crowd.answered == [""] * clients
     assert crowd.opened == clients, "nobody has connected anew"
     assert crowd.now_ms - began_ms < 2 * clients * Crowd.MESSAGE_MS
+
+
+def test_a_message_cancels_the_repetition_of_a_late_check() -> None:
+    bench = connected(PATIENT)
+    bench.send(b"1")
+    assert questions(bench.after(80))
+    assert not bench.after(80 + HELD_UP_MS).doubt
+    bench.step(Received([Reply(99)]))
+    assert questions(bench.after(HELD_UP_MS - 1)), "the next silence is measured afresh"

@@ -82,3 +82,20 @@ def test_a_watch_that_is_closed_during_its_backoff_is_not_opened_again():
     bench.step(Received([Delta(watch.id, 0, 0, 0, 0, failure=UNAVAILABLE)]))
     bench.step(WatchClosed(1))
     assert sent(bench.after(SETTINGS.backoff_max_ms)) == []
+
+
+def test_arguments_whose_view_has_arrived_need_no_new_subscription():
+    bench = connected()
+    (watch,) = sent(bench.step(WatchOpened(1, "text", "a")))
+    bench.step(Received([Delta(watch.id, 0, 0, 1, 1, True, b"{}")]))
+    (asked,) = sent(bench.step(ArgumentsChanged(1, b"second", 1)))
+    bench.step(Received([Delta(watch.id, 1, 1, 1, 1, True, b"{}", arguments=1)]))
+    assert reject(bench, asked, UNAVAILABLE) == ([], [])
+
+
+@pytest.mark.parametrize(("index", "waits"), [(-1, True), (0, False)])
+def test_only_a_watch_without_a_position_waits_for_its_document(index, waits):
+    bench = connected()
+    (watch,) = sent(bench.step(WatchOpened(1, "text", "a", index=index, wait=True)))
+    bench.step(Received([Delta(watch.id, 0, 0, 0, 0, failure=Failure("UNKNOWN_DOCUMENT", "", False, "no"))]))
+    assert [each.kind for each in sent(bench.after(10_000))] == [Kind.WATCH] * waits

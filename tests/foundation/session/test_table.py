@@ -191,3 +191,9 @@ def test_no_sequence_follows_an_idempotency_key() -> None:
     for sequence in (1, 2):
         assert run(table, key, sequence) is Verdict.REUSED
     assert run(table, key, 0) is Verdict.REPEAT
+
+
+def test_a_number_whose_answer_is_gone_is_unknown_even_if_it_is_zero() -> None:
+    table = SessionTable()
+    run(table, session(1), 1)
+    assert run(table, session(1), 0) is Verdict.UNKNOWN

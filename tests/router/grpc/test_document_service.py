@@ -7,10 +7,12 @@ import logging
 
 import pytest
 
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Failure, Reply
 from cluster.router.auth.claims import NAMED_CLAIMS_MS
 from cluster.router.grpc import worker_leases
 from cluster.router.grpc.documents import UNARY, DocumentService
+from cluster.router.sessions.resumption import superseded_error
 from cluster.router.sessions.session import MOVING_S
 from cluster.v1 import documents_pb2 as wire
 from tests.router.grpc.streams import frame, sends
@@ -133,6 +135,30 @@ async def test_each_request_to_move_restarts_the_grace_period(method):
     responses = call.written if method == "Session" else [part.response for each in call.written for part in each.users]
     assert [each.goaway.gateways for each in responses if each.HasField("goaway")] == [["other:1"]] * 2
     assert gateway.service.sessions == gateway.service.users == set()
+
+
+@pytest.mark.parametrize("method", ["Session", "Sessions"])
+async def test_a_resumed_session_ends_on_its_previous_stream(method):
+    gateway = Gateway()
+    first = wire.SessionRequest(open={"session": SESSION, "resumes": True})
+    request = first if method == "Session" else frame(wire.UserRequest(user=1, principal="a@b", request=first))
+    previous = await gateway.call(method, request)
+    current = await gateway.call(method, request)
+    await advance()
+
+    def reason_of(call):
+        return call.outcome or "" if method == "Session" else call.written[-1].users[-1].error.reason
+
+    assert (reason_of(previous), reason_of(current)) == (superseded_error().reason, "")
+    assert not any(each.closed for each in gateway.backend.streams)
+
+
+async def test_a_session_identifies_its_user_with_the_claims_of_its_token():
+    gateway = Gateway(identity())
+    identify = operation(1, send=(IDENTIFY_CHANNEL, b""))
+    await gateway.call("Session", opening(identify), metadata=bearer("ann@staff"))
+    (claims,) = [json.loads(each.payload) for each in gateway.backend.seen]
+    assert claims["expires_ms"] - claims["issued_ms"] == 60_000
 
 
 async def test_users_of_a_shared_stream_are_authenticated_renewed_and_limited_individually(caplog):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import weakref
+
 import pytest
 
 from cluster.foundation.http2.server.response_budget import READ_BYTES, SHARED_BYTES, WRITE_BYTES, Backlog, ResponseBudget
@@ -272,3 +274,28 @@ async def test_the_queue_of_a_throttle_is_bounded_in_frames_and_in_bytes(count, 
         throttle.put(wire.SessionRequest(token="x"))
         assert throttle.is_full
         throttle.go_on()
+
+
+def test_output_that_was_lost_with_a_connection_does_not_count_against_the_next():
+    client = Client(outgoing_bytes_pause=1000)
+    client.send(1, read={})
+    client.backend.deliver(Reply(1, payload=bytes(1000)))
+    assert client.session.crowded
+
+    client.session.handle_disconnect()
+    client.connect()
+    assert not client.session.crowded
+
+
+def test_a_closed_session_no_longer_refers_to_its_connection():
+    class Connection:
+        def wake(self, *error):
+            pass
+
+    connection = Connection()
+    session = Session(Backend(), Limits(), ANN, lambda: NOW_MS)
+    session.open(wire.SessionRequest(open=OPEN), Dependencies(), connection.wake, connection.wake)
+    session.close()
+    alive = weakref.ref(connection)
+    del connection
+    assert alive() is None

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from cluster.errors import TooLarge
+from cluster.errors import InvalidRequest, TooLarge
 from cluster.foundation.guests import guest_of
 from cluster.foundation.session.operations import Consistency, Kind, Operation
 from cluster.router.auth.identity import key_of_call
@@ -202,4 +202,5 @@ def test_an_aggregate_request_names_an_aggregate_or_one_of_its_measures(name, pa
 
 def test_only_a_scoped_measure_takes_a_scope():
     request = wire.AggregateRequest(space="text", name="Board", page=SCOPE)
-    assert attempt(codec.measures_operation, request, ANN) == "INVALID_REQUEST"
+    with pytest.raises(InvalidRequest, match="only a scoped measure takes a scope"):
+        codec.measures_operation(request, ANN)

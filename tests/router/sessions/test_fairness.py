@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 from typing import Any
 from unittest.mock import Mock
 
@@ -136,3 +137,14 @@ def test_a_principal_that_is_denied_a_stream_is_logged_once(caplog: pytest.LogCa
             Asker(fair, "eve@acme")
     assert caplog.messages == ["eve@acme has principal_streams_max = 2 streams; new streams are rejected until it closes some"]
     assert fair.streams == {"eve@acme": 2, "ann@acme": 1}
+
+
+def test_a_closed_stream_no_longer_refers_to_its_owner() -> None:
+    def deliver(events: Any) -> None:
+        pass
+
+    stream = fair_backend(Clock()).open(deliver, "ann@acme")
+    stream.close()
+    alive = weakref.ref(deliver)
+    del deliver
+    assert alive() is None

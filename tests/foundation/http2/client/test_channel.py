@@ -380,3 +380,26 @@ async def test_a_connection_abandoned_while_opening_writes_nothing() -> None:
     link.given_up()
     await asyncio.sleep(0)
     assert written == []
+
+
+@pytest.mark.parametrize(
+    ("resolving", "why"),
+    [("", "timed out connecting to moot.example:1"), ("moot.example", "the DNS lookup of moot.example timed out")],
+)
+async def test_a_deadline_that_passes_while_connecting_names_the_slow_step(resolving: str, why: str) -> None:
+    async def dial(protocol: Any) -> None:
+        await asyncio.Event().wait()
+
+    to = Http2Channel("moot.example:1", dial, scheme="http", authority="moot", limits=OF_CLIENTS, message_bytes_max=1)
+    to.progress.resolving = resolving
+    with pytest.raises(RpcError, match=why):
+        await to.ensure_connected(asyncio.get_running_loop().time())
+    await to.close()
+
+
+async def test_a_stream_carries_more_than_its_windows_in_both_directions() -> None:
+    async with served(limits=Http2Limits(stream_window_bytes=65_535)) as (_, to, _), asyncio.timeout(10):
+        call = stream(to)
+        for size in (200_000, *[10_000] * 40):
+            await call.write(b"x" * size)
+            assert await call.read() == b"X" * size

@@ -233,3 +233,14 @@ def test_a_silent_server_is_pinged_while_a_call_waits() -> None:
     assert not client.over
     client.tick(12_700.0)
     assert (client.over, "keepalive ping" in client.reason) == (True, True)
+
+
+@pytest.mark.parametrize("body", [b"whole", None])
+def test_a_server_may_ping_after_each_request(body: bytes | None) -> None:
+    pair = Pair(Http2Limits(ping_strikes_max=0))
+    for _ in range(3):
+        pair.client.request(HEAD, body)
+        pair.exchange()
+        pair.server.ping(b"12345678")
+        pair.exchange()
+    assert sum(isinstance(each, h2.events.PingAckReceived) for each in pair.told) == 3

@@ -9,7 +9,7 @@ import hyperframe.frame
 import pytest
 
 from cluster.foundation.http2 import frames
-from cluster.foundation.http2.endpoint import STREAM_GROWTH_BYTES, StreamDrained, StreamReset
+from cluster.foundation.http2.endpoint import GROWS_AFTER_BYTES, STREAM_GROWTH_BYTES, StreamDrained, StreamReset
 from cluster.foundation.http2.frames import ErrorCode
 from cluster.foundation.http2.headers import literal
 from cluster.foundation.http2.limits import Http2Limits
@@ -132,6 +132,26 @@ def test_the_windows_of_streams_that_are_read_quickly_grow_within_the_limit_of_t
     assert [grown(stream) for stream in streams] == [STREAM_GROWTH_BYTES, STREAM_GROWTH_BYTES, 0]
     pair.client.reset_stream(streams[0].id)
     assert grown(streams[2]) == STREAM_GROWTH_BYTES
+
+
+@pytest.mark.parametrize(
+    ("received", "consumed", "window"),
+    [
+        (GROWS_AFTER_BYTES, GROWS_AFTER_BYTES // 2 - 1, 0),
+        (GROWS_AFTER_BYTES, GROWS_AFTER_BYTES // 2, GROWS_AFTER_BYTES // 2),
+        (GROWS_AFTER_BYTES - 1, GROWS_AFTER_BYTES - 1, GROWS_AFTER_BYTES),
+        (GROWS_AFTER_BYTES, GROWS_AFTER_BYTES, 3 * GROWS_AFTER_BYTES),
+    ],
+)
+def test_a_window_reopens_once_half_is_free_and_grows_only_if_much_was_read(received: int, consumed: int, window: int) -> None:
+    pair = Pair(Http2Limits(stream_window_bytes=GROWS_AFTER_BYTES))
+    stream = pair.request()
+    for start in range(0, received, 16_384):
+        pair.client.send_data(stream.id, bytes(min(16_384, received - start)))
+    pair.exchange()
+    pair.server.note_consumed(stream, consumed)
+    pair.exchange()
+    assert pair.client.streams[stream.id].outbound_flow_control_window == window
 
 
 def test_the_window_opens_for_a_message_that_is_larger_than_it() -> None:

@@ -58,3 +58,9 @@ def test_code_without_a_service_warns_only_if_there_was_one():
     assert "same protobuf number" in warning
     assert typed_client_warnings(colliding, working, "app") == []
     assert typed_client_warnings(working, colliding, "cluster") == []
+
+
+def test_a_warning_says_whether_the_old_name_now_means_another_member():
+    (renamed,) = typed_client_warnings(shop("цена"), shop("цена", "grpc_names={'цена': 'price'}"), "app")
+    (reused,) = typed_client_warnings(shop("цена"), shop("скидка цена"), "app")
+    assert ["x means another member" in each for each in (renamed, reused)] == [False, True]

@@ -7,9 +7,9 @@ from google.protobuf.struct_pb2 import Value
 
 from cluster.errors import InvalidPayload, InvalidRequest
 from cluster.router.grpc.typed import translator
-from cluster.router.grpc.typed.large_requests import DEPTH_MAX, LargeMessage, RequestParser
+from cluster.router.grpc.typed.large_requests import DEPTH_MAX, FIELD_BYTES, PARSED_BYTES_MAX, LargeMessage, RequestParser
 from cluster.router.grpc.typed.translator import Translator
-from tests.router.grpc.typed.random_classes import Author, members
+from tests.router.grpc.typed.random_classes import HEAD, Author, load, members
 from tests.seeds import seeds
 
 
@@ -74,3 +74,19 @@ def test_nesting_is_limited_as_in_the_runtime():
     assert innermost(DEPTH_MAX).bool_value
     with pytest.raises(InvalidRequest, match="cannot decode"):
         innermost(DEPTH_MAX + 1)
+
+
+def test_the_widest_message_of_a_space_decides_how_much_is_parsed_at_once():
+    """An empty record takes two bytes in a request, but room for a header and all its fields in memory."""
+    fields = "".join(f"    field{number}: int = 0\n" for number in range(62))
+    handler = "    @on.message\n    def put(self, ctx: Command, wide: Wide) -> None: ...\n"
+    server = Translator(
+        load(f"{HEAD}class Wide(Record):\n{fields}class App(Document):\n    gate = anyone\n{handler}").schema(), "app"
+    )
+    size = 2 * PARSED_BYTES_MAX // (64 * FIELD_BYTES)
+
+    def is_in_parts(size):
+        data = server.classes["PutRequest"](key="x" * (size - 3)).SerializeToString()
+        return isinstance(server.request(server.api.methods["Put"], data)[0], LargeMessage)
+
+    assert [is_in_parts(size), is_in_parts(size + 1)] == [False, True]

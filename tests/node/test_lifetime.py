@@ -1,0 +1,120 @@
+"""Tests that a node or router leaves nothing running once it has stopped, and that a fatal error ends it."""
+
+import asyncio
+import gc
+import os
+import socket
+
+import pytest
+
+from cluster.errors import ClusterError
+from cluster.foundation.config import load
+from cluster.ids import NodeId
+from cluster.node.loop import monotonic_ms
+from cluster.node.node import Node
+from cluster.node.router.node import RouterNode
+from cluster.node.router_failures import FailureRelay
+from cluster.node.watchdogs.power_loss import PowerLossDetector
+from cluster.tools.local.ports import choose_ports
+from tests.node.membership.founding import comes, configured, secrets_of
+from tests.node.routers import ROUTER
+
+
+def create_node(folder, init="on"):
+    return Node(configured(folder, "n1", choose_ports(1, 3)[0], init=init, shard_count=1))
+
+
+def open_files(folder):
+    paths = [os.path.realpath(f"/dev/fd/{name}") for name in os.listdir("/dev/fd")]
+    return [path for path in paths if path.startswith(str(folder))]
+
+
+def is_free(port):
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, True)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+    return True
+
+
+@pytest.fixture
+async def member(tmp_path, monkeypatch):
+    monkeypatch.setattr("cluster.node.node.BOOTSTRAP_RETRY_MS", 2)
+    monkeypatch.setattr("cluster.node.router.node.WARM_UP_POLL_S", 0.002)
+    node = create_node(tmp_path)
+    await node.start()
+    yield node
+    await node.stop()
+
+
+@pytest.fixture
+async def router(member, monkeypatch):
+    with monkeypatch.context() as patch:  # a router can join only after the first election
+        patch.setattr(member.core, "peers", ())
+        member.core.campaign_if_alone(monotonic_ms())
+    member.loop.wake()
+    await comes(lambda: bool(member.core.metadata.current.nodes))
+    client, peer = choose_ports(1, 2)[0]
+    settings = {"join": f"127.0.0.1:{member.config.peer_port}", "client_port": client, "peer_port": peer}
+    made = RouterNode(load(None, {}, ROUTER | settings))
+    yield made
+    await made.stop()
+
+
+async def test_a_stopped_node_has_released_its_files_ports_and_tasks_and_is_marked_clean(tmp_path, monkeypatch):
+    marked = []
+    monkeypatch.setattr(PowerLossDetector, "record_shutdown", lambda detector: marked.append(True))
+    tasks = asyncio.all_tasks()
+    node = create_node(tmp_path)
+    await node.start()
+    assert open_files(tmp_path)
+
+    await node.stop()
+    await node.wait()
+    assert (marked, open_files(tmp_path), gc.isenabled()) == ([True], [], True)
+    assert is_free(node.config.client_port)
+    assert is_free(node.config.peer_port)
+    assert [task for task in asyncio.all_tasks() - tasks if not task.cancelling()] == []
+
+
+async def test_a_secure_node_tells_clients_which_authority_to_trust(tmp_path):
+    node = create_node(tmp_path, init="secure")
+    await node.start()
+    admin = secrets_of(node).admin
+    await node.stop()
+    assert (admin.client_authority, admin.site_roots()) == (secrets_of(node).proof.authority_pem, "")
+
+
+async def test_a_node_ends_once_another_process_has_taken_its_place(member):
+    member.on_replaced(NodeId("n2"))
+    with pytest.raises(ClusterError, match="n1"):
+        await asyncio.wait_for(member.wait(), 10)
+
+
+async def test_a_stopped_router_has_released_its_ports_and_tasks(router, monkeypatch):
+    relays = []
+
+    async def relay(*args):
+        relays.append(asyncio.current_task())
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(FailureRelay, "run", relay)
+    await router.start()
+    await comes(lambda: bool(relays))
+    await router.stop()
+    await router.wait()
+    assert is_free(router.config.client_port)
+    assert is_free(router.config.peer_port)
+    assert all(task.cancelling() for task in relays)
+
+
+async def test_a_router_ends_with_the_error_of_a_background_task(router, monkeypatch):
+    async def fail(*args):
+        raise KeyError("a bug")
+
+    monkeypatch.setattr(FailureRelay, "run", fail)
+    await router.start()
+    with pytest.raises(KeyError, match="a bug"):
+        await asyncio.wait_for(router.wait(), 10)
