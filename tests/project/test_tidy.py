@@ -17,7 +17,7 @@ from packaging.version import Version
 from tests.project.checkout import ROOT, TRACKED, name_of
 
 PURE = ("documents/", "foundation/session/", "gossip/", "node/core/", "raft/", "router/routing.py", "shard/")
-BUNDLED = ("ai/chat_document.py", "examples/", "yjs/ydocument.py")
+BUNDLED = ("ai/chat_document.py", "examples/", "node/admin/account.py", "yjs/ydocument.py")
 """Document code, where any edit changes the hash of a bundle."""
 MODULES_MAX = 22
 AMBIENT_CALLS = {"os.urandom", "os.getrandom", "os.environ.get", "os.getenv", "uuid.uuid1", "uuid.uuid4", "os.getpid"}

@@ -39,9 +39,7 @@ class Account(Document, version=1, on_missing="create"):
         daily: the first who asks on a day finds at least so much.
         """
         if process > self.processes.get(node, -1):
-            # What an earlier process had left is lost with it.
-            self.processes[node] = process
-            self.granted[node] = 0
+            self.processes[node], self.granted[node] = process, 0  # what an earlier process had left is lost with it
         if process < self.processes[node]:
             return 0, self.left()
         self.paid = max(self.paid, paid)
