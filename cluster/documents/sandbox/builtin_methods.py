@@ -296,8 +296,8 @@ def _of_moment(value: Any, name: str) -> Any:
 
 def _of_type(kind: type, name: str) -> Any:
     """Return an unbound method such as `str.join`."""
-    if kind is date and name == "replace" and METER.semantics >= PORTABILITY:
-        return _replace_in_date
+    if kind is date and name == "replace":
+        return _replace_in_date if METER.semantics >= PORTABILITY else _replace_in_date_until_3
     if name in _CLASS_METHODS.get(kind, ()):
         return _CLASS_METHODS[kind][name]
     for base in kind.__mro__:
@@ -312,6 +312,13 @@ def _replace_in_date(value: date, /, *parts: Any, **named: Any) -> date:
     if not isinstance(value, date):
         raise TypeError("date.replace() must be called on a date")
     return value.replace(*parts, **named)
+
+
+def _replace_in_date_until_3(*given: Any, **named: Any) -> date:
+    """The unbound `date.replace` of bundle formats 1 to 3, whose errors are Python's own."""
+    if given and isinstance(given[0], datetime):
+        return _replace_in_date(*given, **named)
+    return date.replace(*given, **named)
 
 
 def _linear(name: str, kinds: tuple[type, ...] = (str, bytes), share: int = ITEMS_PER_STEP) -> _Guard:
