@@ -74,8 +74,10 @@ class GossipLiveness:
         """Refresh from the current gossip state. Called when gossip reports a change."""
         now_ms = self._clock()
         for member in self._gossip.members():
-            suspect = member.state is State.SUSPECT
-            liveness = _LIVENESS[member.state if suspect else self._gossip.published_state(member.node) or member.state]
+            state = self._gossip.published_state(member.node)
+            if state is None or member.state is State.SUSPECT:
+                state = member.state
+            liveness = _LIVENESS[state]
             before = self._since_ms.get(member.node)
             if before is None or before[0] is not liveness:
                 self._since_ms[member.node] = (liveness, now_ms)
