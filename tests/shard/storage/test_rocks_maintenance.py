@@ -98,7 +98,6 @@ async def test_a_scrub_releases_the_log_that_other_families_share(tmp_path):
         engine.write(batch)
 
         engine.scrub_now(Family.RECORDS, b"k", b"l")
-        engine.room(0)
         assert not has_secret(tmp_path, "*.wal")
         await eventually(lambda: not has_secret(tmp_path, "*"))
 
